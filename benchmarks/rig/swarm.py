@@ -44,7 +44,7 @@ from funker.backends.base import Controller as Asking
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.images import builder, controller_image
 from funker.protocol.key_files import ROUTER_NAME
@@ -323,7 +323,7 @@ class Rig:
             secrets=(Secret(source=router.known_as, target=KEY),) if router and router.key else (),
             **settings,
         )
-        swarm = SwarmFacts(
+        swarm = SwarmContext(
             networks={str(self.network.name): str(self.network.id)},
             secrets={router.known_as: router.secret} if router else {},
             node=self._node,

@@ -23,7 +23,7 @@ NOT_AUTHORISED = 4
 #: The call exceeded its timeout or its deadline.
 TIMED_OUT = 124
 #: The Docker engine, the network or the controller failed.
-ENGINE_TROUBLE = 125
+INFRASTRUCTURE_ERROR = 125
 #: No function has this name.
 NO_SUCH_FUNCTION = 127
 #: The command was interrupted by Ctrl-C or SIGTERM.

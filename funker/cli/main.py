@@ -197,7 +197,7 @@ def run(argv: Sequence[str]) -> int:
         bug = FunkerError(
             f"unexpected {type(error).__name__}: {error}", hint="`--debug` shows the traceback."
         )
-        return _failed(bug, error, debug=debug, code=exit_codes.ENGINE_TROUBLE)
+        return _failed(bug, error, debug=debug, code=exit_codes.INFRASTRUCTURE_ERROR)
     return result if isinstance(result, int) else exit_codes.OK
 
 

@@ -24,9 +24,9 @@ from requests.exceptions import RequestException
 
 from funker.images.build_log import WITHOUT_BUILDKIT, BuildLog
 from funker.images.dockerfiles.custom_dockerfile import (
+    custom_image_problem,
     finish_dockerfile,
     here_document_line,
-    own_image_problem,
 )
 from funker.images.dockerfiles.function_dockerfile import base_language, context, plan_function
 from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
@@ -210,7 +210,7 @@ def _build_own(planned: Planned, docker: DockerClient) -> str:
     attrs = inspect_image(docker, image)
     assert attrs is not None
     config = attrs["Config"]
-    problem = own_image_problem(config, runtime, source)
+    problem = custom_image_problem(config, runtime, source)
     if problem is not None:
         raise BuildError(f"{source.location / 'Dockerfile'}: {problem[0]}", hint=problem[1])
     if config.get("Volumes"):

@@ -20,7 +20,7 @@ from funker.jobs.queue.store import Due, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import CallError, FunkerError
-from funker.protocol.status import Fact
+from funker.protocol.status import HealthReport
 
 #: Interval between health reports to the router.
 REPORT_S = 5.0
@@ -51,11 +51,11 @@ class StoreErrors:
         if self._last is not None and self._clock() > self._last[2] + LOOK_S:
             self._last = None
 
-    def fact(self) -> Fact | None:
+    def health_report(self) -> HealthReport | None:
         if self._last is None:
             return None
         message, since, _ = self._last
-        return Fact("store", why=message, age_s=self._clock() - since)
+        return HealthReport("store", why=message, age_s=self._clock() - since)
 
 
 class DueJobs:
@@ -65,7 +65,7 @@ class DueJobs:
         # By function: the ID of the job at the head of the queue, and when it was first seen there.
         self._next: Mapping[str, tuple[str, float]] = {}
 
-    def see(self, due: Iterable[Due], running: int, now: float) -> list[Fact]:
+    def see(self, due: Iterable[Due], running: int, now: float) -> list[HealthReport]:
         """Return a report for each function with due jobs.
 
         `due` lists the jobs that could start, in queue order. `running` is the number in flight.
@@ -77,7 +77,10 @@ class DueJobs:
             for name, id in heads.items()
         }
         reason = f"{running} others run or wait" if running else ""
-        return [Fact("due", name, reason, now - since) for name, (_, since) in self._next.items()]
+        return [
+            HealthReport("due", name, reason, now - since)
+            for name, (_, since) in self._next.items()
+        ]
 
 
 class StoppedWork:
@@ -88,32 +91,32 @@ class StoppedWork:
         self._router = router
         self._due = DueJobs()
         #: The time and the findings of the last check.
-        self._found: tuple[float, list[Fact]] = (0.0, [])
+        self._found: tuple[float, list[HealthReport]] = (0.0, [])
         #: When the check in progress started, or None between checks.
         self._looking_since: float | None = None
 
     async def report(self) -> None:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # without a router, no client could read it anyway
-                await self._router.report_facts(self._facts())
+                await self._router.report_facts(self._health_reports())
             await asyncio.sleep(REPORT_S)
 
     async def report_no_start(self, error: FunkerError) -> None:
         """Report a startup failure. The next process will fail in the same way."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(LAST_REPORT_S):
-                await self._router.report_facts([Fact("start", why=error.message)])
+                await self._router.report_facts([HealthReport("start", why=error.message)])
 
     def store_works(self) -> bool:
-        return not any(report.kind == "store" for report in self._facts())
+        return not any(report.kind == "store" for report in self._health_reports())
 
-    def _facts(self) -> list[Fact]:
+    def _health_reports(self) -> list[HealthReport]:
         # The other findings depend on the store, so they are stale while it fails.
-        if (error := self.store_errors.fact()) is not None:
+        if (error := self.store_errors.health_report()) is not None:
             return [error]
         elapsed_s = time.monotonic() - (self._looking_since or time.monotonic())
         if elapsed_s > LOOK_S:
-            return [Fact("store", why="the job store is not responding", age_s=elapsed_s)]
+            return [HealthReport("store", why="the job store is not responding", age_s=elapsed_s)]
         checked_at, reports = self._found
         return [report.older(time.monotonic() - checked_at) for report in reports]
 
@@ -122,7 +125,7 @@ class StoppedWork:
     ) -> None:
         """Periodically probe the store, and check for overdue jobs and scheduled runs."""
 
-        def find(store: Store) -> tuple[list[Due], list[Fact]]:
+        def find(store: Store) -> tuple[list[Due], list[HealthReport]]:
             now = time.time()
             store.set_metadata("looked", str(round(now)))  # only a write detects a full disk
             return store.due(now, limit=MAX_CALLS, busy=runner.busy), triggers.missed(store, now)

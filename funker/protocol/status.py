@@ -235,7 +235,7 @@ REPORTED: Mapping[str, object] = {
 _UNREPORTED = {*REPORTED, "names", "policy"}
 
 
-class Fact(NamedTuple):
+class HealthReport(NamedTuple):
     """A failure that a controller component reports."""
 
     #: `store` (the job store is failing), `due` (due jobs aren't starting), `schedule` (a schedule
@@ -272,7 +272,7 @@ class RouterStatus:
     #: Time since the job service's last report. None if there has been none.
     jobs_age_s: float | None = 0.0
     #: Health reports from the other controller components.
-    facts: list[Fact] = field(default_factory=list)
+    facts: list[HealthReport] = field(default_factory=list)
     #: Number of messages and connections that were rejected because of their key.
     refused: int = 0
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
@@ -289,7 +289,7 @@ class RouterStatus:
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         status = cls(**_known(cls, fields))
         status.functions = functions_from_json(fields.get("functions") or {})
-        status.facts = [Fact.from_json(report) for report in fields.get("facts") or ()]
+        status.facts = [HealthReport.from_json(report) for report in fields.get("facts") or ()]
         return status
 
     def to_json(self) -> dict[str, Any]:

@@ -311,21 +311,21 @@ class _Contact:
 
     def __init__(self, peer: str) -> None:
         self._who = peer
-        self._trouble = ""
+        self._last_error = ""
 
     @property
     def is_lost(self) -> bool:
-        return bool(self._trouble)
+        return bool(self._last_error)
 
     def lost(self, error: FunkerError) -> None:
-        if error.message != self._trouble:
+        if error.message != self._last_error:
             log.warning(error)
-        self._trouble = error.message
+        self._last_error = error.message
 
     def record_success(self) -> None:
-        if self._trouble:
+        if self._last_error:
             log.info("%s is reachable again", self._who)
-        self._trouble = ""
+        self._last_error = ""
 
 
 async def _serve() -> None:

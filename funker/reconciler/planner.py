@@ -19,7 +19,13 @@ from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import with_owners
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
-from funker.protocol.status import NO_START, Fact, FunctionStatus, RouterStatus, functions_from_json
+from funker.protocol.status import (
+    NO_START,
+    FunctionStatus,
+    HealthReport,
+    RouterStatus,
+    functions_from_json,
+)
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.commands import Command, LogMessage, Revive, RollBack
 from funker.reconciler.key_grace_period import FormerKeys
@@ -108,7 +114,7 @@ class Planner:
         commands = self._router(router.epoch, now)
         for name, state in self._functions.items():
             function_status = router.functions.get(name, FunctionStatus())
-            commands += state.troubled(function_status, self._autoscaler.trouble(name), now)
+            commands += state.log_problems(function_status, self._autoscaler.problem(name), now)
             if status:
                 commands += state.check_versions(function_status, now)
                 if revert := state.watch.observe(state.seen, function_status, unix):
@@ -159,7 +165,7 @@ class Planner:
             name: {
                 **_described(state.seen),
                 "wanted": self._autoscaler.number(name),
-                "problem": state.problem or self._autoscaler.trouble(name),
+                "problem": state.problem or self._autoscaler.problem(name),
                 "warned": state.is_warned,
                 "hint": state.versions.refused or state.regressed or self._autoscaler.hint(name),
                 "rolled_back": rollback_note(state.seen.labels),
@@ -178,16 +184,16 @@ class Planner:
                 "keys": [key.to_json() for key in with_own_names(valid_keys, all_environments)],
                 "environments": [environment.to_json() for environment in all_environments],
                 "jobs_problem": problem and {"message": problem.message, "hint": problem.hint},
-                "facts": [report.to_json() for report in self._facts(now)],
+                "facts": [report.to_json() for report in self._health_reports(now)],
             }
         ).encode()
 
-    def _facts(self, now: float) -> Iterator[Fact]:
+    def _health_reports(self, now: float) -> Iterator[HealthReport]:
         """Yield health reports on the job service and lost nodes, for the router's status."""
         if self.jobs_problem is not None:
-            yield Fact("start", why=self.jobs_problem.message)
+            yield HealthReport("start", why=self.jobs_problem.message)
         for name, since in self._lost_nodes.items():
-            yield Fact("node", why=name, age_s=round(now - since, 1))
+            yield HealthReport("node", why=name, age_s=round(now - since, 1))
 
     def on_revived(self, name: str) -> list[Command]:
         """Record that the backend started missing replicas. Logged once per function."""
@@ -268,7 +274,7 @@ class _KnownFunction:
     #: The problems that have already been logged.
     logged_problems: set[str] = field(default_factory=set)
     #: When the function last had a problem.
-    last_trouble: float = 0.0
+    last_problem_at: float = 0.0
     #: Why no replica could start. Cleared once a replica runs.
     no_start: str = ""
     versions: AutoRollback = field(default_factory=AutoRollback)
@@ -299,7 +305,9 @@ class _KnownFunction:
             changes.append("its replicas can join the router now")
         return [LogMessage(f"{function.name}: {change}", function.name) for change in changes]
 
-    def troubled(self, status: FunctionStatus, scaling_problem: str, now: float) -> list[Command]:
+    def log_problems(
+        self, status: FunctionStatus, scaling_problem: str, now: float
+    ) -> list[Command]:
         """Log new problems, and log once when all problems are resolved."""
         function = self.seen
         problems = [problem for problem in (function.problem, scaling_problem) if problem]
@@ -310,8 +318,8 @@ class _KnownFunction:
         if status.crash_loop:
             problems.append(f"crash loop: the process {status.crash_loop.how}")
         if problems:
-            self.last_trouble = now
-        elif self.logged_problems and now - self.last_trouble >= STEADY:
+            self.last_problem_at = now
+        elif self.logged_problems and now - self.last_problem_at >= STEADY:
             self.logged_problems.clear()
             return [LogMessage(f"{function.name}: all problems are resolved", function.name)]
         new_problems = [problem for problem in problems if problem not in self.logged_problems]

@@ -64,7 +64,7 @@ from funker.router.core.state.dispatch_log import Unrecorded
 from funker.router.core.state.liveness import LATE_S
 from funker.router.core.state.open_calls import Phase
 from funker.router.core.stats.call_log import CallLog
-from funker.router.core.stats.health_reports import ReportedFacts
+from funker.router.core.stats.health_reports import JobServiceHealth
 from funker.router.core.stats.outbox import SETTLE_S
 from funker.router.failover import catalogue_cache
 from funker.router.failover.dispatch_log_file import DispatchLogFile
@@ -108,7 +108,7 @@ class RouterServer:
         # The key fingerprints of gateways, and when a gateway last sent a query.
         self._gateways: frozenset[bytes] = frozenset()
         self._gateway_at: float | None = None
-        self._facts = ReportedFacts()
+        self._job_service_health = JobServiceHealth()
         # Pending dispatch log entries and messages, and when the first of them was decided.
         self._pending_dispatches: list[LogDispatch] = []
         self._outbox: list[Send] = []
@@ -389,7 +389,7 @@ class RouterServer:
                 if query.facts:
                     if not self._core.access.may_serve(peer, JOBS):
                         raise Unauthorized("only the job service may send health reports")
-                    self._facts.learn(peer, query.facts, time.monotonic())
+                    self._job_service_health.learn(peer, query.facts, time.monotonic())
                 status = self._status(has_functions=what == "status")
                 if self._core.access.may_serve(peer, JOBS):
                     status.environments = self._reports.environments
@@ -471,8 +471,11 @@ class RouterServer:
             uptime_s=round(now - self._started_at, 1),
             snapshot_age_s=None if reported_at is None else round(now - reported_at, 1),
             gateway_age_s=None if gateway_seen_at is None else round(now - gateway_seen_at, 1),
-            jobs_age_s=self._facts.age_s(now),
-            facts=[*self._reports.facts(now), *self._facts.facts(now)],
+            jobs_age_s=self._job_service_health.age_s(now),
+            facts=[
+                *self._reports.health_reports(now),
+                *self._job_service_health.health_reports(now),
+            ],
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
             functions=functions,
         )

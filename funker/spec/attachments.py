@@ -55,7 +55,7 @@ class Value(BaseModel):
             if first["type"] == "missing":
                 raise SpecError(where, "missing") from exc
             got = json.dumps(first["input"], ensure_ascii=False, default=str)
-            raise SpecError(where, f"{_problem(first)}, got {got}") from exc
+            raise SpecError(where, f"{_describe_error(first)}, got {got}") from exc
 
 
 def nearest(name: str, fields: Iterable[str], aliases: Mapping[str, str] = {}) -> str:
@@ -67,7 +67,7 @@ def nearest(name: str, fields: Iterable[str], aliases: Mapping[str, str] = {}) -
     return f"The settings are {', '.join(names)}."
 
 
-def _problem(error: Mapping[str, Any]) -> str:
+def _describe_error(error: Mapping[str, Any]) -> str:
     kind = str(error["type"])
     if kind == "literal_error":
         return f"expected {error['ctx']['expected']}"

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from funker.protocol.status import Fact, RouterStatus
+from funker.protocol.status import HealthReport, RouterStatus
 from funker.telemetry.function_conditions import STOPPED_S, one_line
 
 
-class Problem(NamedTuple):
+class ControllerCondition(NamedTuple):
     """A failure of a controller component. The field names are JSON keys."""
 
     #: `router`, `reconciler`, `gateway`, `jobs`, `store` or `node`.
@@ -30,12 +30,14 @@ class Problem(NamedTuple):
         return self._asdict()
 
 
-def silent_router(reason: str) -> Problem:
+def silent_router(reason: str) -> ControllerCondition:
     remedy = "`funker up` restarts it, or reports what is wrong"
-    return Problem("router", f"the controller isn't responding: {one_line(reason)}", remedy)
+    return ControllerCondition(
+        "router", f"the controller isn't responding: {one_line(reason)}", remedy
+    )
 
 
-def problems(status: RouterStatus) -> list[Problem]:
+def diagnose_controller(status: RouterStatus) -> list[ControllerCondition]:
     """Return the controller's conditions, based on the router's status."""
     conditions = [
         *_silence("reconciler", status.snapshot_age_s, status),
@@ -64,27 +66,29 @@ _SILENT: Mapping[str, tuple[str, str]] = {
 }
 
 
-def _silence(component: str, age_s: float | None, status: RouterStatus) -> Iterator[Problem]:
+def _silence(
+    component: str, age_s: float | None, status: RouterStatus
+) -> Iterator[ControllerCondition]:
     """Yield a condition if the component hasn't reported for `DOWN_THRESHOLD_S`.
 
     `age_s` is the age of its last report, or None if it hasn't reported since the router started.
     """
     silent_s = status.uptime_s if age_s is None else age_s
     if silent_s > STOPPED_S:
-        yield Problem(component, *_SILENT[component], silent_s)
+        yield ControllerCondition(component, *_SILENT[component], silent_s)
 
 
-def _about(report: Fact) -> Problem | None:
+def _about(report: HealthReport) -> ControllerCondition | None:
     reason = one_line(report.why)
     if report.kind == "start":
-        return Problem("jobs", f"the job service can't start: {reason}", "see its log")
+        return ControllerCondition("jobs", f"the job service can't start: {reason}", "see its log")
     if report.kind == "store" and report.age_s >= STOPPED_S:
         remedy = "check the disk or the database that stores the jobs"
-        return Problem(
+        return ControllerCondition(
             "store", f"jobs aren't stored, and don't run: {reason}", remedy, report.age_s
         )
     if report.kind == "node" and report.age_s >= STOPPED_S:
         message = f"the node {reason} is down, and its replicas don't count"
         remedy = f"start it, or remove it: `docker node rm {reason}`"
-        return Problem("node", message, remedy, report.age_s)
+        return ControllerCondition("node", message, remedy, report.age_s)
     return None

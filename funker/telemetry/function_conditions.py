@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 
-from funker.protocol.status import NO_START, Fact, FunctionStatus
+from funker.protocol.status import NO_START, FunctionStatus, HealthReport
 from funker.telemetry.latency_regression import FEWEST, QUEUE, UNKNOWN, Latency, is_failing, is_over
 from funker.telemetry.rollups import START
 
@@ -35,7 +35,7 @@ _LIMITS = {
 }
 
 
-class Trouble(NamedTuple):
+class Condition(NamedTuple):
     """One condition of a function. The field names and the values of `kind` appear in JSON."""
 
     #: One of `LEVELS`.
@@ -73,15 +73,15 @@ class Trouble(NamedTuple):
         return self._asdict()
 
 
-def troubles(
+def diagnose_functions(
     functions: Mapping[str, FunctionStatus],
     latencies: Mapping[str, Latency] = {},
     dead_jobs: Mapping[str, int] = {},
-    facts: Iterable[Fact] = (),
+    reports: Iterable[HealthReport] = (),
     awaiting: Mapping[str, int] = {},
-) -> dict[str, list[Trouble]]:
+) -> dict[str, list[Condition]]:
     """Return the conditions of each function, worst first."""
-    facts = [report for report in facts if report.function and report.age_s >= STOPPED_S]
+    reports = [report for report in reports if report.function and report.age_s >= STOPPED_S]
     failing = {
         name: state
         for name, state in functions.items()
@@ -98,7 +98,7 @@ def troubles(
             *_about_start(state),
             *_about_circle(name, state),
             *_about_errors(name, state, latency, failing),
-            *_about_stopped(report for report in facts if report.function == name),
+            *_about_stopped(report for report in reports if report.function == name),
             *_about_jobs(dead_jobs.get(name, 0)),
             *_about_waiting(state),
             *(
@@ -110,10 +110,10 @@ def troubles(
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
         by_function[name] = function_conditions or [*_about_rest(state)]
         if state.rolled_back:
-            by_function[name].append(Trouble("note", "rollback", one_line(state.rolled_back)))
+            by_function[name].append(Condition("note", "rollback", one_line(state.rolled_back)))
         if waiting_jobs := awaiting.get(name):
             jobs = "1 job waits" if waiting_jobs == 1 else f"{waiting_jobs} jobs wait"
-            by_function[name].append(Trouble("note", "answers", f"{jobs} for a signal"))
+            by_function[name].append(Condition("note", "answers", f"{jobs} for a signal"))
     return by_function
 
 
@@ -132,32 +132,32 @@ def one_line(text: str) -> str:
     return " ".join("".join(char if char.isprintable() else " " for char in line).split())
 
 
-def _about_crashes(state: FunctionStatus) -> Iterator[Trouble]:
+def _about_crashes(state: FunctionStatus) -> Iterator[Condition]:
     if state.crash_loop:  # no counts in the message, because it becomes a metric label
         message = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
-        yield Trouble("bad", "crash", message)
+        yield Condition("bad", "crash", message)
 
 
-def _about_start(state: FunctionStatus) -> Iterator[Trouble]:
+def _about_start(state: FunctionStatus) -> Iterator[Condition]:
     if reason := broken(state):
-        yield Trouble("bad", "start", f"Can't start: {one_line(reason)}")
+        yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
 
 
-def _about_circle(name: str, state: FunctionStatus) -> Iterator[Trouble]:
+def _about_circle(name: str, state: FunctionStatus) -> Iterator[Condition]:
     others = [other for other in state.circle if other != name]
     if others:
         names = f"{name} and {others[0]}"
         if more := len(others) - 1:  # not named, because the client may lack permission to see them
             names = f"{name}, {others[0]} and {more} more"
         message = f"{names} wait for each other (deadlock)"
-        yield Trouble("bad", "circle", message, cause=others[0])
+        yield Condition("bad", "circle", message, cause=others[0])
     elif state.circle:
-        yield Trouble("bad", "circle", f"{name} waits for itself (deadlock)")
+        yield Condition("bad", "circle", f"{name} waits for itself (deadlock)")
 
 
 def _about_errors(
     name: str, state: FunctionStatus, latency: Latency, failing: Mapping[str, FunctionStatus]
-) -> Iterator[Trouble]:
+) -> Iterator[Condition]:
     errors = state.recent.errors
     calls = state.recent.calls
     if not errors or broken(state):
@@ -167,21 +167,21 @@ def _about_errors(
     if name not in failing:
         total = f"{calls} call{'' if calls == 1 else 's'}"
         if calls < FEWEST:  # too few calls to diagnose, so only report the counts
-            yield Trouble("note", "errors", f"{errors} of {total} failed{reason}")
+            yield Condition("note", "errors", f"{errors} of {total} failed{reason}")
         elif is_failing(errors, calls):
             last = f"none of the last {state.recent.good}"
-            yield Trouble("note", "errors", f"{errors} of {total} failed, but {last}{reason}")
+            yield Condition("note", "errors", f"{errors} of {total} failed, but {last}{reason}")
         return
     summary = "Every call fails"
     if errors < calls:
         summary = f"{max(1, 100 * errors // calls)} % fail"
     for other in latency.spent:
         if other in failing and other != name and _passes_on(error, other, failing[other]):
-            yield Trouble("bad", "errors", f"{summary} because of {other}", cause=other)
+            yield Condition("bad", "errors", f"{summary} because of {other}", cause=other)
             return
     since = latency.failing_since
     when = f" since version {since}" if since else ""
-    yield Trouble("bad", "errors", f"{summary}{when}{reason}", since=since)
+    yield Condition("bad", "errors", f"{summary}{when}{reason}", since=since)
 
 
 def _is_over(state: FunctionStatus) -> bool:
@@ -195,22 +195,22 @@ def _passes_on(error: str, callee: str, state: FunctionStatus) -> bool:
     return callee in error or bool(callee_error and callee_error in error)
 
 
-def _about_stopped(reports: Iterable[Fact]) -> Iterator[Trouble]:
+def _about_stopped(reports: Iterable[HealthReport]) -> Iterator[Condition]:
     for kind, _, reason, _ in reports:
         if kind == "schedule":
             message = f"Can't run its schedule: {reason}" if reason else "Has missed its schedule"
-            yield Trouble("bad", "schedule", message)
+            yield Condition("bad", "schedule", message)
         elif kind == "due":
             message = "Due jobs don't start"
-            yield Trouble("bad", "due", f"{message}, because {reason}" if reason else message)
+            yield Condition("bad", "due", f"{message}, because {reason}" if reason else message)
 
 
-def _about_jobs(dead: int) -> Iterator[Trouble]:
+def _about_jobs(dead: int) -> Iterator[Condition]:
     if dead:
-        yield Trouble("bad", "jobs", f"{dead} failed job{'' if dead == 1 else 's'}")
+        yield Condition("bad", "jobs", f"{dead} failed job{'' if dead == 1 else 's'}")
 
 
-def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
+def _about_waiting(state: FunctionStatus) -> Iterator[Condition]:
     is_explained = broken(state) or state.circle
     if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
@@ -218,7 +218,7 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Trouble]:
         if is_stopped(state):
             reason = "because the function is stopped"
         waiting = "1 call waits" if state.queued == 1 else f"{state.queued} calls wait"
-        yield Trouble("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
+        yield Condition("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
 
 
 def _mended_at(name: str, latencies: Mapping[str, Latency], callers: tuple[str, ...] = ()) -> float:
@@ -231,17 +231,17 @@ def _mended_at(name: str, latencies: Mapping[str, Latency], callers: tuple[str, 
     return _mended_at(latency.bottleneck, latencies, (*callers, name))
 
 
-def _about_recovery(latency: Latency, at: float) -> Iterator[Trouble]:
+def _about_recovery(latency: Latency, at: float) -> Iterator[Condition]:
     is_own = latency.mended_at == at and not latency.is_slower
     cause = "" if is_own else latency.bottleneck
     reason = f"because of {cause}" if cause else f"in version {latency.slow_version}"
     since = f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
-    yield Trouble(
+    yield Condition(
         "note", "recovering", f"Was slow {reason}. Recovering since {since}", cause, at=at
     )
 
 
-def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[Trouble]:
+def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[Condition]:
     """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
     router_idle_s = now if state.last_call_s is None else state.last_call_s
     idle_s = min(now - (last_at or state.created or 0.0), router_idle_s)
@@ -251,16 +251,16 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[T
     message = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
     if not last_at and state.last_call_s is None:
         message = "Never called" if idle_s < KNOWN_S else "No calls for a week or more"
-    yield Trouble("note", "quiet", message)
+    yield Condition("note", "quiet", message)
 
 
-def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Trouble]:
+def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Condition]:
     bottleneck = latency.bottleneck
     median_ms = latency.median_ms
     baseline_ms = latency.was_ms
     if bottleneck in slow and bottleneck != name and latency.is_slower is not False:
         message = f"Slow because of {bottleneck}"
-        yield Trouble("slow", "slow", message, bottleneck, 0, median_ms, baseline_ms)
+        yield Condition("slow", "slow", message, bottleneck, 0, median_ms, baseline_ms)
     elif latency.is_slower:
         since = latency.slower_since
         when = f" since version {since}" if since else ""
@@ -269,7 +269,7 @@ def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Trou
             START: ", because calls wait for cold starts",
         }
         message = f"Slow{when}{reasons.get(bottleneck, '')}"
-        yield Trouble("slow", "slow", message, "", since, median_ms, baseline_ms)
+        yield Condition("slow", "slow", message, "", since, median_ms, baseline_ms)
 
 
 def is_stopped(state: FunctionStatus) -> bool:
@@ -278,13 +278,13 @@ def is_stopped(state: FunctionStatus) -> bool:
     return state.wanted == 0 and is_fixed
 
 
-def _about_rest(state: FunctionStatus) -> Iterator[Trouble]:
+def _about_rest(state: FunctionStatus) -> Iterator[Condition]:
     if state.running or state.free or state.busy:  # the router may see replicas before the backend
         return
     if state.wanted == 0:
         if is_stopped(state):
-            yield Trouble("note", "stopped", "Stopped. Calls wait until it is scaled up")
+            yield Condition("note", "stopped", "Stopped. Calls wait until it is scaled up")
         else:
-            yield Trouble("note", "asleep", "Asleep. The next call wakes it")
+            yield Condition("note", "asleep", "Asleep. The next call wakes it")
     elif state.wanted and not state.recent.calls:  # with recent calls, it is between two of them
-        yield Trouble("note", "starting", "Starting")
+        yield Condition("note", "starting", "Starting")

@@ -16,7 +16,7 @@ from docker.auth import resolve_repository_name
 from funker.backends.errors import ImageMissing, Removed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.placement import able, hostname, node_state
-from funker.backends.swarm.services.tasks import Task, has_no_image, problem_of, state_of
+from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
 from funker.progress_log import announce
 
@@ -65,7 +65,7 @@ def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label
             tasks = tasks_when(engine, service, have_pulled_or_failed, _CHECK_TIMEOUT_S)
     except Removed:  # by another deploy
         return ""
-    problems = {str(task["NodeID"]): problem_of(task) for task in tasks if has_no_image(task)}
+    problems = {str(task["NodeID"]): error_of(task) for task in tasks if has_no_image(task)}
     if not problems:
         return ""
     names = ", ".join(sorted(unverified[node] for node in problems))
@@ -102,7 +102,7 @@ def pull_on_nodes(
     with running(engine, spec) as service:
         tasks = tasks_when(engine, service, lambda tasks: not still_pulling(tasks), _PULL_TIMEOUT_S)
     problems = dict.fromkeys(still_pulling(tasks), f"no result after {_PULL_TIMEOUT_S:g}s")
-    problems |= {task["NodeID"]: problem_of(task) for task in tasks if state_of(task) == "rejected"}
+    problems |= {task["NodeID"]: error_of(task) for task in tasks if state_of(task) == "rejected"}
     if problems:
         failed = ", ".join(sorted(names.get(node, node) for node in problems))
         raise ImageMissing(

@@ -272,7 +272,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
 def _circle(state: Live) -> str:
     """Describe the deadlock that the function is part of, with a hint. Empty if there is none."""
     message = next(
-        (condition.says for condition in state.troubles if condition.kind == "circle"), ""
+        (condition.says for condition in state.conditions if condition.kind == "circle"), ""
     )
     if not message:
         return ""
@@ -326,7 +326,7 @@ def _warnings(states: Sequence[Live]) -> list[str]:
         state.function.name
         for state in states
         if not state.function.wanted
-        and any(condition.kind == "schedule" for condition in state.troubles)
+        and any(condition.kind == "schedule" for condition in state.conditions)
     ]
     if waiting:
         lines.append(
@@ -380,7 +380,7 @@ def _fields(state: Live) -> dict[str, object]:
         "updated": _iso(function.updated),
         "stack": function.stack,
         "warnings": list(function.warnings),
-        "troubles": [condition.to_json() for condition in state.troubles],
+        "troubles": [condition.to_json() for condition in state.conditions],
         "outdated": state.outdated,
         **function.policies(),
         **{key: live_fields.get(key) for key in (*_COUNTS, *_STATUS_FIELDS)},

@@ -12,8 +12,12 @@ from funker.names.canaries import function_of_canary
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.status import FunctionStatus, RecentCalls, RouterStatus
-from funker.telemetry.controller_conditions import Problem, problems, silent_router
-from funker.telemetry.function_conditions import Trouble, broken, troubles
+from funker.telemetry.controller_conditions import (
+    ControllerCondition,
+    diagnose_controller,
+    silent_router,
+)
+from funker.telemetry.function_conditions import Condition, broken, diagnose_functions
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, Controller
@@ -30,7 +34,7 @@ class Live(NamedTuple):
     #: None if the function isn't registered with the router, or the router is unreachable.
     status: FunctionStatus | None = None
     #: The function's conditions, most severe first.
-    troubles: Sequence[Trouble] = ()
+    conditions: Sequence[Condition] = ()
     #: Whether a rebuild would use a different runtime version.
     outdated: bool = False
     #: Whether the function accepts calls only through a router, and none is reachable.
@@ -52,7 +56,7 @@ class Live(NamedTuple):
     def failed(self) -> str:
         """The message about failed calls, or "" if there are none."""
         return next(
-            (condition.says for condition in self.troubles if condition.kind == "errors"), ""
+            (condition.says for condition in self.conditions if condition.kind == "errors"), ""
         )
 
     @property
@@ -71,7 +75,7 @@ class Live(NamedTuple):
         from funker.spec.canary import share_of
 
         function = self.function
-        notes = [condition.local_message for condition in self.troubles]
+        notes = [condition.local_message for condition in self.conditions]
         if self.cut_off:
             notes = ["unreachable: no router"]
         if weight := share_of(function.labels):
@@ -93,7 +97,7 @@ class Seen(NamedTuple):
     #: None if the router is unreachable.
     status: RouterStatus | None
     #: The controller's conditions.
-    problems: Sequence[Problem]
+    controller_conditions: Sequence[ControllerCondition]
     functions: list[Live]
 
 
@@ -108,7 +112,7 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
         with backend.controller() as controller:
             status = RouterStatus.from_json(controller.query("status"))
             function_conditions = _fetch_conditions(controller, status)
-        controller_conditions = problems(status)
+        controller_conditions = diagnose_controller(status)
     except NoController:
         pass
     except FunkerError as error:  # the command can still list functions
@@ -117,7 +121,7 @@ def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
         controller_conditions = [
             condition for condition in controller_conditions if condition.kind != "jobs"
         ]
-        controller_conditions.append(Problem("jobs", reason.message, reason.hint))
+        controller_conditions.append(ControllerCondition("jobs", reason.message, reason.hint))
     for condition in controller_conditions:
         duration = f" (for {output.age(condition.age_s)})" if condition.age_s else ""
         output.warn(f"{condition.says}{duration}: {condition.remedy}")
@@ -157,8 +161,8 @@ def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]
         if (name := state.function.name) in affected:
             _, pending = affected[name]
             message = "incomplete: not updated" if name in pending else "incomplete environment"
-            condition = Trouble("note", "incomplete", message)
-            marked.append(state._replace(troubles=[*state.troubles, condition]))
+            condition = Condition("note", "incomplete", message)
+            marked.append(state._replace(troubles=[*state.conditions, condition]))
         else:
             marked.append(state)
     return marked
@@ -167,7 +171,7 @@ def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]
 def of(
     functions: Sequence[DeployedFunction],
     status: RouterStatus | None,
-    conditions: Mapping[str, Sequence[Trouble]] | None = None,
+    conditions: Mapping[str, Sequence[Condition]] | None = None,
     runtimes: Mapping[str, str] = {},
 ) -> list[Live]:
     """Return the live state of each function.
@@ -182,7 +186,7 @@ def of(
         states = {
             function.name: _state(function, statuses.get(function.name)) for function in functions
         }
-        conditions = troubles(states, facts=status.facts if status else ())
+        conditions = diagnose_functions(states, reports=status.facts if status else ())
     return [
         Live(
             function,
@@ -209,7 +213,7 @@ def _state(function: DeployedFunction, status: FunctionStatus | None) -> Functio
 
 def _fetch_conditions(
     controller: Controller, status: RouterStatus
-) -> dict[str, list[Trouble]] | None:
+) -> dict[str, list[Condition]] | None:
     """Fetch conditions from the job service, which has the baselines. None if it is unavailable."""
     if JOBS not in status.functions:
         return None
@@ -225,6 +229,6 @@ def _fetch_conditions(
         if state is not None and function["calls"] > state.recent.calls:
             state.recent = state.recent.with_stats(function)
     return {
-        function["name"]: [*map(Trouble.from_json, function["troubles"])]
+        function["name"]: [*map(Condition.from_json, function["troubles"])]
         for function in overview["functions"]
     }

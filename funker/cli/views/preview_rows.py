@@ -23,11 +23,11 @@ def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
             notes = [
                 f"{state.function.name}: {condition.says}"
                 for state in states
-                for condition in state.troubles
+                for condition in state.conditions
                 if condition.level in ("bad", "slow")
             ]
             if any(
-                condition.kind == "incomplete" for state in states for condition in state.troubles
+                condition.kind == "incomplete" for state in states for condition in state.conditions
             ):
                 notes.append("incomplete")
             notes = notes or ["ok" if desired else "asleep"]

@@ -45,7 +45,7 @@ from funker.client.transport.upload import pieces
 from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
 from funker.protocol.key_files import Keys, client_keys
 from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, Served
-from funker.protocol.status import Fact, RouterStatus
+from funker.protocol.status import HealthReport, RouterStatus
 
 #: Minimum interval between two statuses from `statuses`.
 STATUS_S = 1.0
@@ -206,7 +206,7 @@ class LoopTransport:
         )
         return json_value(await self._ask(query))
 
-    async def report_facts(self, facts: Iterable[Fact]) -> None:
+    async def report_facts(self, facts: Iterable[HealthReport]) -> None:
         """Send the job service's health reports to the router. An empty list means healthy."""
         text = json.dumps([report.to_json() for report in facts])
         await self._ask(Query(number=0, what="controller", facts=text))

@@ -9,7 +9,7 @@ from starlette.routing import Route
 from funker.gateway.request.headers import credential_of
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import RouterStatus
-from funker.telemetry.controller_conditions import problems, silent_router
+from funker.telemetry.controller_conditions import diagnose_controller, silent_router
 
 
 async def controller(request: Request) -> Response:
@@ -19,7 +19,7 @@ async def controller(request: Request) -> Response:
         return JSONResponse([], 401)
     try:
         reply = await request.app.state.router.query("controller", credential=credential)
-        conditions = problems(RouterStatus.from_json(reply))
+        conditions = diagnose_controller(RouterStatus.from_json(reply))
     except RouterUnavailable as error:
         conditions = [silent_router(error.message)]
     return JSONResponse([condition.to_json() for condition in conditions])

@@ -29,8 +29,8 @@ from funker.gateway.request.headers import credential_of
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.status import BUCKETS_S, RouterStatus
-from funker.telemetry.controller_conditions import problems
-from funker.telemetry.function_conditions import STOPPED, troubles
+from funker.telemetry.controller_conditions import diagnose_controller
+from funker.telemetry.function_conditions import STOPPED, diagnose_functions
 
 #: One function's entry in the router's reply to the `metrics` query.
 FunctionMetrics = Mapping[str, Any]
@@ -94,7 +94,7 @@ class RouterCollector(Collector):
 
     def _controllers(self) -> Iterator[Metric]:
         status = self._status
-        yield self._problems()
+        yield self._conditions_gauge()
         yield GaugeMetricFamily(
             "funker_router_uptime_seconds", "Time since the router started", value=status.uptime_s
         )
@@ -110,17 +110,17 @@ class RouterCollector(Collector):
                 value=status.snapshot_age_s,
             )
 
-    def _problems(self) -> GaugeMetricFamily:
+    def _conditions_gauge(self) -> GaugeMetricFamily:
         """Build `funker_problem`. Its messages contain no times, which would create new series."""
         gauge = GaugeMetricFamily(
             "funker_problem",
             "1 for each controller component and each function that has stopped",
             labels=["kind", "function", "says"],
         )
-        for condition in problems(self._status):
+        for condition in diagnose_controller(self._status):
             gauge.add_metric([condition.kind, "", condition.says], 1)
-        for function, conditions in troubles(
-            self._status.functions, facts=self._status.facts
+        for function, conditions in diagnose_functions(
+            self._status.functions, reports=self._status.facts
         ).items():
             for function_condition in conditions:
                 if function_condition.kind in STOPPED:

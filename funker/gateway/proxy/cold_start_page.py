@@ -63,7 +63,7 @@ class ColdStartPage(RequestHandler):
 
     def refuse(self, error: Error) -> None:
         name = self._request.target.function
-        error_html = html_pages.problem(name, error.code, hint_for(error, name))
+        error_html = html_pages.error_section(name, error.code, hint_for(error, name))
         self._end(html_pages.AGAIN if error.code in _ASK_AGAIN else error_html.encode())
 
     def on_disconnect(self) -> None:

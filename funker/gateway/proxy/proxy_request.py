@@ -263,19 +263,19 @@ class Exchange(RequestHandler):
         if not self._is_over:
             self.on_body()
 
-    def on_lost(self, *, is_whole: bool, problem: str) -> None:
+    def on_lost(self, *, is_whole: bool, parse_error: str) -> None:
         """Handle a closed upstream connection. `parse_error` is set for a malformed response."""
         if self.is_tunnel:
             self._finish()
         elif not self._framing.is_begun:
             reason = "the server closed the connection without a response"
-            if problem:
-                reason = f"the server's response is not valid HTTP: {problem}"
+            if parse_error:
+                reason = f"the server's response is not valid HTTP: {parse_error}"
             self._fail(ReplicaLost.code, f"{reason}; the request may have run")
         elif is_whole:
             self.on_end()
         else:
-            self._break_off(ReplicaLost.code, problem or "the server's response is incomplete")
+            self._break_off(ReplicaLost.code, parse_error or "the server's response is incomplete")
 
     # Backpressure
 

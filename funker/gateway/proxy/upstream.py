@@ -34,7 +34,7 @@ class UpstreamCallbacks(Protocol):
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None: ...
     def on_chunk(self, data: bytes) -> None: ...
     def on_end(self) -> None: ...
-    def on_lost(self, *, is_whole: bool, problem: str) -> None: ...
+    def on_lost(self, *, is_whole: bool, parse_error: str) -> None: ...
     def on_body(self) -> None: ...
     def flush(self) -> None: ...
 
@@ -59,7 +59,7 @@ class ServerConnection(asyncio.Protocol):
         # re-serialized.
         self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)
         # The parse error, if the response is malformed.
-        self._problem = ""
+        self._parse_error = ""
         self._headers: list[Header] = []
         self._reason = b""
         # Whether the response is complete.
@@ -119,7 +119,7 @@ class ServerConnection(asyncio.Protocol):
                 if rest := data[upgrade.args[0] :]:
                     owner.on_chunk(rest)
             except httptools.HttpParserError as error:
-                self._problem = str(error.__context__ or error)
+                self._parse_error = str(error.__context__ or error)
                 self.transport.abort()
                 return
         if self._is_whole:
@@ -134,8 +134,8 @@ class ServerConnection(asyncio.Protocol):
             # A response without a length is delimited by closing the connection (RFC 9112, 6.3).
             names = {name for name, _ in self._headers}
             is_close_delimited = names.isdisjoint((b"content-length", b"transfer-encoding"))
-            is_complete = is_close_delimited and error is None and not self._problem
-            self.owner.on_lost(is_whole=is_complete, problem=self._problem)
+            is_complete = is_close_delimited and error is None and not self._parse_error
+            self.owner.on_lost(is_whole=is_complete, parse_error=self._parse_error)
 
     def pause_writing(self) -> None:
         self.is_slow = True

@@ -116,7 +116,7 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:
-        page = html_pages.beginning(name) + html_pages.problem(name, error.code, hint)
+        page = html_pages.beginning(name) + html_pages.error_section(name, error.code, hint)
         return text(status, page, headers + html_pages.HEADERS, kind=html_pages.HTML)
     fields = {"error": error.code, "message": error.message, "hint": hint}
     if tracebacks and error.traceback:

@@ -34,7 +34,7 @@ def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
 
 HEADERS = _headers(_RELOAD)
 #: User-facing text by error code.
-_PROBLEMS = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
+_ERROR_MESSAGES = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
 #: Without a previous cold start to compare with, the page reports a delay after this long.
 _LONG_S = 30.0
 #: With a previous cold start, the page waits at least this long before it reports a delay.
@@ -75,9 +75,9 @@ def beginning(title: str) -> str:
     )
 
 
-def problem(name: str, code: str, hint: str) -> str:
+def error_section(name: str, code: str, hint: str) -> str:
     """Return the end of a page that shows an error, and hides any cold start message above it."""
-    message = _PROBLEMS.get(code, "This app isn't responding.")
+    message = _ERROR_MESSAGES.get(code, "This app isn't responding.")
     hint_html = re.sub("`(.+?)`", r"<code>\1</code>", escape(hint))
     return (
         "<style>[role=status] { display: none }</style>"

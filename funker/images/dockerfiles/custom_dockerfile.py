@@ -55,7 +55,7 @@ def finish_dockerfile(
     )
 
 
-def own_image_problem(
+def custom_image_problem(
     config: Mapping[str, Any], runtime: Plan, source: Source
 ) -> tuple[str, str] | None:
     """Return why the image of a user's Dockerfile can't serve calls, and a hint. None if it can.

@@ -19,7 +19,7 @@ from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.telemetry.function_conditions import Trouble, about_quiet, troubles
+from funker.telemetry.function_conditions import Condition, about_quiet, diagnose_functions
 from funker.telemetry.latency_regression import UNKNOWN, Counts, Latency
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, Rollup, quantile_ms
 
@@ -40,7 +40,7 @@ class States(NamedTuple):
 
     at: float = 0.0
     functions: Mapping[str, FunctionStatus] = {}
-    troubles: Mapping[str, list[Trouble]] = {}
+    conditions: Mapping[str, list[Condition]] = {}
     latencies: Mapping[str, Latency] = {}
     #: Median latency in ms for each of the last `SPARKLINE_MINUTES`. None if a minute had no calls.
     lines: Mapping[str, list[float | None]] = {}
@@ -51,7 +51,7 @@ class States(NamedTuple):
     def describe(self, name: str, can_see: Sees) -> dict[str, Any]:
         """Return a function's status as JSON, hiding the functions that the viewer may not see."""
         status = self.functions[name]
-        conditions = self.troubles.get(name, ())
+        conditions = self.conditions.get(name, ())
         recent = status.recent
         environment = self.environments.of(name)
         preview = (
@@ -74,7 +74,7 @@ class States(NamedTuple):
             "line": self.lines.get(name, []),
         }
 
-    def _shown(self, name: str, condition: Trouble, can_see: Sees) -> dict[str, Any]:
+    def _shown(self, name: str, condition: Condition, can_see: Sees) -> dict[str, Any]:
         affects = [*filter(can_see, self.affected.get((name, condition.kind), ()))]
         if condition.cause and not can_see(condition.cause):
             message = condition.says.replace(condition.cause, "another function")
@@ -89,7 +89,7 @@ class States(NamedTuple):
         ]
 
 
-def level(conditions: Collection[Trouble]) -> str:
+def level(conditions: Collection[Condition]) -> str:
     """Return a function's overall level: `bad`, `slow`, `idle` or `ok`."""
     levels = {condition.level for condition in conditions}
     worst = next((candidate for candidate in ("bad", "slow") if candidate in levels), "")
@@ -149,7 +149,9 @@ class FunctionStates:
             name: _with_stored_metrics(function, latencies.get(name, UNKNOWN))
             for name, function in functions.items()
         }
-        conditions = troubles(functions, latencies, self._dead, status.facts, self._awaiting)
+        conditions = diagnose_functions(
+            functions, latencies, self._dead, status.facts, self._awaiting
+        )
         for name, called_at in self._last_calls.items():
             if name in functions:
                 conditions[name] += about_quiet(functions[name], called_at, now)

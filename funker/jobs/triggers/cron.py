@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from funker.jobs.queue.serialize import time_text
 from funker.jobs.queue.store import FINAL, NewJob, Store
-from funker.protocol.status import Fact
+from funker.protocol.status import HealthReport
 from funker.spec import Triggers
 from funker.spec.policies.schedule import Schedule
 
@@ -79,7 +79,7 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
 
 def missed_runs(
     store: Store, functions: Mapping[str, Triggers], stopped: Container[str], now: float
-) -> Iterator[Fact]:
+) -> Iterator[HealthReport]:
     """Yield a report for each schedule that is late, or is blocked by a stopped function.
 
     A run that is only waiting for the previous run to finish isn't late.
@@ -94,9 +94,9 @@ def missed_runs(
         is_running = previous_job is not None and previous_job.state not in FINAL
         late = due_runs(triggers, last=last, now=now - LATE_S, is_running=is_running)
         if is_running and name in stopped:
-            yield Fact("schedule", name, f"{name} is stopped", now - last)
+            yield HealthReport("schedule", name, f"{name} is stopped", now - last)
         elif late:
-            yield Fact("schedule", name, "", now - late[0])
+            yield HealthReport("schedule", name, "", now - late[0])
 
 
 def describe_schedules(

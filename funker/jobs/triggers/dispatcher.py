@@ -32,7 +32,7 @@ from funker.jobs.triggers.events import read_event, subscribers
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call
-from funker.protocol.status import Fact, RouterStatus
+from funker.protocol.status import HealthReport, RouterStatus
 from funker.spec import SpecError, Triggers
 from funker.telemetry.function_conditions import is_stopped
 
@@ -186,7 +186,7 @@ class TriggeredJobs:
             lambda store: describe_schedules(store, functions, time.time())
         )
 
-    def missed(self, store: Store, now: float) -> list[Fact]:
+    def missed(self, store: Store, now: float) -> list[HealthReport]:
         """Return a health report for each schedule that is late or blocked."""
         return [*missed_runs(store, self._functions, self._runner.stopped, now)]
 

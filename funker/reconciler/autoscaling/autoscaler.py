@@ -95,12 +95,15 @@ class Autoscaler:
         if (state := self._states.get(name)) is not None:
             state.on_not_scaled(reason, now)
 
-    def trouble(self, name: str) -> str:
+    def problem(self, name: str) -> str:
         """Return why scaling fails, or why the function is in crash backoff. Empty if neither."""
         state = self._states[name]
         if state.is_scaled and (state.history.resting or state.history.trying):
-            return state.trouble or "its replicas exit before they are ready: retrying with backoff"
-        return state.trouble
+            return (
+                state.scale_error
+                or "its replicas exit before they are ready: retrying with backoff"
+            )
+        return state.scale_error
 
     def hint(self, name: str) -> str:
         """Return a performance hint, or "" if a saturation message already gives one."""
@@ -151,7 +154,7 @@ class _ScaleState:
     #: Deadline for a rollout's first replica. Cleared as soon as a replica works or fails.
     awaits_replica_until: float = 0.0
     #: Why the last scaling operation failed. Empty if it succeeded.
-    trouble: str = ""
+    scale_error: str = ""
     delay: float = 0.0
     retry_at: float = 0.0
     #: The replica count in the last log message. The next three fields describe that message too.
@@ -306,11 +309,11 @@ class _ScaleState:
             self.number = replicas
             self.changed_at = now
             self.reason = self.decision.reason if self.decision else ""
-        self.trouble = ""
+        self.scale_error = ""
         self.delay = 0.0
 
     def on_not_scaled(self, reason: str, now: float) -> None:
-        self.trouble = f"its number of replicas can't be set: {reason}"
+        self.scale_error = f"its number of replicas can't be set: {reason}"
         self.delay = min(max(RETRY, 2 * self.delay), RETRY_MAX)
         self.retry_at = now + self.delay
 

@@ -301,7 +301,7 @@ class Router:
             del self._callers[caller.peer]  # the replica sent a PING before READY
         replica = self._replicas.join(peer, ready, now)
         self.long_polls.changed("status", ready.function)
-        if (problem := _problem(ready)) is None:
+        if (problem := _incompatibility(ready)) is None:
             replica.pool.load_failures.loaded()
         else:
             self._say(peer, Error(code="protocol_error", message=problem))
@@ -480,7 +480,7 @@ class Router:
                 self._calls.on_replica_lost(call, now)
 
 
-def _problem(ready: Ready) -> str | None:
+def _incompatibility(ready: Ready) -> str | None:
     """Return why the replica can't be given calls, or None if it can."""
     if ready.protocol != PROTOCOL:
         return f"this router speaks protocol {PROTOCOL}, not {ready.protocol}"

@@ -24,7 +24,7 @@ from funker.protocol.messages import (
     Ready,
     Result,
 )
-from funker.protocol.status import Fact, RouterStatus
+from funker.protocol.status import HealthReport, RouterStatus
 from tests.integration.router.hub import ROUNDING_S, key_file
 
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -337,8 +337,8 @@ def test_a_replica_with_a_key_of_its_own_takes_calls_from_its_router_alone(
 
 def test_only_the_jobs_process_reports_facts_and_a_key_sees_those_of_its_functions(hub, people):
     shop, all = people("shop", call=["add"]), people("all", call=["*"])
-    facts = [Fact("due", name, age_s=40.0) for name in ("add", "mail")]
-    facts.append(Fact("store", why="the disk is full", age_s=40.0))
+    facts = [HealthReport("due", name, age_s=40.0) for name in ("add", "mail")]
+    facts.append(HealthReport("store", why="the disk is full", age_s=40.0))
     told = json.dumps([each.to_json() for each in facts])
     for liar in (all, hub.guest()):
         liar.send(Query(number=1, what="controller", facts=told))

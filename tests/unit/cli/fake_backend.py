@@ -28,7 +28,7 @@ from funker.spec import FunctionSpec
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
 from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
-from funker.telemetry.function_conditions import troubles
+from funker.telemetry.function_conditions import diagnose_functions
 from funker.testing import Functions
 
 if TYPE_CHECKING:
@@ -310,7 +310,7 @@ class NothingStored:
             told = {"count": 0, "jobs": []}
         if call.function == DASHBOARD_FUNCTION:
             functions = RouterStatus.from_json(self.query("status")).functions
-            states = States(functions=functions, troubles=troubles(functions))
+            states = States(functions=functions, conditions=diagnose_functions(functions))
             told = {"functions": [states.describe(name, lambda _: True) for name in functions]}
         content_type, body = encode_value(told)
         return Result(id=call.id, content_type=content_type, body=body)

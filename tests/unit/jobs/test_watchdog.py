@@ -5,7 +5,7 @@ from __future__ import annotations
 from funker.jobs.queue.store import Due
 from funker.jobs.watchdog import DueJobs, StoreErrors
 from funker.protocol.errors import QueueFull
-from funker.protocol.status import Fact
+from funker.protocol.status import HealthReport
 
 FULL = QueueFull("the disk is full")
 
@@ -13,18 +13,18 @@ FULL = QueueFull("the disk is full")
 def test_errors_count_from_the_first_one_until_the_store_works() -> None:
     now = 0.0
     errors = StoreErrors(lambda: now)
-    assert errors.fact() is None
+    assert errors.health_report() is None
     errors.add(FULL)
     now += 20.0
     errors.add(FULL)
     errors.worked()  # only at other work
     now += 10.0
-    assert errors.fact() == Fact("store", why="the disk is full", age_s=30.0)
+    assert errors.health_report() == HealthReport("store", why="the disk is full", age_s=30.0)
     now += 1.0
     errors.worked()
-    assert errors.fact() is None
+    assert errors.health_report() is None
     errors.add(FULL)
-    assert errors.fact() == Fact("store", why="the disk is full", age_s=0.0)
+    assert errors.health_report() == HealthReport("store", why="the disk is full", age_s=0.0)
 
 
 def test_only_a_job_that_stays_the_next_one_doesn_t_start() -> None:
@@ -39,4 +39,4 @@ def test_only_a_job_that_stays_the_next_one_doesn_t_start() -> None:
     assert ages(20, ("2", "add")) == {"add": 10}
     assert ages(30, ("2", "add"), ("3", "echo")) == {"add": 20, "echo": 0}
     (fact,) = jobs.see([Due("2", "add", 1)], 512, 40)
-    assert fact == Fact("due", "add", "512 others run or wait", 30)
+    assert fact == HealthReport("due", "add", "512 others run or wait", 30)

@@ -18,7 +18,7 @@ from unittest import mock
 import pytest
 import typer
 
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.cli.function_options import FunctionOptions, spread
 from funker.spec import FunctionConfig
@@ -29,7 +29,7 @@ from funker.spec.settings_table import SETTINGS
 
 FILE = Path(__file__).parents[2] / "vectors" / "function_settings.json"
 CASES: list[dict[str, Any]] = json.loads(FILE.read_text("utf-8"))
-SWARM = SwarmFacts(
+SWARM = SwarmContext(
     networks={"funker": "network-0", "shop": "network-1"},
     secrets={"db": "secret-0"},
     configs={"sizes": "config-0"},

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.status import Fact, FunctionStatus
-from funker.telemetry.function_conditions import about_quiet, troubles
+from funker.protocol.status import FunctionStatus, HealthReport
+from funker.telemetry.function_conditions import about_quiet, diagnose_functions
 from funker.telemetry.latency_regression import Counts, Latency, compare_latency, is_failing
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
@@ -22,7 +22,7 @@ def recent(errors: int, calls: int, error: str = "KeyError: 'x'", good: int = 0)
 
 
 def said(status: FunctionStatus, **about: Any) -> tuple[str, str]:
-    found = troubles({"shop": status}, **about)["shop"]
+    found = diagnose_functions({"shop": status}, **about)["shop"]
     return ("; ".join(each.says for each in found), found[0].level if found else "")
 
 
@@ -84,20 +84,22 @@ def test_failed_jobs_are_counted() -> None:
     ("fact", "words"),
     [
         (
-            Fact("schedule", "shop", "shop is stopped", 31.0),
+            HealthReport("schedule", "shop", "shop is stopped", 31.0),
             "Can't run its schedule: shop is stopped",
         ),
-        (Fact("schedule", "shop", "", 31.0), "Has missed its schedule"),
-        (Fact("due", "shop", "", 31.0), "Due jobs don't start"),
+        (HealthReport("schedule", "shop", "", 31.0), "Has missed its schedule"),
+        (HealthReport("due", "shop", "", 31.0), "Due jobs don't start"),
         (
-            Fact("due", "shop", "512 others run", 31.0),
+            HealthReport("due", "shop", "512 others run", 31.0),
             "Due jobs don't start, as 512 others run",
         ),
-        (Fact("due", "shop", "", 26.0), ""),
-        (Fact("due", "price", "", 31.0), ""),
+        (HealthReport("due", "shop", "", 26.0), ""),
+        (HealthReport("due", "price", "", 31.0), ""),
     ],
 )
-def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(fact: Fact, words: str) -> None:
+def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(
+    fact: HealthReport, words: str
+) -> None:
     assert said(state(), facts=[fact]) == (words, "bad" if words else "")
 
 
@@ -147,7 +149,7 @@ def test_causes_are_named_before_what_they_cause() -> None:
         "checkout": Latency(True, spent=spent),
         "report": Latency(False, spent=spent),
     }
-    found = troubles(functions, paces)
+    found = diagnose_functions(functions, paces)
     words = {name: [(each.says, each.cause) for each in its] for name, its in found.items()}
     assert words == {
         "price": [("Slow since version 3", "")],
@@ -198,7 +200,7 @@ def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
         "again": Latency(True, slower_since=4, slow_version=3, mended_at=60),
         "circle": Latency(True, spent={"circle": 80}),
     }
-    found = troubles(dict.fromkeys(paces, state()), paces)
+    found = diagnose_functions(dict.fromkeys(paces, state()), paces)
     assert [(each.level, each.says) for (each,) in found.values()] == [
         ("note", "Was slow in version 3. Recovering since 14:04 UTC"),
         ("note", "Was slow because of price. Recovering since 14:04 UTC"),

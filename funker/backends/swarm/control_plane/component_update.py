@@ -20,7 +20,7 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted
 from funker.backends.swarm.services.service_spec import NANOSECONDS, same
-from funker.backends.swarm.services.tasks import POLL, problem_of
+from funker.backends.swarm.services.tasks import POLL, error_of
 from funker.progress_log import announce
 
 #: Timeout for each replica to be replaced and pass its health check. The image is already pulled.
@@ -78,7 +78,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
                 announce(f"{name}: {state.count_ready(probed)} of {state.expected} replicas up")
         ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
         if len(ended) >= readiness.MAX_ENDS:
-            problem = next(filter(None, map(problem_of, ended)), "")
+            problem = next(filter(None, map(error_of, ended)), "")
             raise readiness.failed(engine, service, "keeps exiting", problem)
         is_complete = state.is_complete(probed)
         if is_complete and readiness.works(engine, service, since=last_progress_at):

@@ -40,7 +40,7 @@ from funker.backends.swarm.services.service_reader import (
     unix_time,
     variables_of,
 )
-from funker.backends.swarm.services.tasks import Task, problem_of, state_of
+from funker.backends.swarm.services.tasks import Task, error_of, state_of
 
 log = logging.getLogger(__name__)
 
@@ -71,7 +71,7 @@ class Wish:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
+class ClusterState:
     """The state of the swarm on which `choose` bases its decision."""
 
     nodes: Sequence[Node]
@@ -105,7 +105,7 @@ def label_node(engine: Engine, specs: Mapping[str, Spec], choice: Wish) -> list[
             _check(jobs, labelled[0], local_node_id)
             _remember(engine, labelled[0])
             return []
-        state = _facts(engine, specs, nodes, local_node_id)
+        state = _read_cluster_state(engine, specs, nodes, local_node_id)
         node = choose(state, choice)
         _check(jobs, node, local_node_id)
         if able({}, [node]) and not state.stores.get(node["ID"]):
@@ -128,7 +128,7 @@ def label_node_unattended(engine: Engine) -> None:
             log.error(error)
 
 
-def choose(state: Facts, choice: Wish) -> Node:
+def choose(state: ClusterState, choice: Wish) -> Node:
     """Choose the node with the store to use, or a node for a new store. Pure."""
     if choice.node:
         return _named(state, choice)
@@ -191,9 +191,9 @@ def why_waiting(
             hint="They run when the node is back. If its disk is lost, start without the old jobs: "
             "`funker up --new-jobs`.",
         )
-    if tasks and state_of(tasks[-1]) == "pending" and problem_of(tasks[-1]):
+    if tasks and state_of(tasks[-1]) == "pending" and error_of(tasks[-1]):
         return ControllerFailed(
-            f"jobs wait, since {service['Spec']['Name']} can't run: {problem_of(tasks[-1])}",
+            f"jobs wait, since {service['Spec']['Name']} can't run: {error_of(tasks[-1])}",
             hint="`funker up` moves it to the node with the jobs.",
         )
     return None
@@ -202,9 +202,9 @@ def why_waiting(
 # -- the state of the swarm ------------------------------------------------------------------
 
 
-def _facts(
+def _read_cluster_state(
     engine: Engine, specs: Mapping[str, Spec], nodes: Sequence[Node], local_node_id: str
-) -> Facts:
+) -> ClusterState:
     before = Services(engine).named(specs["jobs"]["Name"])
     tasks = sorted(
         Services(engine).tasks(before) if before else [], key=lambda task: str(task["CreatedAt"])
@@ -217,7 +217,7 @@ def _facts(
     eligible = (
         _fitting(specs, nodes, "reconciler") or _fitting(specs, nodes, "router") or able({}, nodes)
     )
-    return Facts(
+    return ClusterState(
         nodes=nodes,
         stores=jobs_volumes.look(engine, specs["jobs"], nodes),
         ran=past_nodes,
@@ -265,7 +265,7 @@ def _summary(store: JobsVolume) -> str:
 # -- choosing a node -------------------------------------------------------------------------
 
 
-def _home(state: Facts) -> Node:
+def _home(state: ClusterState) -> Node:
     for node in state.nodes:
         is_saved_node = node["ID"] == state.home or hostname(node) == state.hostname
         # A node that didn't respond may still have the store.
@@ -279,7 +279,7 @@ def _home(state: Facts) -> Node:
     )
 
 
-def _named(state: Facts, choice: Wish) -> Node:
+def _named(state: ClusterState, choice: Wish) -> Node:
     node = next((node for node in state.nodes if choice.node in (node["ID"], hostname(node))), None)
     if node is None:
         names = ", ".join(sorted(map(hostname, state.nodes)))
@@ -294,7 +294,7 @@ def _named(state: Facts, choice: Wish) -> Node:
     return node
 
 
-def _empty(state: Facts) -> Node:
+def _empty(state: ClusterState) -> Node:
     inspected = [node for node in state.fitting if node["ID"] in state.stores]
     empty = [node for node in inspected if state.stores[node["ID"]] is None]
     if empty:

@@ -16,7 +16,7 @@ from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted, variables_of
-from funker.backends.swarm.services.tasks import POLL, Task, TaskWatch, problem_of, state_of
+from funker.backends.swarm.services.tasks import POLL, Task, TaskWatch, error_of, state_of
 from funker.client.jobs import question
 from funker.progress_log import announce
 from funker.protocol.errors import FunkerError
@@ -131,7 +131,7 @@ def all_gateways(engine: Engine) -> None:
             running = sum(state_of(task) == "running" for task in tasks)
             if running >= desired:
                 break
-            problem = next(filter(None, map(problem_of, tasks)), "")
+            problem = next(filter(None, map(error_of, tasks)), "")
             if problem or time.monotonic() > deadline:
                 raise ControllerFailed(
                     f"{running} of {desired} replicas of {service['Spec']['Name']} run: "

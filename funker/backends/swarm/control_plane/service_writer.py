@@ -13,7 +13,7 @@ from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import Service, stack_of
 from funker.backends.swarm.services.service_spec import same
-from funker.backends.swarm.services.tasks import OVER, Task, problem_of, state_of
+from funker.backends.swarm.services.tasks import OVER, Task, error_of, state_of
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
 from funker.progress_log import announce
 
@@ -97,7 +97,7 @@ def check_port(
         return {str(task.get("NodeID")) for task in taken}
     names = {node["ID"]: hostname(node) for node in engine.api.nodes()}
     hostnames = ", ".join(sorted(names.get(task.get("NodeID", ""), "a node") for task in taken))
-    problem = problem_of(taken[0])
+    problem = error_of(taken[0])
     status = (
         "is taken" if any(fragment in problem for fragment in _TAKEN) else f"({problem}) isn't free"
     )
@@ -109,7 +109,7 @@ def check_port(
 
 def _are_settled(tasks: Sequence[Task]) -> bool:
     return bool(tasks) and all(
-        state_of(task) in ("running", *OVER) or problem_of(task) for task in tasks
+        state_of(task) in ("running", *OVER) or error_of(task) for task in tasks
     )
 
 

@@ -13,8 +13,8 @@ from funker.backends.swarm.services.tasks import (
     OVER,
     Task,
     comparable,
+    error_of,
     leaving_tasks,
-    problem_of,
     state_of,
 )
 
@@ -41,10 +41,10 @@ class Progress:
     def scheduling_error(self) -> str:
         """Why an expected replica is unschedulable, or an empty string."""
         tasks = [*self.new, *self.old]
-        stuck = [task for task in tasks if state_of(task) == "pending" and problem_of(task)]
+        stuck = [task for task in tasks if state_of(task) == "pending" and error_of(task)]
         if not stuck or self.stopping or len(tasks) - len(stuck) >= self.expected:
             return ""
-        return problem_of(stuck[0])
+        return error_of(stuck[0])
 
     def count_ready(self, probed: Collection[str]) -> int:
         """Count the running new tasks in `probed`, the IDs that have passed their health check."""

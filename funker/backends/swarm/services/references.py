@@ -16,7 +16,7 @@ from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.network import NETWORK, Network, ensure_network, find_network
 from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
 from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
@@ -34,7 +34,7 @@ class Found:
     """A function spec completed with defaults and its key, and the swarm IDs that it refers to."""
 
     spec: FunctionSpec
-    swarm: SwarmFacts
+    swarm: SwarmContext
     warnings: tuple[str, ...]
 
 
@@ -75,7 +75,7 @@ def find_attachments(
         key = function_keys.label(keys)
         secrets[newest.name] = newest.id
         keyed_spec = with_key(spec, secrets, newest.name)
-    swarm = SwarmFacts(
+    swarm = SwarmContext(
         networks=networks,
         secrets=secrets,
         configs=configs,

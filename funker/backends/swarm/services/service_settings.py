@@ -26,7 +26,7 @@ _NODE = "node.id=="
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SwarmFacts:
+class SwarmContext:
     """What a service spec needs from the swarm: IDs of named resources, and supported features."""
 
     #: Network IDs by name, in the order in which replicas attach to them.
@@ -41,7 +41,7 @@ class SwarmFacts:
     knows_privileges: bool = True
 
 
-def write_container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     """Return the settings of the `ContainerSpec`."""
     container: dict[str, Any] = {}
     if spec.user:
@@ -173,7 +173,7 @@ def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
     return {**fields, "generic_resources": {unit["Kind"]: unit["Value"] for unit in units if unit}}
 
 
-def write_placement(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+def write_placement(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     placement: dict[str, Any] = {}
     constraints = {check_constraint(constraint) for constraint in spec.constraints}
     if swarm.node:

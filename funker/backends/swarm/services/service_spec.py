@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from funker.backends.swarm.services.service_settings import (
-    SwarmFacts,
+    SwarmContext,
     write_container,
     write_placement,
     write_resources,
@@ -66,7 +66,7 @@ RESTART = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
 DNS = {"Options": ["ndots:1"]}
 
 
-def service_spec(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+def service_spec(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     return {
         "Name": spec.name,
         "Labels": labels(spec) | ({KEY_LABEL: swarm.key} if swarm.key else {}),
@@ -84,7 +84,7 @@ def labels(spec: FunctionSpec) -> dict[str, str]:
     return dict(sorted({**spec.labels, **funker_labels}.items()))
 
 
-def task_template(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+def task_template(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     """Return the task template. Any change to it restarts every task."""
     return {
         "ContainerSpec": _container(spec, swarm),
@@ -114,7 +114,7 @@ def _bare(value: Any) -> Any:
 _ENGINES_OWN = {"Runtime", "Isolation", "ForceUpdate", "RollbackConfig", "Monitor", "Healthcheck"}
 
 
-def _container(spec: FunctionSpec, swarm: SwarmFacts) -> dict[str, Any]:
+def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     variables = environment(spec) | IDENTITY | {IMAGE_VARIABLE: spec.image}
     if not swarm.key and (named_environment := own_names_of(spec.labels)):
         variables |= named_environment.variable()
@@ -137,7 +137,7 @@ def _template(value: str) -> str:
     return _BRACES.sub(lambda match: match[1] or TEXT_BRACES, value)
 
 
-def _networks(spec: FunctionSpec, swarm: SwarmFacts) -> list[dict[str, Any]]:
+def _networks(spec: FunctionSpec, swarm: SwarmContext) -> list[dict[str, Any]]:
     aliases = {network.name: sorted(network.aliases) for network in spec.networks}
     attachments = []
     for name, network_id in swarm.networks.items():

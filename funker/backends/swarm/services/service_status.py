@@ -39,7 +39,7 @@ from funker.backends.swarm.services.service_reader import (
     unix_time,
     variables_of,
 )
-from funker.backends.swarm.services.tasks import Task, has_no_image, problem_of, state_of
+from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
 from funker.names.lookup import short
 from funker.spec.labels import KEY_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
@@ -164,7 +164,7 @@ def _task(task: dict[str, Any], name: str, nodes: Mapping[str, str]) -> dict[str
         "state": state_of(task),
         "wanted": task.get("DesiredState"),
         "since": status.get("Timestamp"),
-        "error": problem_of(task),
+        "error": error_of(task),
         "image": (task["Spec"].get("ContainerSpec") or {}).get("Image"),
     }
 

@@ -99,8 +99,8 @@ def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
         newest[_slot(task)] = task
     for task in newest.values():
-        if state_of(task) == "pending" and problem_of(task):
-            return problem_of(task)
+        if state_of(task) == "pending" and error_of(task):
+            return error_of(task)
     error_suffix = _last_end(tasks)
     if dead := dead_slots(spec, tasks):
         verb = "replica has" if dead == 1 else "replicas have"
@@ -130,12 +130,12 @@ def state_of(task: Task) -> str:
     return str((task.get("Status") or {}).get("State") or "")
 
 
-def problem_of(task: Task) -> str:
+def error_of(task: Task) -> str:
     return str((task.get("Status") or {}).get("Err") or "")
 
 
 def has_no_image(task: Task) -> bool:
-    return state_of(task) == "rejected" and "No such image" in problem_of(task)
+    return state_of(task) == "rejected" and "No such image" in error_of(task)
 
 
 def _ended_again(slot: Sequence[Task]) -> list[Task]:
@@ -166,7 +166,7 @@ def _ended_again(slot: Sequence[Task]) -> list[Task]:
 def _last_end(tasks: Sequence[Task]) -> str:
     """Return ": " and the most frequent error of the failed tasks, or an empty string."""
     errors = collections.Counter(
-        problem_of(task) for task in tasks if state_of(task) in _ENDED and problem_of(task)
+        error_of(task) for task in tasks if state_of(task) in _ENDED and error_of(task)
     )
     return f": {errors.most_common(1)[0][0]}" if errors else ""
 
@@ -201,7 +201,7 @@ class TaskWatch:
     _no_node_since: float | None = None
     _refused_since: float | None = None
     #: The last error from a node that couldn't pull the image.
-    _image_problem: str = ""
+    _pull_error: str = ""
 
     def look(self, tasks: Sequence[Task], now: float) -> bool:
         """Record a poll of the tasks, and return whether all slots have been up.
@@ -220,10 +220,10 @@ class TaskWatch:
             if state_of(task) in _UP:
                 self.up.add(int(task.get("Slot") or 0))
             elif state_of(task) in _ENDED and not has_no_image(task):
-                self.ended[task["ID"]] = problem_of(task)
-        if self._image_problem and not self.wanted and not self.up:
+                self.ended[task["ID"]] = error_of(task)
+        if self._pull_error and not self.wanted and not self.up:
             # The autoscaler scales a failing function to zero before the pull timeout expires.
-            problem = self._image_problem
+            problem = self._pull_error
             raise _no_image(self.name, problem, is_of_registry="@" in problem)
         if len(self.up) >= self.wanted:
             return True
@@ -240,19 +240,19 @@ class TaskWatch:
 
     def _judge(self, new: Sequence[Task], now: float, *, makes_room: bool) -> None:
         """Raise if the rollout has failed. Stopping replicas will free resources for new ones."""
-        if pull_errors := [problem_of(task) for task in new if has_no_image(task)]:
+        if pull_errors := [error_of(task) for task in new if has_no_image(task)]:
             if self._refused_since is None:
                 self._refused_since = now
-            self._image_problem = pull_errors[0]
+            self._pull_error = pull_errors[0]
             is_of_registry = "@" in pull_errors[0]
             if now - self._refused_since >= (_PULLING_S if is_of_registry else 0):
                 raise _no_image(self.name, pull_errors[0], is_of_registry=is_of_registry)
-        stuck = [task for task in new if state_of(task) == "pending" and problem_of(task)]
+        stuck = [task for task in new if state_of(task) == "pending" and error_of(task)]
         if stuck and not makes_room:
             if self._no_node_since is None:
                 self._no_node_since = now
             if now - self._no_node_since >= _SCHEDULING_S:
-                raise _no_node(self.name, problem_of(stuck[0]))
+                raise _no_node(self.name, error_of(stuck[0]))
         else:
             self._no_node_since = None
         if len(self.ended) >= _ENDS and not self.up:

@@ -26,7 +26,7 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
-from funker.protocol.status import REPORTED, Fact, FunctionStatus
+from funker.protocol.status import REPORTED, FunctionStatus, HealthReport
 
 #: The next catalogue is overdue this long after the previous one.
 NEXT_S = 5.0
@@ -147,7 +147,7 @@ class Reports:
         #: The status fields that come from the reconciler, by function.
         self.functions: dict[str, dict[str, Any]] = {}
         self.environments: list[Mapping[str, Any]] = []
-        self._facts: list[Fact] = []
+        self._health_reports: list[HealthReport] = []
 
     def learn(self, body: bytes, now: float) -> Catalogue:
         """Apply a SNAPSHOT. If it is invalid, raises `ProtocolError` and changes nothing."""
@@ -158,7 +158,9 @@ class Reports:
             functions = {function: _checked(report) for function, report in reports.items()}
             environments = list(catalogue.get("environments", ()))
             jobs_problem = _unavailable(catalogue.get("jobs_problem"))
-            health_reports = [Fact.from_json(fields) for fields in catalogue.get("facts", ())]
+            health_reports = [
+                HealthReport.from_json(fields) for fields in catalogue.get("facts", ())
+            ]
             parsed_environments = tuple(Environment.from_json(fields) for fields in environments)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"SNAPSHOT: not a catalogue: {error!r}") from None
@@ -173,7 +175,7 @@ class Reports:
         self.at = now
         self.functions = functions
         self.environments = environments
-        self._facts = health_reports
+        self._health_reports = health_reports
         return Catalogue(
             {name: fields["names"] for name, fields in functions.items()},
             unrouted=frozenset(name for name, fields in functions.items() if not fields["routed"]),
@@ -199,9 +201,9 @@ class Reports:
         self.at = None
         return catalogue._replace(is_recalled=True, jobs_problem=None)
 
-    def facts(self, now: float) -> list[Fact]:
+    def health_reports(self, now: float) -> list[HealthReport]:
         """Return the reconciler's health reports, which list the nodes that are down."""
-        return [report.older(now - (self.at or now)) for report in self._facts]
+        return [report.older(now - (self.at or now)) for report in self._health_reports]
 
     def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
         """Fill in the reconciler's fields. `functions` must include all reported functions."""

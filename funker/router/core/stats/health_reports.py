@@ -5,21 +5,21 @@ from __future__ import annotations
 import json
 
 from funker.protocol.errors import ProtocolError
-from funker.protocol.status import Fact
+from funker.protocol.status import HealthReport
 
 #: A process's report is dropped when another process reports and it is older than this.
 GOOD_FOR_S = 30.0
 
 
-class ReportedFacts:
+class JobServiceHealth:
     def __init__(self) -> None:
         # The time and contents of each process's last report.
-        self._reports: dict[bytes, tuple[float, list[Fact]]] = {}
+        self._reports: dict[bytes, tuple[float, list[HealthReport]]] = {}
 
     def learn(self, peer: bytes, text: str, now: float) -> None:
         """Parse and store a report. Raises `ProtocolError` if it is malformed."""
         try:
-            reports = [Fact.from_json(fields) for fields in json.loads(text)]
+            reports = [HealthReport.from_json(fields) for fields in json.loads(text)]
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"QUERY: not a list of health reports: {error!r}") from None
         recent = {
@@ -32,7 +32,7 @@ class ReportedFacts:
         ages = [now - at for at, _ in self._reports.values()]
         return round(min(ages), 1) if ages else None
 
-    def facts(self, now: float) -> list[Fact]:
+    def health_reports(self, now: float) -> list[HealthReport]:
         return [
             report.older(now - at) for at, reports in self._reports.values() for report in reports
         ]

@@ -14,9 +14,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.images.dockerfiles.custom_dockerfile import (
+    custom_image_problem,
     finish_dockerfile,
     here_document_line,
-    own_image_problem,
 )
 from funker.images.dockerfiles.function_dockerfile import plan_function
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, plan_runtime
@@ -260,7 +260,7 @@ def test_an_image_that_cannot_serve_calls_is_detected(
     plan = runtime()
     config = {"Labels": dict(plan.labels), "Entrypoint": list(ENTRYPOINT), "Cmd": None} | changes
 
-    found = own_image_problem(config, plan, source_of([]))
+    found = custom_image_problem(config, plan, source_of([]))
 
     assert found is None if problem is None else found is not None and problem in found[0]
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.images.dockerfiles.custom_dockerfile import own_image_problem
+from funker.images.dockerfiles.custom_dockerfile import custom_image_problem
 from funker.images.dockerfiles.function_dockerfile import context, plan_function
 from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
 from funker.images.errors import SourceError
@@ -120,7 +120,7 @@ def test_the_command_of_a_user_s_dockerfile_is_a_program(tmp_path, files, told, 
     source = read_source(tmp_path, name="f", **told)
     entrypoint = ["/usr/bin/tini", "--", "/usr/bin/funker-replica"]
     config = {"Labels": dict(RUNTIME.labels), "Entrypoint": entrypoint, "Cmd": cmd}
-    found = own_image_problem(config, RUNTIME, source)
+    found = custom_image_problem(config, RUNTIME, source)
     assert (found is None) if problem is None else (found is not None and problem in found[0])
 
 
@@ -183,8 +183,8 @@ def test_a_user_s_dockerfile_with_javascript_has_no_command(tmp_path):
     source = read_source(tmp_path, name="f")
     entrypoint = ["/usr/bin/tini", "--", "/usr/bin/funker-replica"]
     config = {"Labels": dict(NODE.labels), "Entrypoint": entrypoint, "Cmd": None}
-    assert own_image_problem(config, NODE, source) is None
-    problem = own_image_problem({**config, "Cmd": ["x"]}, NODE, source)
+    assert custom_image_problem(config, NODE, source) is None
+    problem = custom_image_problem({**config, "Cmd": ["x"]}, NODE, source)
     assert problem is not None
     assert "would be run, not handler.js" in problem[0]
 

@@ -17,7 +17,7 @@ from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.jobs.triggers.events import Event
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Call
-from funker.protocol.status import Fact, FunctionStatus, RouterStatus
+from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
 from funker.spec import Triggers
 
 #: 15 s before a full minute.
@@ -117,7 +117,7 @@ async def test_simultaneous_events_reach_a_function_deployed_just_before(
 
 
 def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None:
-    def missed(now: float, *stopped: str) -> list[Fact]:
+    def missed(now: float, *stopped: str) -> list[HealthReport]:
         return [*missed_runs(store, MINUTELY, stopped, now)]
 
     assert missed(START, "report") == []
@@ -125,11 +125,13 @@ def test_a_run_that_waits_for_a_stopped_function_is_missed(store: Store) -> None
     assert missed(START + 10, "report") == []
     add_runs(store, MINUTELY, START + 15)
     assert missed(START + 46) == []
-    assert missed(START + 46, "report") == [Fact("schedule", "report", "report is stopped", 31)]
+    assert missed(START + 46, "report") == [
+        HealthReport("schedule", "report", "report is stopped", 31)
+    ]
     assert missed(START + 300) == []  # waits for the run before
     finish(store, START + 301)
     assert missed(START + 76, "report") == []
-    assert missed(START + 115) == [Fact("schedule", "report", "", 40)]
+    assert missed(START + 115) == [HealthReport("schedule", "report", "", 40)]
 
 
 async def test_the_work_of_publishing_is_linear_in_the_events(

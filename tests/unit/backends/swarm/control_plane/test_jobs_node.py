@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import ControllerFailed, JobsOnSeveralNodes, NoNodeFits
-from funker.backends.swarm.control_plane.jobs_node import Facts, Wish, choose, why_waiting
+from funker.backends.swarm.control_plane.jobs_node import ClusterState, Wish, choose, why_waiting
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 
 
@@ -30,9 +30,9 @@ def a_store(name: str, jobs: int, changed: float = 0.0) -> dict[str, JobsVolume]
     return {node: JobsVolume(node=node, jobs=jobs, open=jobs, changed=changed)}
 
 
-def known(stores: dict[str, Any], *ran: str, home: str = "") -> Facts:
+def known(stores: dict[str, Any], *ran: str, home: str = "") -> ClusterState:
     places = [f"id-{name}" for name in ran]
-    return Facts(
+    return ClusterState(
         nodes=NODES,
         stores=stores,
         ran=places,
@@ -82,7 +82,7 @@ def test_the_node_that_had_the_jobs_last_goes_on_with_them() -> None:
     assert choose(known(stores, "two", home="one"), Wish()) is ONE
     away = {"id-two": None}
     assert choose(known(away, home="one"), Wish()) is ONE
-    back = Facts(nodes=NODES, stores=stores, home="its-id-before", hostname="one")
+    back = ClusterState(nodes=NODES, stores=stores, home="its-id-before", hostname="one")
     assert choose(back, Wish()) is ONE
     with pytest.raises(ControllerFailed, match="aren't there"):
         choose(known(EMPTY, home="one"), Wish())

@@ -14,7 +14,7 @@ from funker.backends.swarm.rollout import service_change
 from funker.backends.swarm.rollout.preflight import trial_spec
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services import health_check
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import same, service_spec
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.protocol.messages import Pong
@@ -26,7 +26,7 @@ ID = "sha256:" + "a" * 64
 
 def made(name: str = "add", **fields: Any) -> dict[str, Any]:
     spec = FunctionSpec(name=name, image=ID, replicas=5, **fields)
-    return service_spec(spec, SwarmFacts(networks={"funker": "n0", "shop": "n1"}))
+    return service_spec(spec, SwarmContext(networks={"funker": "n0", "shop": "n1"}))
 
 
 def test_a_trial_is_the_same_version_with_one_replica_and_no_calls() -> None:

@@ -9,7 +9,7 @@ import pytest
 from funker.backends.swarm.services.lint import advise, advise_joining, advise_server
 from funker.backends.swarm.services.references import with_key
 from funker.backends.swarm.services.service_reader import aliases_of, is_routed
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
 from funker.images.plan import LABEL_RUNTIME
@@ -130,7 +130,7 @@ def test_a_deployed_function_gets_the_swarm_s_key(
 def made(**fields: Any) -> dict[str, Any]:
     """Return the service of a function with these settings."""
     spec = FunctionSpec(name="add", image="sha256:" + "a" * 64, **fields)
-    return service_spec(spec, SwarmFacts(networks={"funker": "n0"}))
+    return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
 
 
 def test_services_that_deploy_makes_need_no_advice() -> None:

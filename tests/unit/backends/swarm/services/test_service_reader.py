@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from funker.backends.swarm.services.service_reader import known_settings, spec_of
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.spec import FunctionSpec, ScalePolicy, Secret, SpecError
 
 ID = "sha256:" + "a" * 64
 NETWORKS = {"n0": "funker", "n1": "shop"}
-SWARM = SwarmFacts(
+SWARM = SwarmContext(
     networks={name: identity for identity, name in NETWORKS.items()},
     secrets={"db": "s1", "key": "s2"},
     configs={"settings": "c1"},

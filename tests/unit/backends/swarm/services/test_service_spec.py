@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import same, service_spec
 from funker.client.caller_settings import own_name
 from funker.spec import CallPolicy, Config, FunctionSpec, Mount, Network, ScalePolicy, Secret
@@ -21,8 +21,8 @@ def spec(**fields: Any) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", "image": ID, **fields})
 
 
-def made(swarm: SwarmFacts | None = None, **fields: Any) -> dict[str, Any]:
-    return service_spec(spec(**fields), swarm or SwarmFacts(networks={"funker": "n0"}))
+def made(swarm: SwarmContext | None = None, **fields: Any) -> dict[str, Any]:
+    return service_spec(spec(**fields), swarm or SwarmContext(networks={"funker": "n0"}))
 
 
 def container(service: dict[str, Any]) -> dict[str, Any]:
@@ -51,7 +51,7 @@ def test_replicas_get_their_names_and_their_node() -> None:
         handler="app:run",
         max_body="64m",
         networks=(Network(name="shop", aliases=("prices", "cost")),),
-        swarm=SwarmFacts(networks={"funker": "n0", "shop": "n1"}),
+        swarm=SwarmContext(networks={"funker": "n0", "shop": "n1"}),
     )
     assert container(service)["Env"] == [
         "COLOUR=red",
@@ -97,7 +97,7 @@ def test_without_a_key_replicas_get_the_names_of_their_environment() -> None:
     names = OwnNames("shop", "staging", "-staging", ("cart", "price"))
     networks = {"funker": "n0"}
     alone = container(made(labels=names.label()))
-    routed = container(made(SwarmFacts(networks=networks, key="k"), labels=names.label()))
+    routed = container(made(SwarmContext(networks=networks, key="k"), labels=names.label()))
     (told,) = {*alone["Env"]} - {*routed["Env"]}
     environ = dict([told.split("=", 1)])
     assert [own_name(name, environ) for name in ("price", "mail")] == ["price-staging", "mail"]
@@ -105,7 +105,7 @@ def test_without_a_key_replicas_get_the_names_of_their_environment() -> None:
 
 
 def test_the_order_of_settings_doesn_t_change_the_template() -> None:
-    swarm = SwarmFacts(
+    swarm = SwarmContext(
         networks={"funker": "n0"}, secrets={"a": "1", "b": "2"}, configs={"c": "3", "d": "4"}
     )
     given: dict[str, Any] = {
@@ -124,7 +124,7 @@ def test_the_order_of_settings_doesn_t_change_the_template() -> None:
 
 def test_attachments_and_limits_arrive_as_the_api_spells_them() -> None:
     service = made(
-        swarm=SwarmFacts(networks={"funker": "n0"}, secrets={"db": "s1"}, node="node1"),
+        swarm=SwarmContext(networks={"funker": "n0"}, secrets={"db": "s1"}, node="node1"),
         secrets=(Secret.parse("source=db,target=pw,uid=10001,mode=0400"),),
         mounts=(Mount.parse("type=tmpfs,target=/scratch,tmpfs-size=1m"),),
         limit_cpu=0.5,
@@ -166,7 +166,7 @@ def test_attachments_and_limits_arrive_as_the_api_spells_them() -> None:
 def test_a_function_has_no_privileges_that_its_spec_doesnt_name() -> None:
     privileges = ("User", "CapabilityAdd", "CapabilityDrop", "Privileges", "ReadOnly", "Mounts")
 
-    def given(swarm: SwarmFacts | None = None, **fields: Any) -> dict[str, Any]:
+    def given(swarm: SwarmContext | None = None, **fields: Any) -> dict[str, Any]:
         made_of = container(made(swarm, **fields))
         return {key: made_of[key] for key in privileges if key in made_of}
 
@@ -187,7 +187,7 @@ def test_a_function_has_no_privileges_that_its_spec_doesnt_name() -> None:
     assert added["CapabilityAdd"] == ["CAP_CHOWN", "CAP_NET_RAW"]
     assert "Privileges" not in added
     assert "ReadOnly" not in given(isolation="process", writable=("/srv",))
-    old = SwarmFacts(networks={"funker": "n0"}, knows_privileges=False)
+    old = SwarmContext(networks={"funker": "n0"}, knows_privileges=False)
     assert "Privileges" not in given(old)  # or each deploy would find a difference
     assert "Limits" not in made(limit_pids=0)["TaskTemplate"]["Resources"]
 
@@ -206,7 +206,7 @@ def test_values_that_the_engine_adds_make_no_difference() -> None:
 
 def test_policies_change_no_task_and_isolation_does() -> None:
     def template(**fields: Any) -> Any:
-        return service_spec(spec(**fields), SwarmFacts(networks={"funker": "n0"}))["TaskTemplate"]
+        return service_spec(spec(**fields), SwarmContext(networks={"funker": "n0"}))["TaskTemplate"]
 
     assert template() == template(scale=ScalePolicy(), calls=CallPolicy(retries=3))
     limits = {"nproc": 64, "as": 1 << 30}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.backends.swarm.services.service_status import deployed_function
 from funker.spec import FunctionSpec, ScalePolicy
@@ -12,7 +12,7 @@ from funker.spec import FunctionSpec, ScalePolicy
 
 def service(mode: str = "Replicated", **labels: str) -> dict[str, Any]:
     made = service_spec(
-        FunctionSpec(name="add", image="sha256:1"), SwarmFacts(networks={"funker": "n0"})
+        FunctionSpec(name="add", image="sha256:1"), SwarmContext(networks={"funker": "n0"})
     )
     made["Labels"] |= labels
     made["Mode"] = {mode: made["Mode"]["Replicated"]}
@@ -48,7 +48,7 @@ def test_the_user_s_settings_are_shown_without_those_that_a_deploy_adds() -> Non
         reserve_cpu=0.25,
         constraints=("node.role==worker",),
     )
-    swarm = SwarmFacts(networks={"funker": "n0"}, secrets={"db": "s0", "funker-client-key": "s1"})
+    swarm = SwarmContext(networks={"funker": "n0"}, secrets={"db": "s0", "funker-client-key": "s1"})
     made = {**service(), "Spec": service_spec(spec, swarm)}
     function = deployed_function(made)
     settings = function.spec

@@ -27,7 +27,7 @@ from funker.backends.swarm.rollout import preflight, replica_readiness
 from funker.backends.swarm.rollout.preflight import TRIAL_LABEL
 from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.backends.swarm.services.network import STACK_LABEL
-from funker.backends.swarm.services.service_settings import SwarmFacts
+from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.protocol.messages import Pong
 from funker.spec import FunctionSpec
@@ -41,7 +41,7 @@ LABELS = {STACK_LABEL: "funker"}
 
 def function() -> dict[str, Any]:
     spec = FunctionSpec(name="add", image=IMAGE, replicas=5, env={"KEY": "value"})
-    return service_spec(spec, SwarmFacts(networks={"funker": "n0"}))
+    return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
 
 
 def part(name: str, **more: Any) -> dict[str, Any]:
