@@ -96,7 +96,7 @@ def diagnose_functions(
         function_conditions = [
             *_about_crashes(state),
             *_about_start(state),
-            *_about_circle(name, state),
+            *_check_deadlock(name, state),
             *_about_errors(name, state, latency, failing),
             *_about_stopped(report for report in reports if report.function == name),
             *_about_jobs(dead_jobs.get(name, 0)),
@@ -143,7 +143,7 @@ def _about_start(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
 
 
-def _about_circle(name: str, state: FunctionStatus) -> Iterator[Condition]:
+def _check_deadlock(name: str, state: FunctionStatus) -> Iterator[Condition]:
     others = [other for other in state.circle if other != name]
     if others:
         names = f"{name} and {others[0]}"

@@ -258,7 +258,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
         status.rolled_back,
         _failed(state),
         state.saturated,
-        _circle(state),
+        _deadlock_warning(state),
         status.hint,
         "the runtime is outdated: deploy the function again" if state.outdated else "",
     )
@@ -269,7 +269,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
     return {**item, **live_fields, "warnings": warnings}
 
 
-def _circle(state: Live) -> str:
+def _deadlock_warning(state: Live) -> str:
     """Describe the deadlock that the function is part of, with a hint. Empty if there is none."""
     message = next(
         (condition.says for condition in state.conditions if condition.kind == "circle"), ""
@@ -313,7 +313,7 @@ def _warnings(states: Sequence[Live]) -> list[str]:
             state.saturated,
         )
         lines += [f"{name}: {text}" for text in (*state.function.warnings, *live_warnings) if text]
-        if deadlock := _circle(state):
+        if deadlock := _deadlock_warning(state):
             lines.append(deadlock)
         if state.direct:
             lines.append(

@@ -69,7 +69,7 @@ from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, leases_unsupported
 from funker.router.core.recovery import LOOK_S, Location, Lost, NextStep, Recovery
-from funker.router.core.scheduling.deadlocks import Circles
+from funker.router.core.scheduling.deadlocks import DeadlockDetector
 from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
@@ -165,7 +165,7 @@ class CallStates:
         self._lookup = lookup
         self._scheduler = scheduler
         self._recovery = recovery
-        self._circles = Circles(calls=calls, replicas=replicas)
+        self._deadlocks = DeadlockDetector(calls=calls, replicas=replicas)
         self._callers = callers
         self._replicas = replicas
         self._access = access
@@ -326,7 +326,7 @@ class CallStates:
         self._open[call.id] = call
         call.caller.take(call)
         if call.parent is not None:
-            self._circles.add(call, call.parent)
+            self._deadlocks.add(call, call.parent)
         self._deadlines.set(call.id, call.deadline)
 
     def _admit(self, call: OpenCall, now: float) -> None:
@@ -891,7 +891,7 @@ class CallStates:
     def end_hopeless(self, now: float) -> None:
         """Shed queued calls that can't start before their deadline, and break deadlocks."""
         late = hopeless(self._replicas.pools.values(), now)
-        for call, error in chain(late, self._circles.break_up(now)):
+        for call, error in chain(late, self._deadlocks.break_up(now)):
             self._end(call, error, now)
 
     def on_due(self, id: str, now: float) -> None:
@@ -943,7 +943,7 @@ class CallStates:
         if call.phase is Phase.QUEUED:
             self._scheduler.remove(call)
         if self._open.pop(call.id, None) is not None and call.parent is not None:
-            self._circles.remove(call, call.parent)
+            self._deadlocks.remove(call, call.parent)
         self._deadlines.cancel(call.id)
         call.caller.calls.pop(call.id, None)
         if call.replica is not None and (replica := self._replicas.get(call.replica)) is not None:

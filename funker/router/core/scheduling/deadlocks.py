@@ -70,7 +70,7 @@ class Chains(NamedTuple):
         return list(chain.values())
 
 
-class Circle:
+class Deadlock:
     """A set of functions that have deadlocked, and the state for avoiding a recurrence."""
 
     def __init__(self, pools: set[FunctionPool], chains: Chains) -> None:
@@ -121,7 +121,7 @@ class Circle:
         return pool.queue.pop() if may_pass else None
 
 
-class Circles:
+class DeadlockDetector:
     def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
         self._chains = Chains(calls, defaultdict(dict))
         self._replicas = replicas
@@ -137,16 +137,16 @@ class Circles:
             del self._chains.made[parent]
         if (parent_call := self._chains.calls.get(parent)) is not None:
             pool = self._replicas.pools.get(parent_call.function)
-            if pool is not None and pool.circle is not None:
-                self._replicas.unblocked |= pool.circle.pools
+            if pool is not None and pool.deadlock is not None:
+                self._replicas.unblocked |= pool.deadlock.pools
 
     def break_up(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
         """Yield a queued call to fail for each current deadlock, with its error."""
         for pool in self._replicas.pools.values():
-            if pool.circle is not None:
+            if pool.deadlock is not None:
                 self._replicas.unblocked.add(pool)  # another chain may be the oldest now
-                if now >= pool.circle.ended_at + KEPT_S:
-                    pool.circle = None
+                if now >= pool.deadlock.ended_at + KEPT_S:
+                    pool.deadlock = None
         stuck = self._stuck(now)
         waiting = [call for call in stuck.values() if call.phase is Phase.QUEUED]
         chains = [(call, ancestors) for call in waiting if (ancestors := self._chains.above(call))]
@@ -155,16 +155,16 @@ class Circles:
             for ancestor in ancestors:
                 if ancestor.id in stuck:
                     waits_for[ancestor.function].add(call.function)
-            if (existing := self._replicas.pools[call.function].circle) is not None:
+            if (existing := self._replicas.pools[call.function].deadlock) is not None:
                 # Free slots are reserved for the deadlock's oldest chain.
                 waits_for[call.function] |= {*existing.functions}
-        for functions in _circles(waits_for):
-            deadlock = self._circle(functions)
+        for functions in _find_cycles(waits_for):
+            deadlock = self._deadlock_for(functions)
             if (victim := self._in_the_way(deadlock, stuck)) is not None:
                 deadlock.ended_at = now
                 yield victim, _error(victim, deadlock.functions)
 
-    def _in_the_way(self, deadlock: Circle, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
+    def _in_the_way(self, deadlock: Deadlock, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
         """Return the queued call to fail so that the oldest chain gets a free slot.
 
         Returns None if that chain can proceed, or is waiting for a different deadlock.
@@ -196,17 +196,17 @@ class Circles:
         deadlock.ended[victim] += 1
         return self._chains.down(stuck[victim])[-1]
 
-    def _circle(self, functions: frozenset[str]) -> Circle:
+    def _deadlock_for(self, functions: frozenset[str]) -> Deadlock:
         """Return the `Deadlock` for these functions, merged with earlier ones that overlap."""
         pools = {self._replicas.pools[function] for function in functions}
-        for deadlock in [pool.circle for pool in pools if pool.circle is not None]:
+        for deadlock in [pool.deadlock for pool in pools if pool.deadlock is not None]:
             pools |= deadlock.pools
-        existing = next(iter(pools)).circle
-        if isinstance(existing, Circle) and existing.pools == pools:
+        existing = next(iter(pools)).deadlock
+        if isinstance(existing, Deadlock) and existing.pools == pools:
             return existing
-        deadlock = Circle(pools, self._chains)
+        deadlock = Deadlock(pools, self._chains)
         for pool in pools:
-            pool.circle = deadlock
+            pool.deadlock = deadlock
         return deadlock
 
     def _stuck(self, now: float) -> dict[str, OpenCall]:
@@ -228,8 +228,8 @@ class Circles:
             pool = pools.get(call.function)
             if pool is not None and call.phase in _IN_SLOT:
                 freed = {pool}
-                if pool.circle is not None and pool.circle.oldest is call:
-                    freed = pool.circle.pools  # their other calls are waiting only for this chain
+                if pool.deadlock is not None and pool.deadlock.oldest is call:
+                    freed = pool.deadlock.pools  # their other calls are waiting only for this chain
                 for freed_pool in full & freed:
                     full.remove(freed_pool)
                     waiting += [queued.id for queued in freed_pool.queue.awaited()]
@@ -245,7 +245,7 @@ class Circles:
             replica.orphans or replica.running - self._chains.made.keys() for replica in replicas
         ):
             return False
-        is_held_back = pool.circle is not None or pool.room <= 0
+        is_held_back = pool.deadlock is not None or pool.room <= 0
         return is_held_back or all(len(replica.running) >= replica.slots for replica in replicas)
 
     def _may_be_stuck(self, call: OpenCall, full: set[FunctionPool], now: float) -> bool:
@@ -255,12 +255,12 @@ class Circles:
         if pool is None or pool not in full:
             return False
         threshold_s = STARTING_S if pool.starting else STILL_S
-        if pool.circle is not None and now < pool.circle.ended_at + STILL_S:
+        if pool.deadlock is not None and now < pool.deadlock.ended_at + STILL_S:
             threshold_s = AGAIN_S
         return now >= call.queued_at + threshold_s
 
 
-def _circles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
+def _find_cycles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
     """Return the cycles (strongly connected components) of the wait-for graph."""
     reached = {}
     for function in waits_for:

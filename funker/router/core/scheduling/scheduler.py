@@ -58,7 +58,7 @@ class Scheduler:
             if replica.is_suspect(now):
                 self._replicas.set_aside(replica)  # until its next message
                 continue
-            call = queue.pop() if pool.circle is None else pool.circle.pop(pool, now)
+            call = queue.pop() if pool.deadlock is None else pool.deadlock.pop(pool, now)
             if call is None:
                 return None
             if not call.caller.is_attached(now):
@@ -107,7 +107,7 @@ class Scheduler:
         is_resend = call.message.resend
         call.served_before = pool.queue.served
         try:
-            has_priority = is_resend or (pool.circle is not None and pool.circle.has_made(call))
+            has_priority = is_resend or (pool.deadlock is not None and pool.deadlock.has_made(call))
             pool.queue.push(
                 call.id, call, call.size, returned=has_priority, patient=call.is_patient
             )

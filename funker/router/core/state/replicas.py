@@ -188,7 +188,7 @@ class FunctionPool:
         self.load_failures = LoadFailures()
         self.crashes = CrashHistory()
         #: The recent deadlock that this function is part of, if any.
-        self.circle: WaitCycle | None = None
+        self.deadlock: WaitCycle | None = None
 
     @property
     def starting(self) -> int:
@@ -227,7 +227,7 @@ class FunctionPool:
             failing=failure.message if failure else None,
             crashes=self.crashes.total,
             crash_loop=self.crashes.loop(now),
-            circle=self.circle.functions if self.circle else (),
+            circle=self.deadlock.functions if self.deadlock else (),
         )
 
     @property
@@ -413,8 +413,8 @@ class Replicas:
             pool.inflight -= 1
             if pool.room < inf:
                 self.unblocked.add(pool)
-            if pool.circle is not None:
-                self.unblocked |= pool.circle.pools
+            if pool.deadlock is not None:
+                self.unblocked |= pool.deadlock.pools
 
     def _ran(self, replica: Replica, calls: int) -> None:
         pool = replica.pool
