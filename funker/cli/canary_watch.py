@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backends.models import DeployedFunction
 
-_LOOK_S = 1.0
+_POLL_INTERVAL_S = 1.0
 #: Seconds for which the controller may be unreachable before the command fails. Failover after a
 #: lost node takes 40 s. The controller's decision doesn't depend on this command.
 _SILENCE_S = 90.0
@@ -48,7 +48,7 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
                 except FunkerError:
                     if time.monotonic() > last_seen + _SILENCE_S:
                         raise
-                    time.sleep(_LOOK_S)
+                    time.sleep(_POLL_INTERVAL_S)
                     continue
                 last_seen = time.monotonic()
                 for name, last_line in [*last_lines.items()]:
@@ -62,7 +62,7 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
                     if line != last_line:
                         show(line)
                         last_lines[name] = line
-                time.sleep(_LOOK_S)
+                time.sleep(_POLL_INTERVAL_S)
     except KeyboardInterrupt:
         names = " ".join(map(canary_of, last_lines))
         output.note(f"the canary keeps running; `funker rm {names}` removes the new version")

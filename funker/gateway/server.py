@@ -56,7 +56,7 @@ from funker.util import malloc_trim, process_log
 log = logging.getLogger(__name__)
 
 #: Interval for checking connection timeouts and reporting proxy stats to the router.
-LOOK_S = 1.0
+TICK_INTERVAL_S = 1.0
 #: Allocations between garbage collections. It can be high because requests create few cycles.
 GC_THRESHOLD = 50_000
 
@@ -116,8 +116,8 @@ async def serve(
         refresh_task = asyncio.create_task(refresher.follow())
         while not (should_exit.is_set() or refresh_task.done()) and workers.is_whole():
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(should_exit.wait(), LOOK_S)
-            http.look()
+                await asyncio.wait_for(should_exit.wait(), TICK_INTERVAL_S)
+            http.on_tick()
             leases.report()
         if refresh_task.done():
             cause = refresh_task.exception() or "the connection to the router is closed"

@@ -100,7 +100,7 @@ async def serve(environ: Mapping[str, str]) -> None:
         history.run(),
         retention.run(store_thread, history, retention_policy),
     ]
-    coroutines.append(watchdog.look(store_thread, runner, triggers))
+    coroutines.append(watchdog.run_checks(store_thread, runner, triggers))
     if store.is_shared:
         coroutines.append(runner.listen())
     tasks = [reporting, *(asyncio.create_task(coroutine) for coroutine in coroutines)]

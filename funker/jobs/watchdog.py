@@ -25,7 +25,7 @@ from funker.protocol.status import HealthReport
 #: Interval between health reports to the router.
 REPORT_S = 5.0
 #: Interval between checks of the store. A check that takes longer counts as a store failure.
-LOOK_S = 10.0
+CHECK_INTERVAL_S = 10.0
 #: Timeout for reporting a startup failure before the process exits.
 LAST_REPORT_S = 2.0
 
@@ -48,7 +48,7 @@ class StoreErrors:
 
         Newer errors are kept, because some writes can succeed while others fail, as on a full disk.
         """
-        if self._last is not None and self._clock() > self._last[2] + LOOK_S:
+        if self._last is not None and self._clock() > self._last[2] + CHECK_INTERVAL_S:
             self._last = None
 
     def health_report(self) -> HealthReport | None:
@@ -93,7 +93,7 @@ class StoppedWork:
         #: The time and the findings of the last check.
         self._found: tuple[float, list[HealthReport]] = (0.0, [])
         #: When the check in progress started, or None between checks.
-        self._looking_since: float | None = None
+        self._check_started_at: float | None = None
 
     async def report(self) -> None:
         while not self._router.is_closed:
@@ -114,13 +114,13 @@ class StoppedWork:
         # The other findings depend on the store, so they are stale while it fails.
         if (error := self.store_errors.health_report()) is not None:
             return [error]
-        elapsed_s = time.monotonic() - (self._looking_since or time.monotonic())
-        if elapsed_s > LOOK_S:
+        elapsed_s = time.monotonic() - (self._check_started_at or time.monotonic())
+        if elapsed_s > CHECK_INTERVAL_S:
             return [HealthReport("store", why="the job store is not responding", age_s=elapsed_s)]
         checked_at, reports = self._found
         return [report.older(time.monotonic() - checked_at) for report in reports]
 
-    async def look(
+    async def run_checks(
         self, store_thread: StoreThread, runner: Runner, triggers: TriggeredJobs
     ) -> None:
         """Periodically probe the store, and check for overdue jobs and scheduled runs."""
@@ -131,11 +131,11 @@ class StoppedWork:
             return store.due(now, limit=MAX_CALLS, busy=runner.busy), triggers.missed(store, now)
 
         while True:
-            self._looking_since = time.monotonic()
+            self._check_started_at = time.monotonic()
             with contextlib.suppress(FunkerError):  # already recorded in `store_errors`
                 due, missed = await store_thread.run(find)
                 self.store_errors.worked()
                 now = time.monotonic()
                 self._found = now, [*self._due.see(due, runner.running, now), *missed]
-            self._looking_since = None
-            await asyncio.sleep(LOOK_S)
+            self._check_started_at = None
+            await asyncio.sleep(CHECK_INTERVAL_S)

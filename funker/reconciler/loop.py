@@ -93,11 +93,11 @@ class Reconciler:
         end_canary: EndCanary,
         coming: BeingDeployed = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
-        on_look: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
+        on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
         revert: Revert = lambda _: True,
     ) -> None:
         self._revert = revert
-        self._on_look = on_look
+        self._on_observed = on_observed
         self._fleet = fleet
         self._jobs_problem = jobs_problem
         self._end_canary = end_canary
@@ -120,7 +120,7 @@ class Reconciler:
         #: Wakes `_reconcile_loop` when either of the above changes.
         self._news = asyncio.Event()
         #: Set after each attempt to observe the fleet.
-        self._looked = asyncio.Event()
+        self._observed = asyncio.Event()
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -135,10 +135,10 @@ class Reconciler:
                 await self._run_in(self._watch_thread, self._fleet.wait, POLL)
             except BackendError:  # the next observation logs the engine's error
                 await asyncio.sleep(RETRY)
-            self._looked.clear()
+            self._observed.clear()
             self._changed = True
             self._news.set()
-            await self._looked.wait()
+            await self._observed.wait()
 
     async def _listen(self) -> None:
         """Wake the loop when the router reports queued calls."""
@@ -165,7 +165,7 @@ class Reconciler:
                 self._changed = False
                 earliest_observe_at = now + GAP
                 try:
-                    await self._look()
+                    await self._observe()
                     retry_at = math.inf
                     delay = RETRY
                 except BackendError as error:
@@ -173,7 +173,7 @@ class Reconciler:
                     retry_at = time.monotonic() + delay
                     delay = min(delay * 2, RETRY_MAX)
                 sync_at = time.monotonic() + self._pause()
-                self._looked.set()
+                self._observed.set()
             elif now >= sync_at:
                 await self._ask()
                 sync_at = time.monotonic() + self._pause()
@@ -195,13 +195,13 @@ class Reconciler:
                 await self._news.wait()
         self._news.clear()
 
-    async def _look(self) -> None:
+    async def _observe(self) -> None:
         """Observe all functions and act on the result. Raises `BackendError`."""
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.lose_nodes(self._fleet.lost_nodes(), time.monotonic())
         self._engine.record_success()
-        self._on_look(observed)
+        self._on_observed(observed)
         await self._ask(self._planner.see(observed, time.monotonic()))
 
     async def _ask(self, commands: Sequence[Command] = ()) -> None:

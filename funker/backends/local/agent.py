@@ -65,7 +65,7 @@ class Agent:
                 parent, selectors.EVENT_READ, lambda _: self._on_orphaned(parent)
             )
         actions: dict[str, Callable[[Request], None]] = {
-            "look": self._look,
+            "look": self._reload,
             "http": lambda request: self._listen(str(request["address"])),
             "try": self._begin_trial,
             "end_trial": lambda request: self._supervisor.end_trial(str(request["id"])),
@@ -105,7 +105,7 @@ class Agent:
             timeout_s = self._wakeup() - time.monotonic()
             for key, events in self._selector.select(max(timeout_s, 0.0)):
                 key.data(events)
-            self._look_after()
+            self._reap_children()
         for process in reversed(self._controller):  # the router last: it delivers results
             process.stop()
         self._server.close()
@@ -120,7 +120,7 @@ class Agent:
                     log.error("%s: %s", process.name, error)
                     process.due = time.monotonic() + 1.0
 
-    def _look_after(self) -> None:
+    def _reap_children(self) -> None:
         if self._child_ended or time.monotonic() >= self._supervisor.wakeup():
             self._child_ended = False
             self._supervisor.reap()
@@ -154,7 +154,7 @@ class Agent:
         self.orphaned = True
         self._leave()
 
-    def _look(self, request: Request) -> None:
+    def _reload(self, request: Request) -> None:
         self._supervisor.scan(now=True)
         self._supervisor.retry(str(request["retry"]))
         self._supervisor.carry_out()

@@ -30,7 +30,7 @@ _QUIET_MS = 100
 #: Maximum milliseconds for which changes are collected into one batch.
 _BURST_MS = 1_600
 #: Milliseconds until the initial check, which detects changes made before the watcher started.
-_FIRST_LOOK_MS = 500
+_INITIAL_CHECK_MS = 500
 
 
 class _Edited(NamedTuple):
@@ -155,7 +155,7 @@ def _versions(
         watch_filter=None,  # comparing the sources filters out irrelevant changes
         debounce=_BURST_MS,
         step=_QUIET_MS,
-        rust_timeout=_FIRST_LOOK_MS,
+        rust_timeout=_INITIAL_CHECK_MS,
         yield_on_timeout=True,
         recursive=any(entry.path.is_dir() for entry in watched),
     )

@@ -86,7 +86,7 @@ def list_functions(
     is_table = output_format in (Format.TABLE, Format.WIDE)
     if is_table:
         output.note(f"backend: {backend.name} ({backend.location})")
-    status, problems, states = function_status.look(backend, functions)
+    status, problems, states = function_status.query_status(backend, functions)
     urls = {} if output_format is Format.TABLE else _urls(functions, backend)
     if not is_table:
         controller_fields = {"controller": [problem.to_json() for problem in problems]}
@@ -132,7 +132,7 @@ def inspect(
     items = [backend.inspect(name) for name in names]
     if output_format is not Format.NAME:
         functions = [backend.find(name) for name in names]
-        states = function_status.look(backend, functions).functions
+        states = function_status.query_status(backend, functions).functions
         items = [_merged(*pair) for pair in zip(items, states, strict=True)]
     for name, item in zip(names, items, strict=True):
         for text in advice_lines(item):

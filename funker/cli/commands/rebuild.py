@@ -61,7 +61,7 @@ def _known(session: Session, *, only_outdated: bool) -> list[str]:
     functions = backend.functions()
     if not only_outdated:
         return [function.name for function in functions]
-    states = function_status.look(backend, functions).functions
+    states = function_status.query_status(backend, functions).functions
     without_replicas = {
         state.function.name for state in states if not (state.status and state.status.replicas)
     }

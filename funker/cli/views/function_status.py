@@ -101,7 +101,7 @@ class Seen(NamedTuple):
     functions: list[Live]
 
 
-def look(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
+def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
     """Query the status of the controller and the functions. Prints warnings about problems."""
     from funker.backends.errors import NoController
 

@@ -195,9 +195,9 @@ class _Links:
 
     def resolve(self) -> None:
         """Resolve the name in a thread, because a DNS server may stall for seconds."""
-        threading.Thread(target=self._look_up, daemon=True).start()
+        threading.Thread(target=self._run_lookup, daemon=True).start()
 
-    def _look_up(self) -> None:
+    def _run_lookup(self) -> None:
         name = next(filter(dns.addresses, self._own), self._function)
         address = self._direct.address
         addresses = _addresses(address or name)

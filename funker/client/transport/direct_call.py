@@ -48,9 +48,9 @@ OWN_S = 3.0
 #: Maximum number of candidate stacks derived from a service name.
 STACKS = 3
 #: Initial interval between DNS lookups. It grows with exponential backoff.
-LOOKUP_S = 0.03
+INITIAL_LOOKUP_INTERVAL_S = 0.03
 #: Maximum interval between DNS lookups.
-LOOKUP_MAX_S = 0.25
+MAX_LOOKUP_INTERVAL_S = 0.25
 #: Delay before retrying an address that refused the connection. The replica may still be starting.
 RETRY_S = 0.03
 #: Delay before retrying an address that belongs to another function, or whose replica failed.
@@ -209,7 +209,7 @@ class DirectCall:
         self._cancel_by = NEVER
         self._known = False
         self._lookup_at = now  # NEVER while a lookup is in progress
-        self._lookup_interval = LOOKUP_S
+        self._lookup_interval = INITIAL_LOOKUP_INTERVAL_S
         self._peers: dict[str, _Peer] = {}
         self._avoid: dict[str, float] = {}
         #: Addresses that timed out. Their replicas may just be slow.
@@ -261,7 +261,7 @@ class DirectCall:
         self._known = self._known or bool(addresses)
         self._silent.intersection_update(addresses)
         self._lookup_at = now + self._lookup_interval * (0.75 + 0.5 * self._jitter())
-        self._lookup_interval = min(self._lookup_interval * 1.5, LOOKUP_MAX_S)
+        self._lookup_interval = min(self._lookup_interval * 1.5, MAX_LOOKUP_INTERVAL_S)
         if self.state is not DirectCallState.SEEKING:
             return
         for address in addresses:
@@ -445,7 +445,7 @@ class DirectCall:
             return
         self.state = DirectCallState.SEEKING
         self._address = ""
-        self._lookup_interval = LOOKUP_S
+        self._lookup_interval = INITIAL_LOOKUP_INTERVAL_S
         if self._lookup_at < NEVER:
             self._lookup_at = now
         self._choose(now)

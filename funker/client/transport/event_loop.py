@@ -319,13 +319,13 @@ class LoopWatcher:
         self._on_readable = on_readable
 
     def register(self, socket: zmq.Socket[bytes], _flags: int, /) -> None:
-        self._loop.add_reader(socket, self._look, socket)
-        self._loop.call_soon(self._look, socket)
+        self._loop.add_reader(socket, self._on_event, socket)
+        self._loop.call_soon(self._on_event, socket)
 
     def unregister(self, socket: zmq.Socket[bytes], /) -> None:
         self._loop.remove_reader(socket)
 
-    def _look(self, socket: zmq.Socket[bytes]) -> None:
+    def _on_event(self, socket: zmq.Socket[bytes]) -> None:
         if not socket.closed:
             self._on_readable(socket)
 

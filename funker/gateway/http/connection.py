@@ -62,7 +62,7 @@ class RequestHandler:
     def resume_response(self) -> None:
         """Called when the write buffer has drained."""
 
-    def look(self, now: float) -> None:
+    def on_tick(self, now: float) -> None:
         """Called once a second, to check timeouts."""
 
     def stop(self) -> None:
@@ -215,7 +215,7 @@ class ClientConnection(asyncio.Protocol):
         self._is_half_closed = True
         # A full close looks like a half-close. Only writing tells them apart, by causing a reset.
         self.transport.write(self._requests[0].framing.probe())
-        asyncio.get_running_loop().call_later(PROBE_S, self._look_for_client)
+        asyncio.get_running_loop().call_later(PROBE_S, self._check_reset)
         return True
 
     def connection_lost(self, _: Exception | None) -> None:
@@ -364,26 +364,26 @@ class ClientConnection(asyncio.Protocol):
         if self._handler is not None:
             self._handler.stop()
 
-    def look(self, now: float) -> None:
+    def on_tick(self, now: float) -> None:
         """Check timeouts, and close the connection if the client is disconnected or too slow."""
         if now > self._lingers_until:
             self.transport.abort()
             return
         if self._handler is not None:
-            self._handler.look(now)
+            self._handler.on_tick(now)
         if self._handler is not None and self._handler.is_tunnel:
             return  # WebSockets have no timeouts
         if self._is_half_closed:
-            self._look_for_client()
+            self._check_reset()
         elif self._lingers_until == math.inf and self._refusal is None:
             try:
-                self._reader.look(now, is_reading=self._is_reading)
+                self._reader.check_timeout(now, is_reading=self._is_reading)
             except Refusal as error:
                 self._refuse(error)
-        self._look_at_use(now)
-        self._look_at_unread(now)
+        self._check_idle_timeout(now)
+        self._check_write_timeout(now)
 
-    def _look_for_client(self) -> None:
+    def _check_reset(self) -> None:
         """Abort the connection if the client has sent a TCP reset."""
         if not self.transport.is_closing():
             poll = select.poll()
@@ -391,14 +391,14 @@ class ClientConnection(asyncio.Protocol):
             if poll.poll(0):
                 self.transport.abort()
 
-    def _look_at_use(self, now: float) -> None:
+    def _check_idle_timeout(self, now: float) -> None:
         if self._requests or self._is_used or not self._reader.is_idle:
             self._is_used = False
             self._unused_by = now + KEEP_ALIVE_S
         elif now > self._unused_by:
             self.transport.close()
 
-    def _look_at_unread(self, now: float) -> None:
+    def _check_write_timeout(self, now: float) -> None:
         unsent_bytes = self.transport.get_write_buffer_size()
         if not unsent_bytes or unsent_bytes < self._unread:
             self._send_by = math.inf

@@ -36,18 +36,18 @@ class Listener:
         self._state = ServerState(handler_for, max_connections)
 
     async def listen(self, listener: socket.socket) -> asyncio.Server:
-        self.look()
+        self.on_tick()
         loop = asyncio.get_running_loop()
         return await loop.create_server(
             lambda: ClientConnection(self._state), sock=listener, backlog=BACKLOG
         )
 
-    def look(self) -> None:
+    def on_tick(self) -> None:
         """Update the `Date` header, and check the timeouts of all connections."""
         self._state.date = formatdate(usegmt=True).encode()
         now = time.monotonic()
         for connection in list(self._state.connections):
-            connection.look(now)
+            connection.on_tick(now)
 
     async def close(self, server: asyncio.Server, *, has_others: bool) -> None:
         """Shut down gracefully: finish in-flight requests, then close all connections.

@@ -112,7 +112,7 @@ class RequestReader:
         if self._head_size > 2 * MAX_HEAD:  # `on_headers_complete` counts exactly
             raise self._too_large()
 
-    def look(self, now: float, *, is_reading: bool) -> None:
+    def check_timeout(self, now: float, *, is_reading: bool) -> None:
         """Raise `Refusal` if the client is too slow. Time with reading paused doesn't count."""
         if self.is_idle or self._is_raw:
             return

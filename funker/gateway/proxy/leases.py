@@ -303,7 +303,7 @@ class LeasePool:
                 break
         self._ask()
 
-    def look(self, now: float) -> bool:
+    def on_tick(self, now: float) -> bool:
         """End idle leases that have timed out. Return whether the pool is still in use."""
         # Without a router no lease can be granted, so the existing ones must last through a
         # failover.
@@ -342,7 +342,7 @@ class Leases:
         self.timeout_s = timeout_s
         self._functions: dict[tuple[str, str], LeasePool] = {}
         self._servers: dict[ServerAddress, Server] = {}
-        self._is_looking = False
+        self._is_ticking = False
 
     def of(self, function: str, credential: str) -> LeasePool:
         """Return the pool for a function and credential.
@@ -352,9 +352,9 @@ class Leases:
         key = function, credential
         if (pool := self._functions.get(key)) is None:
             pool = self._functions[key] = LeasePool(self, function, credential)
-            if not self._is_looking:
-                self._is_looking = True
-                asyncio.get_running_loop().call_later(KEPT_S, self._look)
+            if not self._is_ticking:
+                self._is_ticking = True
+                asyncio.get_running_loop().call_later(KEPT_S, self._tick)
         return pool
 
     def server(self, address: ServerAddress) -> Server:
@@ -375,11 +375,11 @@ class Leases:
     def _open(self) -> list[Lease]:
         return [lease for pool in self._functions.values() for lease in pool.open]
 
-    def _look(self) -> None:
+    def _tick(self) -> None:
         now = time.monotonic()
-        self._functions = {key: pool for key, pool in self._functions.items() if pool.look(now)}
+        self._functions = {key: pool for key, pool in self._functions.items() if pool.on_tick(now)}
         if self._functions:
-            asyncio.get_running_loop().call_later(KEPT_S, self._look)
+            asyncio.get_running_loop().call_later(KEPT_S, self._tick)
         else:
-            self._is_looking = False
+            self._is_ticking = False
             self._servers.clear()

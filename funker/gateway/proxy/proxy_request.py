@@ -289,7 +289,7 @@ class Exchange(RequestHandler):
 
     # Timeouts and completion
 
-    def look(self, now: float) -> None:
+    def on_tick(self, now: float) -> None:
         """Check timeouts, and show the cold start page when it is due."""
         if self._connection.is_slow:
             self._extend()  # a slow client doesn't count against the upstream's timeout

@@ -14,7 +14,7 @@ from funker.gateway.http.types import SWITCHING, Header
 #: Timeout for connecting, including authentication to the replica's port forwarder.
 CONNECT_S = 5.0
 #: A connection that has been idle for this long is polled for a close before it is reused.
-LOOK_S = 0.005
+STALE_CHECK_AFTER_S = 0.005
 
 
 class ServerAddress(NamedTuple):
@@ -85,7 +85,7 @@ class ServerConnection(asyncio.Protocol):
 
     def has_news(self) -> bool:
         """Whether the upstream has closed this idle connection, unnoticed by the event loop."""
-        return time.monotonic() >= self.unused_since + LOOK_S and self.is_readable()
+        return time.monotonic() >= self.unused_since + STALE_CHECK_AFTER_S and self.is_readable()
 
     def is_readable(self) -> bool:
         """Whether the socket has data or an EOF that the event loop hasn't read yet."""

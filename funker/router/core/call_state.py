@@ -68,7 +68,7 @@ from funker.router.core.fast_codec import header
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, leases_unsupported
-from funker.router.core.recovery import LOOK_S, Location, Lost, NextStep, Recovery
+from funker.router.core.recovery import RECHECK_INTERVAL_S, Location, Lost, NextStep, Recovery
 from funker.router.core.scheduling.deadlocks import DeadlockDetector
 from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
@@ -346,7 +346,7 @@ class CallStates:
         """Schedule another check of whether the caller's key permits the call."""
         if call.phase is not Phase.RETRYING:
             enter(call, Phase.RETRYING)
-        self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
+        self._deadlines.set(call.id, min(call.deadline, now + RECHECK_INTERVAL_S))
 
     def _on_queued(self, pool: FunctionPool, now: float) -> None:
         if pool.load_failures.last is not None:
@@ -733,7 +733,7 @@ class CallStates:
         enter(call, Phase.RECOVERING)
         call.replica = None
         self._recovery.begin(call, now)
-        self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
+        self._deadlines.set(call.id, min(call.deadline, now + RECHECK_INTERVAL_S))
 
     def _continue_from(self, call: OpenCall, location: Location, now: float) -> None:
         if isinstance(location, Replica):
@@ -743,7 +743,7 @@ class CallStates:
         elif location is NextStep.SAFE_TO_QUEUE:
             self._resume(call, now)
         else:
-            self._deadlines.set(call.id, min(call.deadline, now + LOOK_S))
+            self._deadlines.set(call.id, min(call.deadline, now + RECHECK_INTERVAL_S))
 
     def _adopt(self, call: OpenCall, replica: Replica, now: float) -> None:
         """Treat the call as dispatched to this replica, and query its outcome."""
@@ -899,7 +899,7 @@ class CallStates:
         call = self._open[id]
         match call.phase:
             case Phase.RECOVERING if now < call.deadline:
-                self._continue_from(call, self._recovery.look(call, now), now)
+                self._continue_from(call, self._recovery.recheck(call, now), now)
             case Phase.RETRYING if now < call.deadline:
                 self._resume(call, now)
             case Phase.QUEUED | Phase.RETRYING | Phase.RECOVERING:

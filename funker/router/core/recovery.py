@@ -34,7 +34,7 @@ LEAST_S = 1.5
 #: How long to wait for a missing replica if the function is already at its desired replica count.
 REPLACED_S = 5.0
 #: Interval between checks for a missing replica, a dispatch log being fetched, or pending keys.
-LOOK_S = 0.25
+RECHECK_INTERVAL_S = 0.25
 #: After this long, a replica may have discarded an unclaimed outcome, so its BUSY proves nothing.
 KEPT_S = HOLD_S - 5
 #: How long a caller has to reclaim an outcome that a previous router already forwarded. Short,
@@ -123,7 +123,7 @@ class Recovery:
         self.wait_for(dispatch.peer, call.id)
         return NextStep.WAIT
 
-    def look(self, call: OpenCall, now: float) -> Location:
+    def recheck(self, call: OpenCall, now: float) -> Location:
         """Try again to locate a call whose replica is missing.
 
         The replica may hold the only copy of the outcome but be slow to find this router, for

@@ -30,7 +30,7 @@ MUTE_S = 30.0
 #: Additional delay of a standby for each standby that precedes it.
 HEAD_START_S = 1.0
 #: The most silence that a single probe can account for, however long ago the previous probe was.
-LOOK_S = 0.6
+MAX_SILENCE_PER_PROBE_S = 0.6
 #: The reconciler reports to only one of two active routers. A router steps down if its last
 #: catalogue is older than the other router's by more than this.
 OLDER_S = 6.0
@@ -55,7 +55,7 @@ class Standby:
     """Decides when a standby takes over. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
-        self._looked_at = float("inf")
+        self._probed_at = float("inf")
         # How long no router has replied to a query.
         self._mute_s = 0.0
         # How long no router has accepted a connection.
@@ -66,8 +66,8 @@ class Standby:
 
         `ahead` is the number of standbys that take precedence over this one.
         """
-        elapsed_s = max(0.0, min(now - self._looked_at, LOOK_S))
-        self._looked_at = now
+        elapsed_s = max(0.0, min(now - self._probed_at, MAX_SILENCE_PER_PROBE_S))
+        self._probed_at = now
         self._mute_s += elapsed_s
         self._silent_s += elapsed_s
         if ControlPort.RESPONDING in ports:

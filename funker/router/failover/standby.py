@@ -39,9 +39,9 @@ from funker.router.failover import catalogue_cache
 log = logging.getLogger(__name__)
 
 #: Interval between a standby's probes of the other routers.
-STANDBY_LOOK_S = 0.25
+STANDBY_PROBE_INTERVAL_S = 0.25
 #: Interval between the active router's probes, and between a standby's copies of the catalogue.
-SERVING_LOOK_S = 1.0
+ACTIVE_PROBE_INTERVAL_S = 1.0
 #: TCP connect timeout. The node's kernel responds, so a busy router doesn't cause a timeout.
 _CONNECT_TIMEOUT_S = 0.3
 #: A query without a reply is repeated after this long, because its connection may have broken.
@@ -84,7 +84,7 @@ class OtherRouters:
         self._links: dict[str, _ControlLink] = {}
         self._found: Collection[str] | None = None
 
-    def look(self) -> View:
+    def probe(self) -> View:
         """Probe all routers. The reply to a query may only show up in a later probe."""
         resolved = self._find()
         self._found = self._found if resolved is None else resolved
@@ -172,16 +172,16 @@ def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], boo
     copied_at = float("-inf")
     with Forwarder() as forwarder:
         while not is_stopping():
-            view = others.look()
+            view = others.probe()
             now = time.monotonic()
             if standby.takes_over(view.ports.values(), now, ahead=view.ahead):
                 return True
             forwarder.forward_to(view.serving)
-            if directory and view.serving and now >= copied_at + SERVING_LOOK_S:
+            if directory and view.serving and now >= copied_at + ACTIVE_PROBE_INTERVAL_S:
                 copied_at = now
                 if catalogue := others.catalogue(view.serving):
                     catalogue_cache.keep(Path(directory), catalogue)
-            time.sleep(STANDBY_LOOK_S)
+            time.sleep(STANDBY_PROBE_INTERVAL_S)
     return False
 
 
@@ -194,11 +194,11 @@ def watch_for_rivals(
 
     def watch() -> None:
         while True:
-            active_routers = others.look().active_routers
+            active_routers = others.probe().active_routers
             this = _serving_router(*standing())
             if should_leave(this, [other for other in active_routers if other.epoch != this.epoch]):
                 break
-            time.sleep(SERVING_LOOK_S)
+            time.sleep(ACTIVE_PROBE_INTERVAL_S)
         log.warning("another router is also active, so this one is stepping down")
         step_down()
 

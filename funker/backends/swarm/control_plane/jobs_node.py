@@ -219,7 +219,7 @@ def _read_cluster_state(
     )
     return ClusterState(
         nodes=nodes,
-        stores=jobs_volumes.look(engine, specs["jobs"], nodes),
+        stores=jobs_volumes.inspect_all(engine, specs["jobs"], nodes),
         ran=past_nodes,
         fitting=sorted(eligible, key=lambda node: node["ID"] != local_node_id),
         home=saved_node_id,

@@ -37,7 +37,7 @@ class JobsVolume:
     changed: float = 0.0
 
 
-def look(
+def inspect_all(
     engine: Engine, jobs: Mapping[str, Any], nodes: Sequence[Node]
 ) -> dict[str, JobsVolume | None]:
     """Return the store of each node that responded, by node ID. None if a node has no store."""

@@ -68,7 +68,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
         if status is not None and status.snapshot_age_s is not None:
             return
         for component, watch in watches.items():
-            watch.look(Services(engine).tasks(services[component]), time.monotonic())
+            watch.observe(Services(engine).tasks(services[component]), time.monotonic())
             if len(watch.ended) >= MAX_ENDS:
                 raise failed(engine, services[component], "keeps exiting")
         if time.monotonic() > deadline:

@@ -147,7 +147,7 @@ def has_loaded(engine: Engine, service: Service) -> bool:
     ):
         while time.monotonic() < deadline:
             pong = relay.ping(name)
-            watch.look(Services(engine).tasks(service), time.monotonic())
+            watch.observe(Services(engine).tasks(service), time.monotonic())
             if pong.state == "failed":
                 return False
             if pong.state in _LOADED and (not pong.replica or _task_of(pong) in watch.tasks):
@@ -161,7 +161,7 @@ def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
     last_summary = ""
     while True:
         tasks = fetch()
-        done = watch.look(tasks, time.monotonic())
+        done = watch.observe(tasks, time.monotonic())
         if (summary := watch.summary(tasks)) != last_summary:
             last_summary = summary
             announce(summary)
@@ -184,7 +184,7 @@ def _with_relay(
         try:
             with engine.errors():
                 if deadline < math.inf:  # on a retry: a crash fails the deploy even without a relay
-                    watch.look(fetch(), time.monotonic())
+                    watch.observe(fetch(), time.monotonic())
                     _require_no_end(watch, "before it is ready", only_crashes=True)
                 with contextlib.closing(open_relay(engine, service)) as relay:
                     return wait(lambda: relay.ping(name))
@@ -223,7 +223,7 @@ def _wait_for_handler(
     while watch.wanted:
         pong = ping()
         if not is_new(pong) or pong.state == "absent":  # old replicas may reply too
-            watch.look(fetch(), time.monotonic())
+            watch.observe(fetch(), time.monotonic())
             if takes_one_call and watch.has_served:
                 return None
         if is_new(pong):
@@ -270,7 +270,7 @@ def _require_stable(
     while time.monotonic() < stable_at or pong.state not in _LOADED:
         time.sleep(POLL)
         pong = ping()
-        watch.look(fetch(), time.monotonic())
+        watch.observe(fetch(), time.monotonic())
         if pong.crash:
             raise DeployFailed(f"{watch.name} crashes after it is ready: its process {pong.crash}")
         _require_no_end(watch, "after it is ready")
@@ -307,7 +307,7 @@ def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) ->
     while True:
         tasks = fetch()
         now = time.monotonic()
-        watch.look(tasks, now)
+        watch.observe(tasks, now)
         old_tasks = [task for task in tasks if task["ID"] not in watch.tasks]
         old_tasks = [task for task in old_tasks if state_of(task) in ALIVE]
         if all(task.get("DesiredState") not in ("running", "ready") for task in old_tasks):

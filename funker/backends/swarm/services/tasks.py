@@ -203,7 +203,7 @@ class TaskWatch:
     #: The last error from a node that couldn't pull the image.
     _pull_error: str = ""
 
-    def look(self, tasks: Sequence[Task], now: float) -> bool:
+    def observe(self, tasks: Sequence[Task], now: float) -> bool:
         """Record a poll of the tasks, and return whether all slots have been up.
 
         Raises `BackendError` if the remaining slots can no longer be expected to come up.

@@ -66,7 +66,7 @@ if TYPE_CHECKING:
 #: How long a call has to stop before it is abandoned.
 STOP_S = 0.1
 #: Interval between checks of whether to recycle the process, for example for its memory use.
-LOOK_S = 1.0
+RECYCLE_CHECK_INTERVAL_S = 1.0
 #: Uptime after which an exit before any call counts as transient rather than as a broken handler.
 STEADY_S = 1.0
 #: How long a server that is being recycled has to finish its calls while new calls queue. After
@@ -390,8 +390,8 @@ class NoIsolation:
         self._fill_all(events)
         if previous is not None and (previous.is_done or previous.is_hung):
             self._end(previous)
-        if self._replacement.looks_at_memory:
-            self._due = min(self._due, process.loaded_at + LOOK_S)
+        if self._replacement.checks_memory:
+            self._due = min(self._due, process.loaded_at + RECYCLE_CHECK_INTERVAL_S)
 
     def _follow_pause(self, now: float, events: list[Event]) -> None:
         """Begin or end the dispatch pause that `crash_attribution` has planned."""
@@ -501,7 +501,7 @@ class NoIsolation:
             self._replace(current, now, events)
 
     def _replace(self, current: SharedProcess, now: float, events: list[Event]) -> None:
-        checks_memory = self._replacement.looks_at_memory
+        checks_memory = self._replacement.checks_memory
         reason = self._replacement.why(
             calls=current.count,
             memory=linux.memory(current.pid) if checks_memory else 0,
@@ -515,7 +515,7 @@ class NoIsolation:
                 or current.stopped_at < NEVER
                 or current.count >= self._replacement.max_calls > 0
             ):
-                self._due = min(self._due, now + LOOK_S)
+                self._due = min(self._due, now + RECYCLE_CHECK_INTERVAL_S)
             return
         self._replaced_at = now
         self._log.message(f"funker: recycling the process: {reason}\n")

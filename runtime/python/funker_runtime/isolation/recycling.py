@@ -42,7 +42,7 @@ class Replacement:
         self._not_before = 0.0
 
     @property
-    def looks_at_memory(self) -> bool:
+    def checks_memory(self) -> bool:
         return self._max_memory > 0
 
     def failed(self, now: float) -> None:

@@ -13,8 +13,8 @@ from funker.client.transport.direct_call import (
     BUSY_PROBE_S,
     CONNECT_S,
     GRACE_S,
-    LOOKUP_MAX_S,
-    LOOKUP_S,
+    INITIAL_LOOKUP_INTERVAL_S,
+    MAX_LOOKUP_INTERVAL_S,
     NAME_S,
     OWN_S,
     RETRY_S,
@@ -217,8 +217,8 @@ def test_without_an_idle_replica_look_ups_become_less_frequent() -> None:
         calling.resolves(A)
     gaps = [later - sooner for sooner, later in itertools.pairwise(times)]
     assert gaps == sorted(gaps)
-    assert times[0] - 1000.0 == pytest.approx(LOOKUP_S, abs=0.002)
-    assert gaps[-1] == pytest.approx(LOOKUP_MAX_S, abs=0.002)
+    assert times[0] - 1000.0 == pytest.approx(INITIAL_LOOKUP_INTERVAL_S, abs=0.002)
+    assert gaps[-1] == pytest.approx(MAX_LOOKUP_INTERVAL_S, abs=0.002)
 
 
 def test_there_is_one_look_up_at_a_time() -> None:

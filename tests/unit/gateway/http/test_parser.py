@@ -136,11 +136,11 @@ def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
     reader = RequestReader(Notes(), "", 0)
     reader.feed(POST + b"Content-Length: 999999\r\n\r\n", 0)
     reader.feed(bytes(PROGRESS), REQUEST_S)
-    reader.look(2 * REQUEST_S, is_reading=True)
-    reader.look(9 * REQUEST_S, is_reading=False)
+    reader.check_timeout(2 * REQUEST_S, is_reading=True)
+    reader.check_timeout(9 * REQUEST_S, is_reading=False)
     reader.feed(b"a", 10 * REQUEST_S)
     with pytest.raises(Refusal) as refused:
-        reader.look(10 * REQUEST_S + 1, is_reading=True)
+        reader.check_timeout(10 * REQUEST_S + 1, is_reading=True)
     assert refused.value.status == 408
 
 
@@ -162,9 +162,9 @@ def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
     reader = RequestReader(Notes(), "", 0)
     for at, data in arrivals:
         reader.feed(data, at)
-    reader.look(due, is_reading=True)
+    reader.check_timeout(due, is_reading=True)
     with pytest.raises(Refusal, match="stalled"):
-        reader.look(due + 1, is_reading=True)
+        reader.check_timeout(due + 1, is_reading=True)
 
 
 @pytest.mark.parametrize(

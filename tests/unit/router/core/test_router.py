@@ -39,7 +39,7 @@ from funker.router.core.recovery import (
     FORWARDED_OUTCOME_RETENTION_S,
     KEPT_S,
     LEAST_S,
-    LOOK_S,
+    RECHECK_INTERVAL_S,
     RECOVERY_S,
     REPLACED_S,
 )
@@ -705,7 +705,9 @@ def test_a_call_is_lost_sooner_if_its_replica_was_replaced() -> None:
     desk.joins(ONE)
     desk.called(resend=True, routers=BEFORE)
     assert errors(desk.lives(REPLACED_S - 0.01, ANN, pings=[ONE])) == []
-    assert errors(desk.lives(LOOK_S, ANN, pings=[ONE])) == [(ANN, "replica_lost", False)]
+    assert errors(desk.lives(RECHECK_INTERVAL_S, ANN, pings=[ONE])) == [
+        (ANN, "replica_lost", False)
+    ]
 
 
 def test_a_caller_that_asks_again_and_again_waits_no_longer_for_a_replica_that_is_gone() -> None:
@@ -940,7 +942,7 @@ def test_notes_from_before_a_replica_joined_are_read_again() -> None:
     desk.given[ID] = None
     joined_at = desk.now
     desk.joins()
-    desk.lives(LOOK_S, ANN, pings=[ONE])
+    desk.lives(RECHECK_INTERVAL_S, ANN, pings=[ONE])
     assert desk.asked_for_notes_after >= joined_at
 
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from funker.router.core.takeover import (
     HEAD_START_S,
-    LOOK_S,
+    MAX_SILENCE_PER_PROBE_S,
     MUTE_S,
     OLDER_S,
     SILENCE_S,
@@ -77,7 +77,7 @@ def test_time_without_a_processor_proves_nothing() -> None:
     standby = Standby()
     assert not standby.takes_over([ANSWERS], 0)
     assert not standby.takes_over([SILENT], 100), "this router has slept, not the other"
-    assert LOOK_S < SILENCE_S
+    assert MAX_SILENCE_PER_PROBE_S < SILENCE_S
 
 
 def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
@@ -96,7 +96,7 @@ def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
         else:
             yield now, LISTENS
             if chance.random() < 0.05:
-                lost_until = now + chance.uniform(0, SILENCE_S - LOOK_S)
+                lost_until = now + chance.uniform(0, SILENCE_S - MAX_SILENCE_PER_PROBE_S)
 
 
 @given(seed=st.integers(0, 2**32))

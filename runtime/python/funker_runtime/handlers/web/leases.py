@@ -30,7 +30,7 @@ HOST = "127.0.0.1"
 #: a router stops, and restores it once the next router has started.
 LOOKUP_TIMEOUT_S = 15.0
 #: Delay between two lookups.
-LOOKUP_RETRY_S = 0.1
+LOOKUP_RETRY_DELAY_S = 0.1
 
 
 class ServerLeases:
@@ -96,4 +96,4 @@ def _address_for(router: str) -> str:
             except socket.gaierror as error:
                 if time.monotonic() > deadline:
                     raise OSError(f"can't resolve the router's name {host}: {error}") from None
-            time.sleep(LOOKUP_RETRY_S)
+            time.sleep(LOOKUP_RETRY_DELAY_S)

@@ -47,7 +47,7 @@ UPSTREAM = ("http_upstream_url", "upstream_url")
 #: Interval between readiness probes.
 PAUSE_S = 0.01
 #: Timeout of one readiness probe.
-LOOK_S = 5.0
+PROBE_TIMEOUT_S = 5.0
 #: After a connection error, how long to wait to see whether the server has died.
 DYING_S = 0.5
 #: Interval between checks of why the server isn't ready. Each new reason is logged.
@@ -248,7 +248,7 @@ class Server(CompanionProcess):
         from http.client import HTTPConnection, HTTPException  # 20 ms, while the server starts
 
         try:
-            connection = HTTPConnection(HOST, self._port, timeout=LOOK_S)
+            connection = HTTPConnection(HOST, self._port, timeout=PROBE_TIMEOUT_S)
             with contextlib.closing(connection):
                 connection.request("GET", HEALTH)
                 is_ok = connection.getresponse().status < 500
@@ -446,7 +446,7 @@ def _listens(url: str) -> bool:
 
     address = urlsplit(url)
     try:
-        socket.create_connection((address.hostname, address.port or 80), LOOK_S).close()
+        socket.create_connection((address.hostname, address.port or 80), PROBE_TIMEOUT_S).close()
     except OSError:
         return False
     return True

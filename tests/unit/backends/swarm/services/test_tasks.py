@@ -178,25 +178,25 @@ def watch(wanted: int = 2) -> TaskWatch:
 
 def test_a_slot_that_was_up_once_stays_counted_though_its_replica_answered_a_call() -> None:
     watched = watch()
-    assert not watched.look([new("a", "running"), new("b", "starting", slot=2)], now=1)
+    assert not watched.observe([new("a", "running"), new("b", "starting", slot=2)], now=1)
     assert not watched.has_served
-    assert watched.look([new("a", "complete"), new("b", "running", slot=2)], now=2)
+    assert watched.observe([new("a", "complete"), new("b", "running", slot=2)], now=2)
     assert watched.has_served
 
 
 def test_tasks_of_another_version_or_of_long_ago_don_t_count() -> None:
     watched = watch(1)
-    assert not watched.look([new("old", "running", old=True), new("past", "complete")], now=1)
-    assert watched.look([new("new", "running")], now=2)
+    assert not watched.observe([new("old", "running", old=True), new("past", "complete")], now=1)
+    assert watched.observe([new("new", "running")], now=2)
     assert not watched.has_served
 
 
 def test_a_deploy_fails_when_the_scheduler_keeps_finding_no_node() -> None:
     watched = watch(1)
     stuck = new("a", "pending", error="no suitable node (insufficient resources on 1 node)")
-    assert not watched.look([stuck], now=1)
+    assert not watched.observe([stuck], now=1)
     with pytest.raises(NoNodeFits, match="insufficient resources") as caught:
-        watched.look([stuck], now=10)
+        watched.observe([stuck], now=10)
     assert "--reserve-memory" in caught.value.hint
 
 
@@ -205,45 +205,45 @@ def test_a_deploy_waits_for_the_port_of_a_stopping_replica() -> None:
     stuck = new("a", "pending", error="no suitable node (host-mode port already in use on 1 node)")
     before = {**new("b", "running", old=True), "DesiredState": "shutdown"}
     for now in (1, 10):
-        assert not watched.look([stuck, before], now=now)
-    watched.look([stuck], now=11)
+        assert not watched.observe([stuck, before], now=now)
+    watched.observe([stuck], now=11)
     with pytest.raises(NoNodeFits, match="port already in use"):
-        watched.look([stuck], now=20)
+        watched.observe([stuck], now=20)
 
 
 def test_a_missing_local_image_is_an_error_at_once() -> None:
     watched = watch(1)
-    watched.look([new("a", "preparing")], now=1)
+    watched.observe([new("a", "preparing")], now=1)
     with pytest.raises(ImageMissing, match="No such image") as caught:
-        watched.look([new("a", "rejected", error="No such image: sha256:aa")], now=2)
+        watched.observe([new("a", "rejected", error="No such image: sha256:aa")], now=2)
     assert "--registry" in caught.value.hint
 
 
 def test_some_nodes_may_fail_to_pull_an_image_before_another_succeeds() -> None:
     refused = [new(name, "rejected", error="No such image: r/add@sha256:aa") for name in "abcd"]
     watched = watch(1)
-    watched.look([], now=0)
-    assert not watched.look(refused, now=1)
-    assert watched.look([*refused, new("e", "running")], now=3)
+    watched.observe([], now=0)
+    assert not watched.observe(refused, now=1)
+    assert watched.observe([*refused, new("e", "running")], now=3)
     watched = watch(1)
-    watched.look([], now=0)
-    assert not watched.look(refused, now=1)
+    watched.observe([], now=0)
+    assert not watched.observe(refused, now=1)
     with pytest.raises(ImageMissing, match="No such image") as caught:
-        watched.look(refused, now=12)
+        watched.observe(refused, now=12)
     assert "docker login" in caught.value.hint
 
 
 def test_a_deploy_fails_when_replicas_end_again_and_again() -> None:
     watched = watch(1)
-    watched.look([], now=0)
+    watched.observe([], now=0)
     ended = [new(name, "failed", error="task: non-zero exit (1)") for name in "abc"]
     with pytest.raises(DeployFailed, match="non-zero exit"):
-        watched.look(ended, now=1)
+        watched.observe(ended, now=1)
 
 
 def test_a_deploy_fails_when_replicas_take_too_long() -> None:
     watched = watch(2)
     tasks = [new("a", "running"), new("b", "starting", slot=2)]
-    assert not watched.look(tasks, now=1000), "each replica may load for long"
+    assert not watched.observe(tasks, now=1000), "each replica may load for long"
     with pytest.raises(DeployFailed, match="only 1 of 2 replicas"):
-        watched.look(tasks, now=2000)
+        watched.observe(tasks, now=2000)

@@ -102,7 +102,9 @@ CASES: dict[str, Callable[[PretendSwarm], object]] = {
         swarm.engine, IMAGE, {"node-2"}, labels=LABELS
     ),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
-    "funker-jobs-volumes": lambda swarm: jobs_volumes.look(swarm.engine, part("jobs"), NODES),
+    "funker-jobs-volumes": lambda swarm: jobs_volumes.inspect_all(
+        swarm.engine, part("jobs"), NODES
+    ),
     "funker-first-keys": read_first_key,
     "funker-prune": prune,
 }
@@ -207,7 +209,7 @@ def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: PretendSwarm) -> Non
 
 def test_the_jobs_volumes_are_read_on_each_node(swarm: PretendSwarm) -> None:
     swarm.output = '{"jobs": 3, "open": 1, "changed": 5.0}'
-    found = jobs_volumes.look(swarm.engine, part("jobs"), NODES)
+    found = jobs_volumes.inspect_all(swarm.engine, part("jobs"), NODES)
     assert found == {
         node: JobsVolume(node=node, jobs=3, open=1, changed=5.0) for node in ("node-1", "node-2")
     }
