@@ -23,7 +23,10 @@ from funker.spec.route import Address
 
 
 def require_free(
-    spec: FunctionSettings, functions: Iterable[DeployedFunction], *, leaving: Collection[str] = ()
+    spec: FunctionSettings,
+    functions: Iterable[DeployedFunction],
+    *,
+    releasing: Collection[str] = (),
 ) -> None:
     """Raise `AddressTaken` if the spec's address belongs to another function.
 
@@ -36,7 +39,7 @@ def require_free(
         function
         for function in functions
         if _wanted(function.labels) == address
-        and function.name not in leaving
+        and function.name not in releasing
         and (function.name == spec.name or _original(function.name, function.labels) != original)
     ]
     if claimants and (owner := _owner(claimants)).name != spec.name:

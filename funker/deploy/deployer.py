@@ -351,7 +351,7 @@ class Deployer:
                     hint="Choose another `--http-host`.",
                 )
             releasing = {*self.together} - {spec.name}
-            require_free(spec, self._deployed_functions, leaving=releasing)
+            require_free(spec, self._deployed_functions, releasing=releasing)
 
     @functools.cached_property
     def _deployed_functions(self) -> list[DeployedFunction]:

@@ -65,7 +65,7 @@ SLOTS = 4096
 #: Concurrency limit of each of the dashboard's built-in functions. Their calls are short.
 DASHBOARD_SLOTS = 64
 #: Timeout for each phase of a graceful shutdown: draining calls, and releasing the lease.
-GOODBYE_S = 2.0
+SHUTDOWN_TIMEOUT_S = 2.0
 
 
 async def serve(environ: Mapping[str, str]) -> None:
@@ -130,9 +130,9 @@ async def serve(environ: Mapping[str, str]) -> None:
         if task.done():
             task.result()  # raises the task's error
     await history.close()
-    await asyncio.gather(*(service.close(GOODBYE_S) for service in services))
+    await asyncio.gather(*(service.close(SHUTDOWN_TIMEOUT_S) for service in services))
     with contextlib.suppress(FunkerError, TimeoutError):
-        async with asyncio.timeout(GOODBYE_S):
+        async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
             await store_thread.run(Store.release_lease)
     # Exit as if killed: in-flight calls keep running, and the next process collects their outcomes.
     os._exit(0)

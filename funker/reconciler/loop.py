@@ -61,7 +61,7 @@ RETRY = 0.5
 #: Upper bound of that exponential backoff, in seconds.
 RETRY_MAX = 2.0
 #: Graceful shutdown timeout for in-flight calls to `funker.fleet`, in seconds.
-GOODBYE_S = 1.0
+SHUTDOWN_TIMEOUT_S = 1.0
 #: Seconds before retrying a rollback that couldn't start.
 REVERT_RETRY_S = 10.0
 #: Maximum concurrent rollbacks. All of a project's functions may crash for the same reason.
@@ -357,7 +357,7 @@ async def _serve() -> None:
     if running.done():
         running.result()  # raise its error
     log.info("stopping because of a signal")
-    await asyncio.gather(*(service.close(GOODBYE_S) for service in services))
+    await asyncio.gather(*(service.close(SHUTDOWN_TIMEOUT_S) for service in services))
     # Exit immediately: an engine request may take a minute, and a blocked thread can't be
     # interrupted. Nothing is lost, since all state is in the engine.
     os._exit(0)

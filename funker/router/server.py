@@ -87,7 +87,7 @@ DEMAND_S = 0.1
 #: `MAX_SEND_DELAY_S` of its dispatch.
 BATCH_S = 0.1
 #: During graceful shutdown, how long the router keeps forwarding outcomes and returning new calls.
-GOODBYE_S = 0.3
+SHUTDOWN_GRACE_S = 0.3
 #: How long to wait for unsent messages on exit.
 LINGER_MS = 500
 #: Net allocations between garbage collections. High, because calls create no reference cycles, and
@@ -170,7 +170,7 @@ class RouterServer:
         self._log.end_minute(time.time(), is_last=True)
         for outbox in self._log.handovers.values():
             outbox.is_ending = True
-        while time.monotonic() < now + GOODBYE_S:
+        while time.monotonic() < now + SHUTDOWN_GRACE_S:
             self._serve(poller)
         self._context.destroy(linger=LINGER_MS)
 

@@ -267,7 +267,7 @@ class SlotWitness(Witness):
                     self.told_idle.pop(peer, None)
                 case Exit():
                     late = [p for p, at in self.told_idle.items() if self.now - at <= PROBE_S]
-                    booted = self.replica.state is State.LEAVING
+                    booted = self.replica.state is State.DRAINING
                     assert not (booted and late), "some were told idle, and not that it is over"
                     self.exited = True
         return actions

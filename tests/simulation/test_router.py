@@ -34,7 +34,7 @@ from funker.router.core.takeover import (
     ControlPort,
     ServingRouter,
     Standby,
-    should_leave,
+    should_step_down,
 )
 from funker.spec import ScalePolicy
 from funker_runtime import events as served
@@ -312,7 +312,7 @@ class Turns:
             sight = ControlPort.SILENT
         if own is not None and own.alive:
             standings = [ServingRouter(each.epoch, 0.0) for each in others if each]
-            if should_leave(ServingRouter(own.epoch, 0.0), standings):
+            if should_step_down(ServingRouter(own.epoch, 0.0), standings):
                 own.stop()
         elif own is not None:  # the ended process restarts as a standby
             self.routers[place], self._waiting[place] = None, Standby()

@@ -54,7 +54,7 @@ class Agent:
         self.orphaned = False
         self._started_at = time.time()
         self._program = program_version()  # read now, before an upgrade can change the files
-        self._leaving = 0  # number of shutdown requests so far
+        self._shutdown_requests = 0  # number of shutdown requests so far
         self._child_ended = False
         self._selector = selectors.DefaultSelector()
         self._signals = _signal_descriptor()
@@ -97,7 +97,7 @@ class Agent:
 
     def run(self) -> None:
         """Run the event loop until a shutdown is requested and all processes have exited."""
-        while not (self._leaving and not self._supervisor and not self._leftovers):
+        while not (self._shutdown_requests and not self._supervisor and not self._leftovers):
             self._supervisor.scan()
             self._start_controller()
             self._supervisor.carry_out()
@@ -141,18 +141,18 @@ class Agent:
             if signum == signal.SIGCHLD:
                 self._child_ended = True
             else:
-                self._leave()
+                self._shut_down()
 
-    def _leave(self) -> None:
-        self._leaving += 1
+    def _shut_down(self) -> None:
+        self._shutdown_requests += 1
         self._leftovers.terminate()
-        self._supervisor.leave(at_once=self._leaving > 1)
+        self._supervisor.shut_down(at_once=self._shutdown_requests > 1)
 
     def _on_orphaned(self, parent: int) -> None:
         self._selector.unregister(parent)
         os.close(parent)
         self.orphaned = True
-        self._leave()
+        self._shut_down()
 
     def _reload(self, request: Request) -> None:
         self._supervisor.scan(now=True)
@@ -166,7 +166,7 @@ class Agent:
             self._supervisor.begin_trial(str(request["id"]), spec, variables, int(request["pid"]))
 
     def _listen(self, address: str) -> None:
-        if not self._leaving:
+        if not self._shutdown_requests:
             self._gateway.listen(address)
             self._supervisor.serve_http(self._gateway.address)
             if self._caddy is not None:
@@ -178,7 +178,7 @@ class Agent:
             "started": self._started_at,
             "version": self._supervisor.version,
             "program": self._program,
-            "leaving": bool(self._leaving),
+            "leaving": bool(self._shutdown_requests),
             "remote_deploy": os.environ.get("FUNKER_REMOTE_DEPLOY") == "1",
             "children": {process.name: process.pid for process in self._controller},
             # Earlier releases expect `problem`.

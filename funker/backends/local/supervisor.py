@@ -97,7 +97,7 @@ class Supervisor:
         #: Hashes of the snapshots in use.
         self._used: set[str] = set()
         self._next_pruning = 0.0
-        self._leaving = False
+        self._shutting_down = False
         self._limit = STARTS_PER_CORE * (os.cpu_count() or 1)
         self._journal = Journal(state.logs)
         self._cleaner = Cleaner()
@@ -109,9 +109,9 @@ class Supervisor:
     def __len__(self) -> int:
         return len(self._processes)
 
-    def leave(self, *, at_once: bool) -> None:
+    def shut_down(self, *, at_once: bool) -> None:
         """Stop all replicas: gracefully, or with `immediate` by killing them."""
-        self._leaving = True
+        self._shutting_down = True
         self.scan(now=True)
         if at_once:
             for process in self._processes.values():
@@ -143,7 +143,7 @@ class Supervisor:
         self._next_scan = time.monotonic() + SCAN_S
         self._renew_without_dependencies()
         for id, preflight in self._trials.items():
-            if self._leaving or not _is_alive(preflight.owner):
+            if self._shutting_down or not _is_alive(preflight.owner):
                 self.end_trial(id)
         with self._state.errors():
             mtime_ns = self._state.functions.stat().st_mtime_ns
@@ -152,7 +152,7 @@ class Supervisor:
         if now:
             self._edition += 1
         self._seen = mtime_ns
-        stored = {} if self._leaving else self._state.stored()
+        stored = {} if self._shutting_down else self._state.stored()
         # Replicas keep running if this release can't read their function's file.
         records = {name: entry for name, entry in stored.items() if isinstance(entry, Record)}
         for name, record in records.items():
@@ -205,7 +205,7 @@ class Supervisor:
     def begin_trial(
         self, id: str, spec: FunctionSpec, variables: dict[str, str], owner: int
     ) -> None:
-        if self._leaving:
+        if self._shutting_down:
             return
         record = Record(spec=spec, created=0.0, updated=0.0)
         records = {record.revision: record}
@@ -229,7 +229,7 @@ class Supervisor:
         self._trials = {
             id: preflight for id, preflight in self._trials.items() if not preflight.is_gone
         }
-        if not self._leaving:
+        if not self._shutting_down:
             for name in [name for name, function in self._functions.items() if function.is_gone]:
                 del self._functions[name]
                 self._journal.forget(name)

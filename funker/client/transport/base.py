@@ -176,7 +176,7 @@ class BlockingTransport(RouterQueries, Transport):
                 if time.monotonic() >= deadline:
                     return Error(code=timeout_code, message="timed out waiting for a response")
         finally:
-            self._room.leave(key)
+            self._room.unregister(key)
         return waiter.outcome
 
 

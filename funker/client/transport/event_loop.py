@@ -179,7 +179,7 @@ class LoopTransport:
 
         Cancels the waiting coroutine, but not the call. Returns False if the call isn't open here.
         """
-        if not isinstance(waiter := self._room.leave(id), _LoopWaiter):
+        if not isinstance(waiter := self._room.unregister(id), _LoopWaiter):
             return False
         self._on(Left(id))
         return waiter.future.cancel()
@@ -265,7 +265,7 @@ class LoopTransport:
             self._on(event)
             return await waiter.future
         finally:
-            self._room.leave(key)
+            self._room.unregister(key)
 
     def _on(self, source: Event | zmq.Socket[bytes]) -> None:
         """Handle an event, or everything that arrived on a socket."""

@@ -56,7 +56,7 @@ class WaitingRoom:
         self.finish(key, self.closed)
         return self.closed.replace(retry_safe=True)
 
-    def leave(self, key: str | int) -> Waiter | None:
+    def unregister(self, key: str | int) -> Waiter | None:
         """Remove and return a waiter. Returns None if it was already woken."""
         return self._waiters.pop(key, None)
 

@@ -351,7 +351,7 @@ class ClientConnection(asyncio.Protocol):
             self._lingers_until = time.monotonic() + LINGER_S
             self.transport.write_eof()
 
-    def leave(self) -> None:
+    def shutdown(self) -> None:
         """Begin graceful shutdown: close the connection unless a response is in progress.
 
         A WebSocket is closed immediately, since its client can reconnect to another gateway.

@@ -17,7 +17,7 @@ log = logging.getLogger(__name__)
 #: carry `Connection: close` meanwhile, so that clients move to them.
 HANDOVER_S = 1
 #: How long in-flight requests may take to finish on shutdown.
-GOODBYE_S = 8.0
+GRACEFUL_SHUTDOWN_TIMEOUT_S = 8.0
 #: Time for sending error responses to the requests that outlast `GRACEFUL_SHUTDOWN_TIMEOUT_S`.
 STOP_S = 0.25
 #: A sole gateway stops accepting connections this long before `GRACEFUL_SHUTDOWN_TIMEOUT_S` ends,
@@ -59,18 +59,18 @@ class Listener:
         self._state.is_draining = True
         if has_others:
             await asyncio.sleep(HANDOVER_S)
-        deadline = time.monotonic() + GOODBYE_S
+        deadline = time.monotonic() + GRACEFUL_SHUTDOWN_TIMEOUT_S
         self._state.is_closing = True
         draining = set(self._state.connections)
         for connection in draining:
-            connection.leave()
+            connection.shutdown()
         while not has_others and draining & self._state.connections:
             if time.monotonic() >= deadline - CLOSED_S:
                 break
             await asyncio.sleep(0.02)
         server.close()
         for connection in list(self._state.connections):
-            connection.leave()
+            connection.shutdown()
         if not await self._have_ended(deadline - time.monotonic()):
             log.warning(
                 "graceful shutdown timed out, so %d requests fail", len(self._state.connections)

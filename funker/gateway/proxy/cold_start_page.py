@@ -68,7 +68,7 @@ class ColdStartPage(RequestHandler):
 
     def on_disconnect(self) -> None:
         self.is_waiting = False
-        self._pool.leave()
+        self._pool.prune_waiters()
 
     def stop(self) -> None:
         self.on_disconnect()

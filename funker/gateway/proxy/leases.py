@@ -53,7 +53,7 @@ LOST = (FunctionCrashed.code, ReplicaLost.code)
 #: Delay before requesting another lease after one of `REPLICA_LOST_CODES`.
 AGAIN_S = 0.05
 #: How long the gateway waits on shutdown for replicas to confirm that its leases have ended.
-GOODBYE_S = 0.5
+CLOSE_TIMEOUT_S = 0.5
 
 
 class LeaseWaiter(Protocol):
@@ -160,7 +160,7 @@ class Lease:
         if self._reader is not None:
             self._reader.close()
 
-    async def leave_lost_server(self) -> None:
+    async def abort_if_unreachable(self) -> None:
         """Abort the connection if the upstream has become unreachable.
 
         Called after the router has ended the lease. If only the replica's router was lost, the
@@ -231,7 +231,7 @@ class LeasePool:
         self._ask()
         return None
 
-    def leave(self) -> None:
+    def prune_waiters(self) -> None:
         """Remove waiters that have stopped waiting, and cancel surplus lease requests."""
         self._waiting = deque(waiter for waiter in self._waiting if waiter.is_waiting)
         while len(self._asked) > len(self._waiting):
@@ -287,7 +287,7 @@ class LeasePool:
         if error is None:
             return
         if was_granted:
-            await lease.leave_lost_server()
+            await lease.abort_if_unreachable()
             return
         if error.code in LOST:
             await asyncio.sleep(AGAIN_S)
@@ -370,7 +370,7 @@ class Leases:
         for lease in self._open():
             lease.end()
         if tasks := [lease.task for lease in self._open() if lease.task is not None]:
-            await asyncio.wait(tasks, timeout=GOODBYE_S)
+            await asyncio.wait(tasks, timeout=CLOSE_TIMEOUT_S)
 
     def _open(self) -> list[Lease]:
         return [lease for pool in self._functions.values() for lease in pool.open]

@@ -139,7 +139,7 @@ class Exchange(RequestHandler):
             ColdStartPage(self._received, request, self._function, start_s)
         )
         # Only after the page has queued, or the pending lease request would be cancelled.
-        self._function.leave()
+        self._function.prune_waiters()
         if self._trace is not None:
             self._trace.end(503, 0, "", "")
         return True
@@ -343,7 +343,7 @@ class Exchange(RequestHandler):
 
     def _stop_waiting(self) -> None:
         self.is_waiting = False
-        self._function.leave()
+        self._function.prune_waiters()
 
     def _finish(self) -> None:
         """Complete the response, and release the lease."""

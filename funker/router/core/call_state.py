@@ -646,10 +646,12 @@ class CallStates:
         if refused or not replica.ready.once:
             self._replicas.free_slot(replica)
             self.hand_out(replica.pool, now)
-        elif not replica.leaving:  # one-shot replicas send no BYE, which could overtake the outcome
-            self._replicas.leave(replica, (*replica.calls, *replica.orphans))
+        elif (
+            not replica.draining
+        ):  # one-shot replicas send no BYE, which could overtake the outcome
+            self._replicas.drain(replica, (*replica.calls, *replica.orphans))
             replica.pool.demand.departed(replica.ready.replica, now)
-        if replica.leaving and not replica.calls and not replica.orphans:
+        if replica.draining and not replica.calls and not replica.orphans:
             self._replicas.forget(replica.peer)
 
     # The replica doesn't hold the call, or is lost
@@ -952,7 +954,7 @@ class CallStates:
                 self._replicas.remove_running(replica, call.id)
             if call.phase is Phase.ASKED:
                 self._replicas.free_slot(replica)  # the call may never have arrived
-            if replica.leaving and not replica.calls:
+            if replica.draining and not replica.calls:
                 self._replicas.forget(call.replica)
 
     def _acknowledge_for_caller(self, id: str, peer: bytes) -> None:

@@ -315,7 +315,7 @@ class Router:
         replica = self._replicas.get(peer)
         if replica is None:
             return
-        self._replicas.leave(replica, bye.held)
+        self._replicas.drain(replica, bye.held)
         self.long_polls.changed("status", replica.function)
         for id, call in list(replica.calls.items()):
             if id not in bye.held and call.replica == peer:
@@ -353,7 +353,7 @@ class Router:
 
     def _on_crashed(self, peer: bytes, crashed: Crashed, now: float) -> None:
         replica = self._replicas.get(peer)
-        if replica is None or replica.leaving:
+        if replica is None or replica.draining:
             return
         how = crashed.how[:_MAX_HOW]
         uptime_s = crashed.uptime_ms / 1000
@@ -379,8 +379,8 @@ class Router:
         self._names.learn(catalogue.functions, now, catalogue.environments)
         self.access.learn(catalogue.keys, catalogue.public, is_recalled=catalogue.is_recalled)
         for replica in self._replicas:
-            if not replica.leaving and not self.access.may_serve(replica.peer, replica.function):
-                self._replicas.leave(replica, replica.calls)  # the replica's key is no longer valid
+            if not replica.draining and not self.access.may_serve(replica.peer, replica.function):
+                self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid
         self._replicas.learn(catalogue.wanted, catalogue.policies, now)
         self._lookup.unrouted = catalogue.unrouted
         self._lookup.jobs_problem = catalogue.jobs_problem

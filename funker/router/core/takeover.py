@@ -80,7 +80,7 @@ class Standby:
         return self._silent_s >= timeout_s + ahead * HEAD_START_S
 
 
-def should_leave(router: ServingRouter, others: Collection[ServingRouter]) -> bool:
+def should_step_down(router: ServingRouter, others: Collection[ServingRouter]) -> bool:
     """Return whether an active router should yield to another. Two routers never both yield."""
     return any(_is_worse(router, other) for other in others)
 

@@ -32,7 +32,7 @@ from funker.router.core.takeover import (
     ControlPort,
     ServingRouter,
     Standby,
-    should_leave,
+    should_step_down,
 )
 from funker.router.failover import catalogue_cache
 
@@ -196,7 +196,9 @@ def watch_for_rivals(
         while True:
             active_routers = others.probe().active_routers
             this = _serving_router(*standing())
-            if should_leave(this, [other for other in active_routers if other.epoch != this.epoch]):
+            if should_step_down(
+                this, [other for other in active_routers if other.epoch != this.epoch]
+            ):
                 break
             time.sleep(ACTIVE_PROBE_INTERVAL_S)
         log.warning("another router is also active, so this one is stepping down")

@@ -113,7 +113,7 @@ class State(Enum):
     IDLE = "idle"
     RUNNING = "running"
     HOLDING = "holding"
-    LEAVING = "leaving"
+    DRAINING = "leaving"
     FAILED = "failed"
 
 
@@ -169,7 +169,7 @@ class Replica:
         # Whether it was closed by SIGTERM.
         self._dismissed = False
         # How long to wait for a router while draining.
-        self._leaving_s = ROUTER_S
+        self._drain_timeout_s = ROUTER_S
         # When a draining replica exits at the latest.
         self._exit_by = 0.0
 
@@ -228,13 +228,13 @@ class Replica:
                     self._on_idle_death(event, now - self._ready_at)
                 self._on_pool_died(_death_before_call(event), now)
             case Terminate(orphaned):
-                self._leaving_s = HOLD_S if orphaned else ROUTER_S
+                self._drain_timeout_s = HOLD_S if orphaned else ROUTER_S
                 self._on_terminate(now)
             case Tick():
                 # Timers run only on a Tick, not after other events: a worker that looks overdue may
                 # already have exited, and the next event may bring its replacement.
                 self._on_time(now)
-        if self._stage is State.LEAVING:
+        if self._stage is State.DRAINING:
             peers_notified = self._peers.all_acknowledged(now) and not self._is_awaited(now)
             if (
                 peers_notified and all(slot.has_ended for slot in self._slots)
@@ -262,7 +262,7 @@ class Replica:
                 return self._load_by
             case State.FAILED:
                 return self._failed_until
-            case State.LEAVING:
+            case State.DRAINING:
                 return min(self._peers.due(), self._exit_by)
             case _:
                 return self._quiet_until
@@ -544,7 +544,7 @@ class Replica:
             if self._stage is State.IDLE and is_transient:
                 self._status = 1
                 self._send_bye(now)
-                self._leave(now)
+                self._start_draining(now)
                 return
             self._fail(_death_before_call(death), now)
         elif run is not None and run.started_at is not None:
@@ -604,7 +604,7 @@ class Replica:
     def _forget_outcome(self, run: Run, now: float) -> None:
         """Drop an outcome that has been acknowledged, has expired, or has no caller any more."""
         if self._closed and len(self._runs) == 1:
-            self._leave(now)
+            self._start_draining(now)
             return
         del self._runs[run.call.id]
         self._ledger.is_over(run.call)
@@ -616,7 +616,7 @@ class Replica:
             run.slot.free(now)
         self._send(run.caller, self._ledger.busy(run.call))
         if self._closed and not self._runs:
-            self._leave(now)
+            self._start_draining(now)
 
     def _on_terminate(self, now: float) -> None:
         match self._stage:
@@ -630,7 +630,7 @@ class Replica:
                 if self._runs:
                     return
                 self._actions += [Kill(slot.number) for slot in self._slots if not slot.has_ended]
-                self._leave(now)
+                self._start_draining(now)
             case _:
                 pass
 
@@ -646,7 +646,7 @@ class Replica:
                 if run.started_at is None and run.outcome is None:
                     self._return_call(run, now)
             if not self._runs and self._stage is State.IDLE:
-                self._leave(now)
+                self._start_draining(now)
 
     def _fail(self, failure: LoadFailed, now: float) -> None:
         self._send_bye(now)
@@ -659,9 +659,9 @@ class Replica:
         self._closed = True
         self._send_bye(now)
 
-    def _leave(self, now: float) -> None:
-        self._stage = State.LEAVING
-        self._exit_by = now + (self._leaving_s if self._is_awaited(now) else DEATH_S)
+    def _start_draining(self, now: float) -> None:
+        self._stage = State.DRAINING
+        self._exit_by = now + (self._drain_timeout_s if self._is_awaited(now) else DEATH_S)
         for slot in self._slots:
             self._actions += slot.release()
 
@@ -779,7 +779,7 @@ class Replica:
             return self._identity.pong(
                 number, "idle", max_body=limit, health_check=check, crash=self.crash
             )
-        if state in (State.RUNNING, State.HOLDING, State.LEAVING):
+        if state in (State.RUNNING, State.HOLDING, State.DRAINING):
             return self._identity.pong(
                 number, "busy", health_check=self._health_check, crash=self.crash
             )

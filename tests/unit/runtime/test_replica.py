@@ -60,11 +60,11 @@ class Life:
             self.sees(LoadFailed("ImportError: no numpy", "Traceback: no numpy"))
         elif state is not State.BOOT:
             self.sees(Loaded())
-        if state in (State.RUNNING, State.HOLDING, State.LEAVING):
+        if state in (State.RUNNING, State.HOLDING, State.DRAINING):
             self.sees(Received(ANN, self.call))
-        if state in (State.HOLDING, State.LEAVING):
+        if state in (State.HOLDING, State.DRAINING):
             self.sees(Returned("application/json", b"3"))
-        if state is State.LEAVING:
+        if state is State.DRAINING:
             self.sees(Received(ANN, Ack(id=self.call.id)))
         assert self.state is state
 
@@ -321,7 +321,7 @@ def test_in_idle_a_worker_that_dies_by_accident_makes_room_for_the_next(
     life.hears(Ping(number=1), peer=EVE)
     logged, *sent = life.sees(death)
     assert (type(logged), sent) == (WriteLog, [bye(EVE)])
-    assert life.state is State.LEAVING
+    assert life.state is State.DRAINING
     assert life.hears(a_call(), peer=BOB) == [busy(BOB)]
     assert life.hears(Ack(id=SESSION), peer=EVE) == [Exit(1)]
 
@@ -329,7 +329,7 @@ def test_in_idle_a_worker_that_dies_by_accident_makes_room_for_the_next(
 def test_in_idle_sigterm_without_peers_kills_the_worker_and_exits() -> None:
     life = Life()
     assert life.sees(Terminate()) == [Kill()]
-    assert life.state is State.LEAVING
+    assert life.state is State.DRAINING
     assert life.sees(Died("was killed by SIGKILL", "")) == [Exit(0)]
 
 
@@ -554,7 +554,7 @@ def test_a_worker_that_has_answered_ends_after_a_while_also_without_acknowledgem
 def test_in_holding_the_acknowledgement_ends_it_with_its_worker() -> None:
     life = Life(State.HOLDING)
     assert life.hears(Ack(id=ID)) == [Release()]
-    assert life.state is State.LEAVING
+    assert life.state is State.DRAINING
     assert life.sees(Died("exited with status 0", "")) == [Exit(0)]
 
 
@@ -636,7 +636,7 @@ def leaving_with(*probers: bytes, worker_dead: bool = True) -> Life:
     assert life.sees(Terminate()) == [*map(bye, probers), Kill()]
     if worker_dead:
         life.sees(Died("was killed by SIGKILL", ""))
-    assert life.state is State.LEAVING
+    assert life.state is State.DRAINING
     return life
 
 
@@ -684,7 +684,7 @@ def test_leaving_doesnt_wait_for_ever_for_a_worker_that_cant_die() -> None:
 
 
 def test_in_leaving_the_outcome_is_still_repeated() -> None:
-    life = Life(State.LEAVING)
+    life = Life(State.DRAINING)
     assert life.hears(a_call(resend=True), peer=BOB) == [answer(peer=BOB)]
     assert life.hears(a_call(OTHER_ID), peer=BOB) == [busy(BOB, OTHER_ID)]
 

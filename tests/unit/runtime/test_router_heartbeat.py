@@ -333,7 +333,7 @@ def test_a_router_that_is_gone_doesnt_stop_the_call() -> None:
     life.sees(PeerDisconnected(ROUTER))
     assert life.sees(RouterConnected())[0] == ready(ID, link=2)
     assert life.hears(Ack(id=ID)) == [Release()]
-    assert life.replica.state is State.LEAVING
+    assert life.replica.state is State.DRAINING
 
 
 def test_the_router_hears_no_signs_of_life_but_pings() -> None:

@@ -14,8 +14,8 @@ from funker.backends.swarm.services.tasks import (
     Task,
     comparable,
     error_of,
-    leaving_tasks,
     state_of,
+    stopping_tasks,
 )
 
 
@@ -90,7 +90,7 @@ def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Nod
         expected=max(1, replicas),
         new=[task for task in live if is_new(task)],
         old=[task for task in live if not is_new(task)],
-        stopping=leaving_tasks(tasks),
+        stopping=stopping_tasks(tasks),
         ended=[
             task
             for task in tasks

@@ -49,7 +49,7 @@ _OUTCOME_GRACE_S = 5.0
 #: Timeout for the reply to a PING or QUERY. A busy engine can be slow to start the relay.
 _REPLY_TIMEOUT_S = 30.0
 #: How long the relay gets to cancel its calls and exit once its stdin is closed.
-_LEAVE = 3.0
+_SHUTDOWN_TIMEOUT_S = 3.0
 #: How much of the end of the relay's stderr is included in errors.
 _STDERR_TAIL = 8 * 1024
 #: The stream number of stdout in Docker's multiplexed stream format.
@@ -105,11 +105,11 @@ class RelayClient(BlockingTransport):
         if self._room.closed is None:
             self._room.closed = _gone("it was closed")
         self._stream.end_input()
-        self._reader.join(_LEAVE)
+        self._reader.join(_SHUTDOWN_TIMEOUT_S)
         if self._reader.is_alive():
             self._stream.remove()
         self._stream.close()
-        self._reader.join(_LEAVE)
+        self._reader.join(_SHUTDOWN_TIMEOUT_S)
 
     def _timeout_s(self, event: Event | Ping) -> float:
         match event:

@@ -30,9 +30,9 @@ from funker.backends.swarm.services.tasks import (
     POLL,
     Task,
     dead_slots,
-    leaving_tasks,
     orphaned,
     state_of,
+    stopping_tasks,
     surplus_replicas,
 )
 from funker.names import lookup
@@ -340,7 +340,7 @@ class Services:
             if surplus and time.monotonic() >= remind_at:
                 self.end_surplus(service)
                 remind_at = time.monotonic() + _REMINDER_S
-            return surplus + len(leaving_tasks(tasks))
+            return surplus + len(stopping_tasks(tasks))
 
         self._wait_for_stops(service, "scaled", count_surplus)
 

@@ -87,7 +87,7 @@ def orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
     ]
 
 
-def leaving_tasks(tasks: Sequence[Task]) -> list[Task]:
+def stopping_tasks(tasks: Sequence[Task]) -> list[Task]:
     return [
         task for task in tasks if task.get("DesiredState") in OVER and state_of(task) not in OVER
     ]
@@ -229,7 +229,7 @@ class TaskWatch:
             return True
         if len(self.up) > previously_up:  # each batch of replicas gets the full timeout
             self.started = now
-        self._judge(new, now, makes_room=bool(leaving_tasks(tasks)))
+        self._judge(new, now, makes_room=bool(stopping_tasks(tasks)))
         return False
 
     def summary(self, tasks: Sequence[Task]) -> str:

@@ -180,7 +180,7 @@ class DeadlockDetector:
         running = {
             id
             for replica in replicas
-            if not replica.leaving
+            if not replica.draining
             for id in replica.running & stuck.keys()
         }
         others = running - {call.id for call in oldest}
@@ -238,7 +238,7 @@ class DeadlockDetector:
 
     def _is_full(self, pool: FunctionPool) -> bool:
         """Return whether calls are queued, and blocked only by running calls with nested calls."""
-        replicas = [replica for replica in pool.replicas.values() if not replica.leaving]
+        replicas = [replica for replica in pool.replicas.values() if not replica.draining]
         if not pool.queue or not replicas:
             return False
         if any(

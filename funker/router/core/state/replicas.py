@@ -45,8 +45,20 @@ _DEFAULT = CallPolicy()
 
 class Replica(Peer):
     __slots__ = (
-        "accepted", "address", "calls", "free", "full_at", "function", "joined_at", "leaving",
-        "orphans", "pool", "ready", "rest_s", "running", "slots",
+        "accepted",
+        "address",
+        "calls",
+        "draining",
+        "free",
+        "full_at",
+        "function",
+        "joined_at",
+        "orphans",
+        "pool",
+        "ready",
+        "rest_s",
+        "running",
+        "slots",
     )  # fmt: skip
     return_s = REJOIN_S
 
@@ -58,7 +70,7 @@ class Replica(Peer):
         self.joined_at = now
         #: The pre-encoded CALL header fields that address this replica.
         self.address = addressed(ready.function, ready.session, ready.link)
-        self.leaving = False
+        self.draining = False
         #: Whether the replica may receive calls. False if it is incompatible with this router.
         self.accepted = True
         #: The total number of slots.
@@ -90,7 +102,7 @@ class Replica(Peer):
             return "busy"
         if not self.accepted:
             return "refused"
-        return "leaving" if self.leaving else "free"
+        return "leaving" if self.draining else "free"
 
     @property
     def has_crashed(self) -> bool:
@@ -98,7 +110,7 @@ class Replica(Peer):
 
         True if it had no calls, and another replica has since joined from the same node.
         """
-        if self.leaving or self.calls or not self.ready.node:
+        if self.draining or self.calls or not self.ready.node:
             return False
         return any(
             other.ready.node == self.ready.node and other.joined_at > self.last_seen
@@ -115,7 +127,7 @@ class Replica(Peer):
             residue=ready.residue,
             protocol=ready.protocol,
             state=self.state(now),
-            leaving=self.leaving,
+            leaving=self.draining,
             calls=list(self.calls),
         )
 
@@ -170,7 +182,7 @@ class FunctionPool:
         #: Whether the replica that joined last supports leases (`Call.visit`).
         self.supports_leases = False
         #: Number of draining replicas.
-        self.leaving = 0
+        self.draining = 0
         #: Number of calls that may be running.
         self.inflight = 0
         self.demand = DemandMeter(since)
@@ -192,7 +204,7 @@ class FunctionPool:
 
     @property
     def starting(self) -> int:
-        return max(0, self.wanted - len(self.replicas) + self.leaving)
+        return max(0, self.wanted - len(self.replicas) + self.draining)
 
     def cold_ms(self, since: float, until: float) -> int | None:
         """Return how much of the interval overlaps the last cold start, or None if none does."""
@@ -344,8 +356,8 @@ class Replicas:
             pool = replica.pool
             pool.free.pop(peer, None)
             pool.replicas.pop(peer, None)
-            if replica.leaving:
-                pool.leaving -= 1
+            if replica.draining:
+                pool.draining -= 1
             for id in list(replica.orphans):
                 self.release_orphan(id)
             self._ran(replica, len(replica.running))
@@ -358,14 +370,14 @@ class Replicas:
         replica.accepted = False
         replica.free = 0
 
-    def leave(self, replica: Replica, held: Container[str] = ()) -> None:
+    def drain(self, replica: Replica, held: Container[str] = ()) -> None:
         """Mark the replica as draining. `held` are the calls that it still holds."""
         self._left[replica.peer] = held
         if len(self._left) > LEFT:
             self._left.popitem(last=False)
-        if not replica.leaving:
-            replica.leaving = True
-            replica.pool.leaving += 1
+        if not replica.draining:
+            replica.draining = True
+            replica.pool.draining += 1
         replica.free = 0
         self.set_aside(replica)
 
@@ -424,7 +436,7 @@ class Replicas:
 
     def free_slot(self, replica: Replica) -> None:
         has_unaccounted_slot = replica.free + len(replica.running) < replica.slots
-        if has_unaccounted_slot and replica.accepted and not replica.leaving:
+        if has_unaccounted_slot and replica.accepted and not replica.draining:
             # Otherwise the slot may have been freed already, and the outcome is a duplicate.
             replica.free += 1
             replica.pool.free[replica.peer] = replica
@@ -445,7 +457,7 @@ class Replicas:
 
     def end_rest(self, replica: Replica, now: float) -> None:
         self.free_slot(replica)
-        if not replica.leaving and replica.free + len(replica.running) < replica.slots:
+        if not replica.draining and replica.free + len(replica.running) < replica.slots:
             self._rest(replica, replica.rest_s, now)
 
     def _rest(self, replica: Replica, seconds: float, now: float) -> None:

@@ -139,7 +139,7 @@ class OneByOne(_Calls):
             if "call" in message:
                 self._run(message, body)
             elif "end" in message:
-                worker.leave(0)
+                worker.exit_process(0)
         os._exit(0)
 
     def _run(self, message: dict[str, Any], body: bytes | None) -> None:
@@ -192,7 +192,7 @@ class Threads(_Calls):
         if isinstance(self._function, RawHandler):
             self._function.wait(shutdown_reader)
         shutdown_reader.recv(1)
-        worker.leave(0)
+        worker.exit_process(0)
 
     def _listen(self) -> None:
         with self._changing:
@@ -280,7 +280,7 @@ class Loop(_Calls):
 
     def serve(self) -> NoReturn:
         event_loop.finish(self._serve())
-        worker.leave(0)
+        worker.exit_process(0)
 
     async def _serve(self) -> None:
         loop = asyncio.get_running_loop()

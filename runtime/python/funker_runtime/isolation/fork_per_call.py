@@ -102,7 +102,7 @@ class SlotSupervisor:
 
     def run(self) -> NoReturn:
         try:
-            signal.signal(signal.SIGTERM, _leave)
+            signal.signal(signal.SIGTERM, _exit_on_sigterm)
             try:
                 linux.adopt_orphans()
                 linux.signal_on_parent_death(self._zygote, signal.SIGTERM)
@@ -233,7 +233,7 @@ def _reset_pipe(pipe: int) -> None:
         fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, PIPE)
 
 
-def _leave(*_: object) -> NoReturn:
+def _exit_on_sigterm(*_: object) -> NoReturn:
     """Raise `SystemExit` on the first SIGTERM. Ignore later ones, which would abort the cleanup."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     sys.exit(0)

@@ -285,7 +285,7 @@ class NoIsolation:
             self._fill(slot, events)
         else:
             self._fill_all(events)
-        if self._is_leaving(process):
+        if self._is_drained(process):
             self._end(process)
 
     def _tail(self, process: SharedProcess, running: RunningCall) -> str:
@@ -308,7 +308,7 @@ class NoIsolation:
         for slot in sorted(self._empty):
             self._fill(slot, events)
 
-    def _leave_slots(self, how: str, events: list[Event]) -> None:
+    def _vacate_idle_slots(self, how: str, events: list[Event]) -> None:
         """Report all idle workers as dead, so that their slots get no calls."""
         # Withdraw `Loaded` events from this batch, or the replica would dispatch calls to them.
         events[:] = [
@@ -322,7 +322,7 @@ class NoIsolation:
         """Stop using a process that is dead or dying."""
         process.is_gone = True
         if process is self._current:
-            self._leave_slots("has ended", events)
+            self._vacate_idle_slots("has ended", events)
 
     def _receive_from_starter(self, events: list[Event]) -> None:
         data, fds = linux.receive(self._tree, worker_link.MAX_CONTROL, fds=4)
@@ -406,7 +406,7 @@ class NoIsolation:
                 f"funker: pausing calls for {crashes.pause_until - now:.1f} s, to find out whether "
                 "they cause the crashes\n"
             )
-            self._leave_slots("is paused", events)
+            self._vacate_idle_slots("is paused", events)
         self._due = min(self._due, crashes.pause_until if self._is_paused else crashes.pause_from)
 
     def _on_failed(
@@ -419,7 +419,7 @@ class NoIsolation:
         else:
             self._replacement.failed(time.monotonic())
 
-    def _is_leaving(self, process: SharedProcess) -> bool:
+    def _is_drained(self, process: SharedProcess) -> bool:
         is_replaced = process.loaded_at < NEVER and process is not self._current
         return (is_replaced or self._is_draining) and process.is_done
 
@@ -440,7 +440,7 @@ class NoIsolation:
         os.close(process.pidfd)
         if was_current := process is self._current:
             self._current = None
-            self._leave_slots(how, events)
+            self._vacate_idle_slots(how, events)
             if not (process.is_dismissed or process.is_hung):
                 # Some servers exit normally after a number of requests.
                 is_finished = status == 0 and process.count > 0 and not self._is_paused
@@ -474,10 +474,10 @@ class NoIsolation:
                     if not running.is_stop_acknowledged:
                         process.is_hung = True
                     if process is self._current and not process.takes_calls:
-                        self._leave_slots("hangs", events)
+                        self._vacate_idle_slots("hangs", events)
                     events.append(Died("goes on", self._tail(process, running), slot))
                     self._fill(slot, events)
-            if self._is_leaving(process):
+            if self._is_drained(process):
                 self._end(process)
             if now >= process.end_by:
                 if process.loaded_at == NEVER:
@@ -525,6 +525,6 @@ class NoIsolation:
         self._is_draining = True
         self._drain_by = now + DRAIN_S
         self._due = min(self._due, self._drain_by)
-        self._leave_slots("is replaced", events)
+        self._vacate_idle_slots("is replaced", events)
         if current.is_done:
             self._end(current)

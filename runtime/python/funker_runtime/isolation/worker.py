@@ -76,7 +76,7 @@ def load(link: socket.socket, loader: Finder, settings: Settings) -> Handler:
             sys.modules["funker_runtime.sdk.hooks"].run()  # once for all calls
     except Exception as error:  # noqa: BLE001 - an import can raise anything
         send(link, {"failed": error_report.describe(error)})
-        leave(1)
+        exit_process(1)
     gc.freeze()  # loaded objects live as long as the process
     return function
 
@@ -98,7 +98,7 @@ def serve(link: socket.socket, function: Handler, *, max_body: int, waits: bool)
             continue
         if run_call(link, function, message, body, max_body=max_body, begun=cpu_start) and waits:
             receive(link)  # process teardown takes CPU time, so let the result go out first
-        leave(0)
+        exit_process(0)
 
 
 def _load(link: socket.socket, function: RawHandler) -> None:
@@ -106,7 +106,7 @@ def _load(link: socket.socket, function: RawHandler) -> None:
         function.load()
     except Exception as error:  # noqa: BLE001 - loading can raise anything
         send(link, {"failed": error_report.describe(error)})
-        leave(1)
+        exit_process(1)
 
 
 def run_call(
@@ -182,7 +182,7 @@ def prepare_streams() -> None:
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
 
 
-def leave(status: int) -> NoReturn:
+def exit_process(status: int) -> NoReturn:
     """Run `atexit` functions, flush the output, and exit without interpreter teardown."""
     atexit._run_exitfuncs()
     for stream in (sys.stdout, sys.stderr):
@@ -198,14 +198,14 @@ def run(target: Callable[[], NoReturn]) -> NoReturn:
     except SystemExit as system_exit:
         # sys.exit() in a handler: the caller gets the status and the printed message.
         if isinstance(system_exit.code, int | None):
-            leave(system_exit.code or 0)
+            exit_process(system_exit.code or 0)
         print(system_exit.code, file=sys.stderr)
-        leave(1)
+        exit_process(1)
     except BaseException:  # noqa: BLE001 - such as KeyboardInterrupt
         import traceback
 
         traceback.print_exc()
-        leave(1)
+        exit_process(1)
     finally:
         os._exit(1)
 

@@ -22,7 +22,7 @@ async def test_a_connection_ends_with_its_server_and_not_with_the_router(is_lost
         connection.connection_lost = lost.set_result
         if is_lost:
             server.close()
-        await visit.leave_lost_server()
+        await visit.abort_if_unreachable()
         assert connection.transport.is_closing() is is_lost
         connection.transport.abort()
         await lost

@@ -18,7 +18,7 @@ from funker.router.core.takeover import (
     ControlPort,
     ServingRouter,
     Standby,
-    should_leave,
+    should_step_down,
 )
 from tests.effort import tries
 
@@ -110,9 +110,9 @@ def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int
 @pytest.mark.parametrize("told", [(1.0, 1.0), (0.0, OLDER_S + 1), (float("inf"), 0.0)])
 def test_exactly_one_of_two_serving_routers_leaves(told: tuple[float, float]) -> None:
     one, other = ServingRouter("a", told[0]), ServingRouter("b", told[1])
-    assert should_leave(one, [other]) is not should_leave(other, [one])
+    assert should_step_down(one, [other]) is not should_step_down(other, [one])
 
 
 def test_the_router_without_the_reconciler_leaves() -> None:
-    assert should_leave(ServingRouter("a", OLDER_S + 2), [ServingRouter("b", 1.0)])
-    assert not should_leave(ServingRouter("a", 1.0), [])
+    assert should_step_down(ServingRouter("a", OLDER_S + 2), [ServingRouter("b", 1.0)])
+    assert not should_step_down(ServingRouter("a", 1.0), [])

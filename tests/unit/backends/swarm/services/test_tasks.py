@@ -12,7 +12,7 @@ from funker.backends.swarm.services.service_reader import replicas_wanted
 from funker.backends.swarm.services.tasks import (
     TaskWatch,
     dead_slots,
-    leaving_tasks,
+    stopping_tasks,
     surplus_replicas,
     why_ending,
     why_missing,
@@ -87,7 +87,7 @@ def test_a_global_service_has_no_number_of_replicas() -> None:
 def test_tasks_that_shall_end_and_still_run_are_leaving() -> None:
     going = task(1, "running", "remove")
     tasks = [going, task(2, "running"), task(3, "shutdown", "remove"), task(4, "complete")]
-    assert leaving_tasks(tasks) == [going]
+    assert stopping_tasks(tasks) == [going]
 
 
 @pytest.mark.parametrize(

@@ -357,7 +357,7 @@ def check(desk: Desk, limit: int | None) -> None:
     for pool in rows.pools.values():
         replicas = [rows.row(peer) for peer in pool.replicas]
         assert pool.inflight == sum(len(r.running) + len(r.orphans) for r in replicas)
-        assert pool.leaving == sum(r.leaving for r in replicas)
+        assert pool.draining == sum(r.draining for r in replicas)
         for replica in replicas:
             given = {id for id, call in replica.calls.items() if call.phase.value != "answered"}
             assert replica.running == given & replica.running
