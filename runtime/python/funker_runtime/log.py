@@ -65,9 +65,9 @@ class Log:
         self.limit = limit
         self._function = _encode(function)
         self._plain = plain
-        self._wake, self._waker = os.pipe()
+        self._wakeup_read_fd, self._wakeup_write_fd = os.pipe()
         self.ended, self._end = os.pipe()
-        for fd in (self._wake, self._waker, self.ended):
+        for fd in (self._wakeup_read_fd, self._wakeup_write_fd, self.ended):
             os.set_blocking(fd, False)
         self._tasks: deque[Callable[[], None]] = deque()
         self._endings: deque[Source] = deque()
@@ -119,13 +119,13 @@ class Log:
             self._tasks.append(task)
             self._written.clear()
         with contextlib.suppress(BlockingIOError):  # the pipe is full, so the thread will wake up
-            os.write(self._waker, b"x")
+            os.write(self._wakeup_write_fd, b"x")
 
     def _run(self) -> None:
         while True:
             for fd, event in self._ready():
-                if fd == self._wake:
-                    os.read(self._wake, CHUNK)
+                if fd == self._wakeup_read_fd:
+                    os.read(self._wakeup_read_fd, CHUNK)
                     self._do_tasks()
                 elif fd in STREAMS:
                     self._write(fd)
@@ -138,7 +138,7 @@ class Log:
     def _ready(self) -> list[tuple[int, int]]:
         """Poll for work. Worker pipes are left out while backpressure applies."""
         poller = self._writable()
-        poller.register(self._wake, select.POLLIN)
+        poller.register(self._wakeup_read_fd, select.POLLIN)
         delay = self._delay_left()
         if delay <= 0:
             for fd in self._sources:
