@@ -44,7 +44,7 @@ from funker.gateway.request.forwarded import ClientAddresses, trusted_proxies
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import open_tracer
 from funker.gateway.sockets import max_connections, open_listener
-from funker.gateway.workers import Crew, crew_size
+from funker.gateway.workers import Workers, worker_count
 from funker.protocol.defaults import DEADLINE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import client_keys
@@ -71,7 +71,7 @@ async def serve(
     environ: Mapping[str, str],
     listener: socket.socket,
     tls_check_socket: socket.socket | None,
-    workers: Crew,
+    workers: Workers,
 ) -> None:
     """Serve until SIGTERM or SIGINT. Raises `FunkerError`.
 
@@ -146,7 +146,7 @@ def main() -> None:
             if tls_check_address
             else None
         )
-        workers = Crew(crew_size(os.environ))
+        workers = Workers(worker_count(os.environ))
         malloc_trim.give_back()
         uvloop.run(serve(os.environ, listener, tls_check_socket, workers))
     except FunkerError as error:

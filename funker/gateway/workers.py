@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 MOST_PROCESSES = 4
 
 
-class Crew:
+class Workers:
     """Forks the gateway's processes. Each process then has its own copy of this object.
 
     A Python process can use only one CPU, and web apps can serve more requests than one process can
@@ -77,7 +77,7 @@ def _describe_exit(status: int) -> str:
     return f"was killed by {names.get(-code, f'signal {-code}')}"
 
 
-def crew_size(environ: Mapping[str, str]) -> int:
+def worker_count(environ: Mapping[str, str]) -> int:
     """Return the number of processes: FUNKER_GATEWAY_PROCESSES, or one for each CPU."""
     text = environ.get("FUNKER_GATEWAY_PROCESSES", "")
     if text.isdecimal():

@@ -179,9 +179,9 @@ def _serve(loader: worker.Finder, default_name: str) -> NoReturn:
         from funker_runtime.isolation.container_isolation import ContainerIsolation
 
         workers = ContainerIsolation(*forked, log)
-    from funker_runtime.main_loop import Front
+    from funker_runtime.main_loop import MainLoop
 
-    Front(settings, replica_identity, workers, log).run()
+    MainLoop(settings, replica_identity, workers, log).run()
 
 
 def _refuse(error: SettingError, _: Settings) -> NoReturn:

@@ -64,7 +64,7 @@ if TYPE_CHECKING:
 LINGER_MS = 1000
 
 
-class Front:
+class MainLoop:
     """Drives the replica's state machine. `run` never returns: it exits the process."""
 
     def __init__(

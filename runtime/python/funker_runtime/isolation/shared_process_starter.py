@@ -63,7 +63,7 @@ class _Starter:
     def __init__(
         self, main_link: socket.socket, target: Callable[[socket.socket], NoReturn]
     ) -> None:
-        self._front = main_link
+        self._main_link = main_link
         self._life = target
         # The pids of running processes, by pidfd.
         self._living: dict[int, int] = {}
@@ -77,14 +77,14 @@ class _Starter:
             for fd, _ in self._poller.poll():
                 if fd in self._living:
                     self._bury(fd)
-                elif self._front.recv(1):
+                elif self._main_link.recv(1):
                     self._start()
                 else:
                     return
 
     def end(self) -> None:
         deadline = time.monotonic() + END_S
-        self._poller.unregister(self._front)
+        self._poller.unregister(self._main_link)
         while self._living and (remaining_s := deadline - time.monotonic()) > 0:
             for fd, _ in self._poller.poll(remaining_s * 1000):
                 self._poller.unregister(fd)
@@ -97,13 +97,13 @@ class _Starter:
         self._living[pidfd] = pid
         self._poller.register(pidfd, select.POLLIN)
         message = json.dumps({"started": pid}).encode()
-        socket.send_fds(self._front, [message], [link.fileno(), out, err, pidfd])
+        socket.send_fds(self._main_link, [message], [link.fileno(), out, err, pidfd])
         link.close()
         os.close(out)
         os.close(err)
 
     def _live(self, link: socket.socket) -> NoReturn:
-        self._front.close()
+        self._main_link.close()
         for fd in self._living:
             os.close(fd)
         self._life(link)
@@ -117,4 +117,4 @@ class _Starter:
         _, status = os.waitpid(pid, 0)
         if not self._living:  # otherwise orphans may belong to the other process
             cleanup.end((), time.monotonic() + CLEAN_S)
-        self._front.send(json.dumps({"died": pid, "status": status}).encode())
+        self._main_link.send(json.dumps({"died": pid, "status": status}).encode())
