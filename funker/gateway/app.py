@@ -161,7 +161,7 @@ class App:
             known=function,
             sessions=self._sessions,
         )
-        if request.is_at_door:
+        if request.is_sign_in_endpoint:
             await cycle.respond(*await handle_sign_in(request, self._router, self._sessions))
             return
         if (intercepted := intercept(request)) is not None:

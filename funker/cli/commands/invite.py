@@ -66,7 +66,7 @@ def invite(
             "sign-in page."
         )
         raise UsageError(f"there is no web app for {name} to sign in to", hint=hint)
-    sign_in_urls = [door_of(app, backend) for app in apps]
+    sign_in_urls = [sign_in_url_of(app, backend) for app in apps]
     if key is not None and key.is_expired(time.time()):
         backend.remove_key(name)
         key = None
@@ -108,7 +108,7 @@ def url_of(app: DeployedFunction, backend: Backend) -> str:
     return urls[0]
 
 
-def door_of(app: DeployedFunction, backend: Backend) -> str:
+def sign_in_url_of(app: DeployedFunction, backend: Backend) -> str:
     """Return the URL of the app's sign-in endpoint. Raises `UsageError`."""
     url = url_of(app, backend)
     if not (url.startswith("https:") or ".localhost:" in url):

@@ -69,7 +69,7 @@ def _of_app(name: str, backend: Backend) -> str:
     if not app.spec.port:
         hint = f"Call it with `funker call {name}`, or deploy it with `--public`."
         raise UsageError(f"{app.name} isn't a web app, so it has no sign-in page", hint=hint)
-    sign_in_url = invite.door_of(app, backend)
+    sign_in_url = invite.sign_in_url_of(app, backend)
     host = app.http.get("host")
     # The app's frontend may call other functions that are routed by path on the same host.
     same_host = [

@@ -65,7 +65,7 @@ class Dispatcher:
             known=function,
             sessions=self._sessions,
         )
-        if request.is_at_door or intercept(request) is not None:
+        if request.is_sign_in_endpoint or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
         return Exchange(incoming, request, self._leases, self._directory, trace, self._to_app)

@@ -186,13 +186,13 @@ class Request:
         return self.known.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
 
     @property
-    def has_door(self) -> bool:
+    def has_sign_in(self) -> bool:
         """Whether the target has a sign-in endpoint: it is a private web app at its own host."""
         return self.known.is_app and self.target.own_host and not self.known.is_public
 
     @property
-    def is_at_door(self) -> bool:
-        return self.has_door and self.target.path in ("/.funker/sign-in", "/.funker/sign-out")
+    def is_sign_in_endpoint(self) -> bool:
+        return self.has_sign_in and self.target.path in ("/.funker/sign-in", "/.funker/sign-out")
 
     @property
     def wants_events(self) -> bool:

@@ -105,7 +105,7 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     if error.code == "unauthorized" and (request.has_session or not request.credential):
         # Browsers send this header only in secure contexts, where they also accept the session
         # cookie.
-        mode = request.sent.get(b"sec-fetch-mode") if request.has_door else None
+        mode = request.sent.get(b"sec-fetch-mode") if request.has_sign_in else None
         if mode == b"navigate":
             return html_pages.refused(request)
         # With `Basic`, a browser would prompt for a password, even for a script's request.

@@ -40,13 +40,13 @@ class ServerLeases:
         self._port = port
         self._router = settings.router
         self._terms = {"timeout": settings.timeout, "max_stream": settings.max_stream}
-        self._door = None
+        self._forwarder = None
         #: This container's address for gateways. Looked up for the first lease, then cached.
         self._address = ""
         if settings.is_in_container:
-            from funker_runtime.handlers.web.port_forwarder import ServerDoor
+            from funker_runtime.handlers.web.port_forwarder import PortForwarder
 
-            self._door = ServerDoor((HOST, port))
+            self._forwarder = PortForwarder((HOST, port))
         #: By thread, the socket whose EOF ends the lease.
         self._sockets: dict[int, socket.socket] = {}
 
@@ -59,12 +59,12 @@ class ServerLeases:
         host = HOST
         port = self._port
         key = ""
-        if self._door is not None:
+        if self._forwarder is not None:
             self._address = self._address or _address_for(self._router)
             host = self._address
-            port = self._door.port
+            port = self._forwarder.port
             key = os.urandom(16).hex()
-            self._door.keys.add(key.encode())
+            self._forwarder.keys.add(key.encode())
         with socket.socket(fileno=call["source"]) as body_socket:
             self._sockets[thread_id] = body_socket
             try:
@@ -75,8 +75,8 @@ class ServerLeases:
                     body_socket.recv(1)
             finally:
                 self._sockets.pop(thread_id, None)
-                if self._door is not None:
-                    self._door.keys.discard(key.encode())
+                if self._forwarder is not None:
+                    self._forwarder.keys.discard(key.encode())
         return writer.end()
 
     def stop(self, thread: int) -> None:

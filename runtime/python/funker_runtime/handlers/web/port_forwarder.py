@@ -24,7 +24,7 @@ BACKLOG = 1024
 _RESET = struct.pack("ii", 1, 0)
 
 
-class ServerDoor:
+class PortForwarder:
     """Listens on `port` in its own thread, and forwards connections that present one of `keys`."""
 
     def __init__(self, server: tuple[str, int]) -> None:
@@ -73,8 +73,8 @@ class _Side(asyncio.Protocol):
 class _GatewaySide(_Side):
     """The gateway's side, which must send a key first."""
 
-    def __init__(self, forwarder: ServerDoor) -> None:
-        self._door = forwarder
+    def __init__(self, forwarder: PortForwarder) -> None:
+        self._forwarder = forwarder
         self._key = b""
         self._task: asyncio.Task[None] | None = None
 
@@ -86,7 +86,7 @@ class _GatewaySide(_Side):
         if len(self._key) > KEY or self._task is not None:
             self.transport.close()
         elif len(self._key) == KEY:
-            if self._key in self._door.keys:
+            if self._key in self._forwarder.keys:
                 self._task = asyncio.create_task(self._open())
             else:
                 self.transport.close()
@@ -94,7 +94,7 @@ class _GatewaySide(_Side):
     async def _open(self) -> None:
         loop = asyncio.get_running_loop()
         try:
-            self.other, server = await loop.create_connection(_Side, *self._door.server)
+            self.other, server = await loop.create_connection(_Side, *self._forwarder.server)
         except OSError:
             self.transport.close()
             return

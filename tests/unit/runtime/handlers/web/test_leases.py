@@ -37,7 +37,7 @@ def lookups(monkeypatch: pytest.MonkeyPatch) -> list[str | None]:
 
 @pytest.fixture
 def visits(monkeypatch: pytest.MonkeyPatch) -> ServerLeases:
-    monkeypatch.setattr(port_forwarder, "ServerDoor", Door)
+    monkeypatch.setattr(port_forwarder, "PortForwarder", Door)
     monkeypatch.setattr(leases, "LOOKUP_RETRY_DELAY_S", 0.001)
     return ServerLeases(8000, Settings(listen="tcp://*:1", router="tcp://funker-router:5571"))
 
