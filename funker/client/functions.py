@@ -207,8 +207,8 @@ class Function(NamedTuple):
         from funker.protocol.flow_control import WINDOW
 
         return Stream(
-            lambda: self._begin(value, kwargs, room=WINDOW),
-            lambda: self._begin_in_loop(value, kwargs, begin_in_loop, room=WINDOW),
+            lambda: self._begin(value, kwargs, window=WINDOW),
+            lambda: self._begin_in_loop(value, kwargs, begin_in_loop, window=WINDOW),
         )
 
     def _begin(
@@ -217,12 +217,12 @@ class Function(NamedTuple):
         kwargs: Mapping[str, Any],
         *,
         cancel: threading.Event | None = None,
-        room: int = 0,
+        window: int = 0,
     ) -> Result | Error | StreamReader:
         """Send a call. A nonzero flow control `window`, in bytes, allows a streamed result."""
         call, body = self.upload(value, kwargs)
-        if room:
-            call = self._with_streaming(call, stream=room)
+        if window:
+            call = self._with_streaming(call, stream=window)
         return pool.transport(self.address).begin(call, body=body, cancel=cancel)
 
     async def _begin_in_loop(
@@ -231,7 +231,7 @@ class Function(NamedTuple):
         kwargs: Mapping[str, Any],
         begin: Begin | None = None,
         *,
-        room: int = 0,
+        window: int = 0,
     ) -> Any:
         """Async version of `_begin`. Uses `begin`, or else the event loop's shared connection."""
         import asyncio  # imported lazily because it takes 25 ms
@@ -245,8 +245,8 @@ class Function(NamedTuple):
             call = self.request(value, kwargs)
             body = None
         call = admission.without_wait(call, waited_s)
-        if room:
-            call = self._with_streaming(call, stream=room)
+        if window:
+            call = self._with_streaming(call, stream=window)
         if self.address:
             return await event_loop.run_directly(call, self.address, body=body)
         return await (begin or event_loop.begin)(call, body=body)

@@ -22,7 +22,7 @@ class Outflow:
 
     def __init__(self, first: Part, window_end: int) -> None:
         #: The offset up to which the receiver accepts data.
-        self.room = window_end
+        self.window_end = window_end
         #: Total bytes sent.
         self.sent = 0
         self._next = first
@@ -31,7 +31,7 @@ class Outflow:
     @property
     def is_full(self) -> bool:
         """Whether the window is exhausted, so that the sender must wait for a MORE."""
-        return self.sent >= self.room
+        return self.sent >= self.window_end
 
     def add(self, data: bytes, *, last: bool = False) -> Part:
         part = self._next.replace(at=self.sent, last=last, body=data)
@@ -46,8 +46,8 @@ class Outflow:
             if first.at + len(first.body or b"") > seen:
                 break
             self._kept.popleft()
-        has_grown = window_end > self.room
-        self.room = max(window_end, self.room)
+        has_grown = window_end > self.window_end
+        self.window_end = max(window_end, self.window_end)
         return has_grown
 
     def again(self) -> list[Part]:

@@ -134,8 +134,8 @@ class Relay:
         self._cancels: dict[str, threading.Event] = {}
         # Streamed results by call id, and the end of the caller's flow control window for each.
         self._readers: dict[str, StreamReader] = {}
-        self._rooms: dict[str, int] = {}
-        self._has_room = threading.Condition()
+        self._window_ends: dict[str, int] = {}
+        self._window_changed = threading.Condition()
         # Upload queues by call id.
         self._bodies: dict[str, _UploadQueue] = {}
         self._threads: set[threading.Thread] = set()
@@ -174,9 +174,9 @@ class Relay:
                 if (chunks := self._bodies.get(id)) is not None:  # otherwise the call has finished
                     chunks.put(None if last else message.body or b"")
             case More(id=id, room=window_end):
-                with self._has_room:
-                    self._rooms[id] = window_end
-                    self._has_room.notify_all()
+                with self._window_changed:
+                    self._window_ends[id] = window_end
+                    self._window_changed.notify_all()
             case Ping():
                 self._spawn(self._probe, message)
             case Query():
@@ -204,8 +204,8 @@ class Relay:
             chunks.put(Cancelled("cancelled by the caller"))
         if (reader := self._readers.get(id)) is not None:
             reader.close()
-        with self._has_room:
-            self._has_room.notify_all()
+        with self._window_changed:
+            self._window_changed.notify_all()
 
     def _call(self, call: Call) -> None:
         outcome: Result | Error
@@ -248,22 +248,22 @@ class Relay:
         head = reader.head
 
         def can_send() -> bool:
-            return offset < self._rooms[id] or cancel.is_set()
+            return offset < self._window_ends[id] or cancel.is_set()
 
         cancel = self._cancels[id]
-        self._rooms.setdefault(id, call.stream)
+        self._window_ends.setdefault(id, call.stream)
         self._readers[id] = reader
         if cancel.is_set():
             reader.close()
         try:
             for data in reader:
-                with self._has_room:
-                    self._has_room.wait_for(can_send)
+                with self._window_changed:
+                    self._window_changed.wait_for(can_send)
                 self._write(head.replace(at=offset, body=data))
                 offset = offset + len(data)
                 head = Part(id=id)
         finally:
-            del self._readers[id], self._rooms[id]
+            del self._readers[id], self._window_ends[id]
         assert reader.result is not None
         return reader.result
 

@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.reconciler.autoscaling.autoscaler import room_to_start
+from funker.reconciler.autoscaling.autoscaler import start_capacity
 from funker.reconciler.autoscaling.recommender import WINDOW, ScaleHistory, Stats, decide
 from funker.spec import ScalePolicy
 
@@ -136,13 +136,13 @@ class World:
             recycle_s=sum(self.recycles) / len(self.recycles) if self.recycles else None,
             last_call_s=self.now - self.arrived[-1] if self.arrived else None,
             cores=CORES,
-            room=0,
+            start_capacity=0,
         )
 
     def _scale(self) -> None:
         stats = self.stats()
         there = {name: getattr(stats, name) for name in stats.__slots__}
-        stats = Stats(**{**there, "room": room_to_start({"add": stats})["add"]})
+        stats = Stats(**{**there, "room": start_capacity({"add": stats})["add"]})
         wanted = decide(stats, self.policy, self.history, self.now).wanted
         self.slots += [Slot(self._work()) for _ in range(wanted - stats.wanted)]
         here = [slot for slot in self.slots if not slot.leaving]

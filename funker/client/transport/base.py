@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Protocol
 
 from funker.client.call_encoding import request, result_of
-from funker.client.transport.pending import WaitingRoom
+from funker.client.transport.pending import PendingCalls
 from funker.client.transport.router_session import Asked, BodyRead, CancelAsked, Event, Submitted
 from funker.client.transport.stream_reader import SIGNAL_S, Outcome, StreamReader
 from funker.client.transport.upload import BodyPump
@@ -96,7 +96,7 @@ class BlockingTransport(RouterQueries, Transport):
     """
 
     def __init__(self) -> None:
-        self._room = WaitingRoom(self._post)
+        self._pending = PendingCalls(self._post)
         self._numbers = itertools.count(1)
 
     def begin(
@@ -160,7 +160,7 @@ class BlockingTransport(RouterQueries, Transport):
         cancel: threading.Event | None = None,
     ) -> Outcome | StreamReader:
         waiter = _ThreadWaiter()
-        if (close_error := self._room.enter(key, waiter, pump)) is not None:
+        if (close_error := self._pending.enter(key, waiter, pump)) is not None:
             return close_error
         deadline = time.monotonic() + self._timeout_s(event)
         timeout_code = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
@@ -176,7 +176,7 @@ class BlockingTransport(RouterQueries, Transport):
                 if time.monotonic() >= deadline:
                     return Error(code=timeout_code, message="timed out waiting for a response")
         finally:
-            self._room.unregister(key)
+            self._pending.unregister(key)
         return waiter.outcome
 
 

@@ -26,7 +26,7 @@ from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.base import NEWS_S, json_value
 from funker.client.transport.direct_call import Tick
 from funker.client.transport.fallback import call_for_replicas, call_for_router, explained
-from funker.client.transport.pending import WaitingRoom
+from funker.client.transport.pending import PendingCalls
 from funker.client.transport.router_session import (
     ROUTER_WAIT_S,
     Asked,
@@ -68,7 +68,7 @@ class LoopTransport:
     def __init__(self, router: str = "", *, keys: Keys | None = None) -> None:
         environ = {**os.environ, "FUNKER_ROUTER": router} if router else os.environ
         self._loop = asyncio.get_running_loop()
-        self._room = WaitingRoom(self._on, reader=AsyncStreamReader)
+        self._pending = PendingCalls(self._on, reader=AsyncStreamReader)
         self._numbers = itertools.count(1)
         # When the session needs its next `Tick`, and the timer that delivers it.
         self._due = math.inf
@@ -84,7 +84,7 @@ class LoopTransport:
             keys=keys or client_keys(environ),
             max_body=max_body(),
             wait_s=router_wait(environ, self.wait_s),
-            room=self._room,
+            pending=self._pending,
         )
         self._session.connection.watch(LoopWatcher(self._on))
 
@@ -179,7 +179,7 @@ class LoopTransport:
 
         Cancels the waiting coroutine, but not the call. Returns False if the call isn't open here.
         """
-        if not isinstance(waiter := self._room.unregister(id), _LoopWaiter):
+        if not isinstance(waiter := self._pending.unregister(id), _LoopWaiter):
             return False
         self._on(Left(id))
         return waiter.future.cancel()
@@ -240,7 +240,7 @@ class LoopTransport:
     @property
     def is_closed(self) -> bool:
         """Whether the transport was closed, or failed for lack of file descriptors."""
-        return self._room.closed is not None
+        return self._pending.closed is not None
 
     def close(self) -> None:
         """Flush and close. Open calls fail with `router_unavailable`."""
@@ -259,17 +259,17 @@ class LoopTransport:
     ) -> Any:
         """Wait for the outcome of a call or query, or for the reader of a streamed result."""
         waiter = _LoopWaiter(self._loop)
-        if (close_error := self._room.enter(key, waiter, pump)) is not None:
+        if (close_error := self._pending.enter(key, waiter, pump)) is not None:
             return close_error
         try:
             self._on(event)
             return await waiter.future
         finally:
-            self._room.unregister(key)
+            self._pending.unregister(key)
 
     def _on(self, source: Event | zmq.Socket[bytes]) -> None:
         """Handle an event, or everything that arrived on a socket."""
-        if self._room.closed is not None:
+        if self._pending.closed is not None:
             return
         session = self._session
         connection = self._session.connection
@@ -300,9 +300,9 @@ class LoopTransport:
         if self._timer is not None:
             self._timer.cancel()
         if self._loop.is_closed():  # no coroutines are left to wake
-            self._room.closed = close_error
+            self._pending.closed = close_error
         else:
-            self._room.close(close_error)
+            self._pending.close(close_error)
         self._session.close()
 
 
@@ -351,24 +351,24 @@ class _LoopBodyPump:
         self._chunks = chunks
         self._give = give
         self._abort = abort
-        self._rooms: asyncio.Queue[int] = asyncio.Queue()
+        self._window_updates: asyncio.Queue[int] = asyncio.Queue()
         self._task = asyncio.get_running_loop().create_task(self._run())
 
-    def admit(self, room: int) -> None:
-        self._rooms.put_nowait(room)
+    def admit(self, window_end: int) -> None:
+        self._window_updates.put_nowait(window_end)
 
     def stop(self) -> None:
         self._task.cancel()
 
     async def _run(self) -> None:
-        window_end = await self._rooms.get()
+        window_end = await self._window_updates.get()
         offset = 0
         chunks = self._chunks
         try:
             async for chunk in chunks if isinstance(chunks, AsyncIterable) else _read(chunks):
                 for data in pieces([chunk]):
                     while offset >= window_end:
-                        window_end = await self._rooms.get()
+                        window_end = await self._window_updates.get()
                     self._give(data, False)
                     offset += len(data)
             self._give(b"", True)

@@ -22,11 +22,11 @@ class Waiter(Protocol):
 class Upload(Protocol):
     """Reads one call's body, no further than the flow control window allows."""
 
-    def admit(self, room: int) -> None: ...
+    def admit(self, window_end: int) -> None: ...
     def stop(self) -> None: ...
 
 
-class WaitingRoom:
+class PendingCalls:
     """The pending calls and queries of a connection.
 
     Calls are keyed by ID, and queries by number. `post` passes a caller's events to the connection,
@@ -60,10 +60,10 @@ class WaitingRoom:
         """Remove and return a waiter. Returns None if it was already woken."""
         return self._waiters.pop(key, None)
 
-    def admit(self, id: str, room: int) -> None:
+    def admit(self, id: str, window_end: int) -> None:
         """Allow the call's upload to proceed up to the byte offset `window_end`."""
         if (upload := self._uploads.get(id)) is not None:
-            upload.admit(room)
+            upload.admit(window_end)
 
     def ask_back(self, id: str) -> None:
         """Flag that the caller must return this lease soon."""

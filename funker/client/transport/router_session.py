@@ -136,7 +136,7 @@ class ResultRead(NamedTuple):
     """The caller accepts the streamed result up to the byte offset `window_end`."""
 
     id: str
-    room: int
+    window_end: int
 
 
 class Settled(NamedTuple):
@@ -195,7 +195,7 @@ class AdmitBody(NamedTuple):
     """Read the call's body up to the byte offset `window_end`."""
 
     id: str
-    room: int
+    window_end: int
 
 
 class AskBack(NamedTuple):
@@ -233,10 +233,10 @@ class _PendingCall:
         "left",
         "missing_since",
         "number",
-        "room",
         "routers",
         "sent",
         "was_late",
+        "window_end",
     )  # fmt: skip
 
     def __init__(self, call: Call, now: float) -> None:
@@ -261,14 +261,14 @@ class _PendingCall:
         # The receiving side of a streamed result.
         self.inflow = Inflow()
         # The byte offset up to which the caller accepts the streamed result.
-        self.room = call.stream
+        self.window_end = call.stream
         # The body of an upload.
         self.body = Outflow(Part(id=call.id), 0) if call.upload else None
 
     @property
     def is_under_way(self) -> bool:
         """Whether streaming has started in either direction, so the call can't be restarted."""
-        return self.inflow.seen > 0 or (self.body is not None and self.body.room > 0)
+        return self.inflow.seen > 0 or (self.body is not None and self.body.window_end > 0)
 
     def is_of_another(self, replica: str) -> bool:
         """Whether the chunks so far came from another replica. Idempotent calls can run on two."""
@@ -392,7 +392,7 @@ class RouterSession:
                 if (body := self._open[id].body) is not None:
                     self._actions.append(SendToRouter(body.add(data, last=last)))
             case ResultRead(id, window_end) if id in self._open:
-                self._open[id].room = max(self._open[id].room, window_end)
+                self._open[id].window_end = max(self._open[id].window_end, window_end)
                 self._ask_for_more(self._open[id])
             case Settled(id):
                 self._unsettled.discard(id)
@@ -598,7 +598,9 @@ class RouterSession:
             if not was_streaming:
                 self._on_stream_started(pending, now)
             self._actions.append(Deliver(part.replace(at=offset, body=new_bytes)))
-            if pending.inflow.seen >= pending.room:  # let the replica discard the delivered chunks
+            if (
+                pending.inflow.seen >= pending.window_end
+            ):  # let the replica discard the delivered chunks
                 self._ask_for_more(pending)
 
     def _on_more(self, pending: _PendingCall, more: More, now: float) -> None:
@@ -628,7 +630,7 @@ class RouterSession:
     def _ask_for_more(self, pending: _PendingCall, *, again: bool = False) -> None:
         if self._attached:
             more = More(
-                id=pending.call.id, seen=pending.inflow.seen, room=pending.room, again=again
+                id=pending.call.id, seen=pending.inflow.seen, room=pending.window_end, again=again
             )
             self._actions.append(SendToRouter(more))
 
@@ -766,7 +768,7 @@ class RouterSession:
                     accepted_by=pending.accepted_by,
                     missing_ms=max(0, round(missing_s * 1000)),  # since the silence began
                     routers=dict(pending.routers),
-                    stream=pending.room if self._supports_streaming else 0,
+                    stream=pending.window_end if self._supports_streaming else 0,
                     seen=pending.inflow.seen or int(pending.is_under_way),
                 )
             )

@@ -40,7 +40,7 @@ class StreamReader:
         self.result: Result | None = None
         self._update_window = update_window
         self._read = 0
-        self._room = WINDOW
+        self._window_end = WINDOW
         self._is_over = False
         self._queue: queue.SimpleQueue[Part | Outcome] = queue.SimpleQueue()
 
@@ -71,9 +71,9 @@ class StreamReader:
         if isinstance(item, Part):
             data = item.body or b""
             self._read += len(data)
-            if self._read + WINDOW // 2 > self._room:
-                self._room = self._read + WINDOW
-                self._update_window(self._room)
+            if self._read + WINDOW // 2 > self._window_end:
+                self._window_end = self._read + WINDOW
+                self._update_window(self._window_end)
             return data
         self._is_over = True
         if isinstance(item, Error):

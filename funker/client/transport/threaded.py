@@ -15,7 +15,7 @@ import zmq
 from funker.client.transport.absent_router import call_to_wait
 from funker.client.transport.base import BlockingTransport
 from funker.client.transport.direct_call import Tick
-from funker.client.transport.pending import WaitingRoom
+from funker.client.transport.pending import PendingCalls
 from funker.client.transport.router_session import (
     ROUTER_WAIT_S,
     AdmitBody,
@@ -56,13 +56,13 @@ class SessionConnection:
         keys: Keys | None,
         max_body: int,
         wait_s: float,
-        room: WaitingRoom,
+        pending: PendingCalls,
     ) -> None:
         self.connection = Connection(address, name=b"C" + os.urandom(16), keys=keys)
         self._session = RouterSession(
             time.monotonic(), router=address, wait_s=wait_s, max_result_bytes=max_body
         )
-        self._room = room
+        self._pending = pending
         self._log_step = step_log("funker")
 
     def wait_s(self) -> float:
@@ -93,13 +93,13 @@ class SessionConnection:
                         except PayloadTooLarge as error:
                             self.on([Unsendable(message, error.message)])
                     case Deliver(part):
-                        self._room.deliver(part)
+                        self._pending.deliver(part)
                     case AdmitBody(id, window_end):
-                        self._room.admit(id, window_end)
+                        self._pending.admit(id, window_end)
                     case AskBack(id):
-                        self._room.ask_back(id)
+                        self._pending.ask_back(id)
                     case EndCall(key, outcome) | EndQuery(key, outcome):
-                        self._room.finish(key, outcome)
+                        self._pending.finish(key, outcome)
                     case Reconnect():
                         self.connection.redial()
 
@@ -139,7 +139,7 @@ class Routed(BlockingTransport):
         self._inbox: collections.deque[Event | threading.Event] = collections.deque()
         self._is_closing = False
         self._session = SessionConnection(
-            address, keys=keys, max_body=max_body, wait_s=wait_s, room=self._room
+            address, keys=keys, max_body=max_body, wait_s=wait_s, pending=self._pending
         )
         self._wake, self._waker = socket.socketpair()
         self._wake.setblocking(False)
@@ -197,7 +197,7 @@ class Routed(BlockingTransport):
         except (OSError, zmq.ZMQError, FunkerError) as error:  # too many open files, for example
             reason = f"the connection to {self._address} failed: {error}"
         finally:
-            self._room.close(Error(**RouterUnavailable(reason).fields()))
+            self._pending.close(Error(**RouterUnavailable(reason).fields()))
             self._session.close()
 
     def _serve(self) -> None:

@@ -29,15 +29,15 @@ class BodyPump:
         self._chunks = chunks
         self._give = give
         self._abort = abort
-        self._room = 0
+        self._window_end = 0
         self._changed = threading.Condition()
         self._is_over = False
         self._thread: threading.Thread | None = None
 
-    def admit(self, room: int) -> None:
+    def admit(self, window_end: int) -> None:
         """Allow reading up to the byte offset `window_end`."""
         with self._changed:
-            self._room = room
+            self._window_end = window_end
             self._changed.notify()
         if self._thread is None:
             self._thread = threading.Thread(target=self._run, name="funker-body", daemon=True)
@@ -53,7 +53,7 @@ class BodyPump:
         try:
             for data in pieces(self._chunks):
                 with self._changed:
-                    self._changed.wait_for(lambda at=offset: at < self._room or self._is_over)  # type: ignore[misc]
+                    self._changed.wait_for(lambda at=offset: at < self._window_end or self._is_over)  # type: ignore[misc]
                 if self._is_over:
                     return
                 self._give(data, False)

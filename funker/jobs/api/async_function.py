@@ -104,7 +104,7 @@ class AsyncFunctions:
             parent=call.parent or "",
         )
         if call.caller == ANYBODY:
-            await self._make_room(len(body))
+            await self._reserve_quota(len(body))
         id = await self._jobs.submit(job)
         # Echo the client's `X-Call-Id` if it sent one. The default is the job's ID.
         label = request_headers.get("x-call-id", call.id)
@@ -112,7 +112,7 @@ class AsyncFunctions:
         headers["x-call-id"] = id if id and label == call.id else label
         return http_response(202, b"", TEXT, **headers)
 
-    async def _make_room(self, size: int) -> None:
+    async def _reserve_quota(self, size: int) -> None:
         """Charge `size` bytes to the anonymous quota. Raises `QueueFull` if they don't fit."""
         interval_s = FULL_S if self._bytes + size > MAX_BYTES else COUNT_S
         if time.monotonic() >= self._counted_at + interval_s:

@@ -79,7 +79,7 @@ class Autoscaler:
         """Record the router's metrics for these functions, and return the resulting commands."""
         for name in functions.keys() & self._states.keys():
             self._states[name].on_status(functions[name], now)
-        capacities = room_to_start({name: state.stats() for name, state in self._states.items()})
+        capacities = start_capacity({name: state.stats() for name, state in self._states.items()})
         for name in sorted(functions.keys() & self._states.keys()):
             state = self._states[name]
             if state.is_scaled:
@@ -255,7 +255,7 @@ class _ScaleState:
             cores=max(1, function.cores),
             cores_each=status.recent.cores or 0.0,
             missing=self._missing(),
-            room=capacity,
+            start_capacity=capacity,
         )
 
     def _missing(self) -> str:
@@ -344,7 +344,7 @@ class Growth:
     is_first: bool = False
 
 
-def room_to_start(functions: Mapping[str, Stats]) -> dict[str, int]:
+def start_capacity(functions: Mapping[str, Stats]) -> dict[str, int]:
     """Return how many more replicas of each function may start now.
 
     Replicas of failing functions don't use up capacity, since they may never become ready.

@@ -102,7 +102,7 @@ class Stats:
     #: The backend's explanation of why replicas can't start. Empty if there is none.
     missing: str = ""
     #: How many more replicas may start now, given the starts of all functions.
-    room: int = 1
+    start_capacity: int = 1
 
     @property
     def starting(self) -> int:
@@ -220,7 +220,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     elif target > stats.wanted:
         # The first replica may always start, regardless of capacity and backoff.
         min_starts = 0 if stats.wanted else 1
-        max_starts = max(stats.room if now >= history.again_at else 0, min_starts)
+        max_starts = max(stats.start_capacity if now >= history.again_at else 0, min_starts)
         desired = min(target, stats.wanted + max_starts)
         if desired < target:
             reason = f"{reason}, as its replicas start"
@@ -327,7 +327,9 @@ def _limit(
     if stats.waiting and not stats.failing and not is_at_max_inflight:
         if stats.missing:
             limit = "machine"
-        elif stats.starting >= CHURN * max_starts or (not stats.room and target > desired):
+        elif stats.starting >= CHURN * max_starts or (
+            not stats.start_capacity and target > desired
+        ):
             limit = "engine"
         elif stats.is_full:
             limit = "machine"

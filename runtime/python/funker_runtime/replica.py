@@ -397,7 +397,7 @@ class Replica:
             from funker.protocol.flow_control import WINDOW, Inflow  # most replicas never need it
 
             run.body = Inflow()
-            run.room = WINDOW
+            run.window_end = WINDOW
             run.record_chunk(now)
             self._ask_for_body(run)
         self._schedule(run)
@@ -436,7 +436,7 @@ class Replica:
             items=started.items,
         )
         run.stream = Outflow(first_chunk, run.call.stream)
-        self._actions.append(ExtendWindow(run.stream.room, slot.number))
+        self._actions.append(ExtendWindow(run.stream.window_end, slot.number))
 
     def _on_result_chunk(self, run: Run | None, data: bytes, now: float) -> None:
         if run is None or run.stream is None or run.outcome is not None:
@@ -460,7 +460,7 @@ class Replica:
         """Handle PART: the caller has sent a chunk of the request body."""
         if run.body is None or run.slot is None or run.body.is_whole:
             return
-        if chunk.body and chunk.at >= run.room:
+        if chunk.body and chunk.at >= run.window_end:
             return  # beyond the flow control window
         if (data := run.body.take(chunk)) is None:
             if run.body.is_new_gap():
@@ -475,14 +475,14 @@ class Replica:
             return
         from funker.protocol.flow_control import WINDOW
 
-        if size + WINDOW // 2 > run.room:
-            run.room = size + WINDOW
+        if size + WINDOW // 2 > run.window_end:
+            run.window_end = size + WINDOW
             self._ask_for_body(run)
         run.record_chunk(now)
 
     def _ask_for_body(self, run: Run, *, again: bool = False) -> None:
         assert run.body is not None
-        more = More(id=run.call.id, seen=run.body.seen, room=run.room, again=again)
+        more = More(id=run.call.id, seen=run.body.seen, room=run.window_end, again=again)
         self._send(run.caller, more)
 
     def _repeat_messages(self, run: Run) -> None:

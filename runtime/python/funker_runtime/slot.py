@@ -53,9 +53,27 @@ class Run:
     """A call inside a replica, with its caller, deadlines and outcome."""
 
     __slots__ = (
-        "accept_at", "body", "call", "caller", "caller_gone_at", "deadline_at", "give_back_at",
-        "hold_until", "is_streamed", "next_beat", "outcome", "overdue_at", "remind_at", "room",
-        "silence", "slot", "started_at", "stream", "timeout", "verdict", "verdict_by",
+        "accept_at",
+        "body",
+        "call",
+        "caller",
+        "caller_gone_at",
+        "deadline_at",
+        "give_back_at",
+        "hold_until",
+        "is_streamed",
+        "next_beat",
+        "outcome",
+        "overdue_at",
+        "remind_at",
+        "silence",
+        "slot",
+        "started_at",
+        "stream",
+        "timeout",
+        "verdict",
+        "verdict_by",
+        "window_end",
     )  # fmt: skip
 
     def __init__(
@@ -94,7 +112,7 @@ class Run:
         #: Flow control state of a streamed request body.
         self.body: Inflow | None = None
         #: The byte offset up to which the caller may send the request body.
-        self.room = 0
+        self.window_end = 0
         #: When to repeat a lease's MORE. Checked at each heartbeat, so `due` ignores it.
         self.remind_at = NEVER
 
@@ -131,7 +149,7 @@ class Run:
         is_full = self.stream is not None and self.stream.is_full
         if self.body is None or self.body.is_whole:
             return is_full
-        return is_full or self.body.seen < self.room  # otherwise the worker is the bottleneck
+        return is_full or self.body.seen < self.window_end  # otherwise the worker is the bottleneck
 
     def overdue(self) -> Error:
         """Return the error for a call that has reached `timeout_at`."""

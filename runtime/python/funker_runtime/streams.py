@@ -45,7 +45,7 @@ class ResultStreams:
     def admit(self, slot: int, window_end: int) -> None:
         """Allow reading the result up to byte offset `window_end`."""
         if (stream := self._streams.get(slot)) is not None:
-            stream.room = window_end
+            stream.window_end = window_end
             if stream.rests_until == _NEVER:
                 self._watch(stream)
 
@@ -77,13 +77,15 @@ class ResultStreams:
     def rest(self, slot: int) -> Iterator[ResultChunk]:
         """Yield the chunks that are left in a dead worker's socket."""
         stream = self._streams.get(slot)
-        while stream is not None and stream.read < stream.room and (chunk := self._read(stream)):
+        while (
+            stream is not None and stream.read < stream.window_end and (chunk := self._read(stream))
+        ):
             yield chunk
 
     def _read(self, stream: _ResultStream) -> ResultChunk | None:
         """Read a chunk, or return None if there is none. Closes the socket at EOF."""
         try:
-            limit = min(READ, stream.room - stream.read)
+            limit = min(READ, stream.window_end - stream.read)
             data = stream.socket.recv(limit, socket.MSG_DONTWAIT)
         except BlockingIOError:
             return None
@@ -97,7 +99,7 @@ class ResultStreams:
 
     def _watch(self, stream: _ResultStream) -> None:
         """Poll the socket only while the window is open and reading isn't paused."""
-        watched = stream.read < stream.room and stream.rests_until == _NEVER
+        watched = stream.read < stream.window_end and stream.rests_until == _NEVER
         if watched != stream.is_watched:
             stream.is_watched = watched
             if watched:
@@ -111,7 +113,7 @@ class _ResultStream:
         self.slot = slot
         self.socket = socket.socket(fileno=fd)
         self.read = 0
-        self.room = 0
+        self.window_end = 0
         self.is_watched = False
         self.rests_until = _NEVER
 

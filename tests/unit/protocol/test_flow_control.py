@@ -24,7 +24,7 @@ def test_sent_parts_are_kept_until_the_receiver_has_them() -> None:
     assert flow.more(3, 9) is True
     assert flow.again() == [second]
     assert flow.more(5, 7) is False, "room isn't taken back"
-    assert (flow.again(), flow.room) == ([], 9)
+    assert (flow.again(), flow.window_end) == ([], 9)
 
 
 def test_the_sender_is_full_without_room() -> None:

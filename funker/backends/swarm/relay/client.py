@@ -102,8 +102,8 @@ class RelayClient(BlockingTransport):
 
     def close(self) -> None:
         """Cancel pending calls and stop the relay. Idempotent."""
-        if self._room.closed is None:
-            self._room.closed = _gone("it was closed")
+        if self._pending.closed is None:
+            self._pending.closed = _gone("it was closed")
         self._stream.end_input()
         self._reader.join(_SHUTDOWN_TIMEOUT_S)
         if self._reader.is_alive():
@@ -144,7 +144,7 @@ class RelayClient(BlockingTransport):
             try:
                 self._stream.write(data)
             except OSError as error:
-                self._room.finish(key, self._lost(key, str(error)))
+                self._pending.finish(key, self._lost(key, str(error)))
 
     def _read(self) -> None:
         unpacker = Unpacker()
@@ -160,23 +160,23 @@ class RelayClient(BlockingTransport):
             reason = error.message
         except OSError as error:
             reason = f"its stream broke: {error}"
-        if self._room.closed is None:
-            self._room.closed = _gone(self._explained(reason))
+        if self._pending.closed is None:
+            self._pending.closed = _gone(self._explained(reason))
         for id in list(self._sent):
-            self._room.finish(id, self._lost(id, reason))
-        self._room.close(self._room.closed)
+            self._pending.finish(id, self._lost(id, reason))
+        self._pending.close(self._pending.closed)
 
     def _received(self, message: Message) -> None:
         match message:
             case More(id=id, room=window):
-                self._room.admit(id, window)
+                self._pending.admit(id, window)
             case Part():
-                self._room.deliver(message)
+                self._pending.deliver(message)
             case Result(id=id) | Error(id=str(id)):
                 self._sent.pop(id, None)
-                self._room.finish(id, message)
+                self._pending.finish(id, message)
             case Pong(number=number) | Reply(number=number):
-                self._room.finish(number, message)
+                self._pending.finish(number, message)
 
     def _lost(self, key: str | int, reason: str) -> Error:
         if key not in self._sent:

@@ -229,7 +229,7 @@ class TaskWatch:
             return True
         if len(self.up) > previously_up:  # each batch of replicas gets the full timeout
             self.started = now
-        self._judge(new, now, makes_room=bool(stopping_tasks(tasks)))
+        self._judge(new, now, has_stopping_tasks=bool(stopping_tasks(tasks)))
         return False
 
     def summary(self, tasks: Sequence[Task]) -> str:
@@ -238,7 +238,7 @@ class TaskWatch:
         suffix = f" ({', '.join(pending_states)})" if pending_states else ""
         return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{suffix}"
 
-    def _judge(self, new: Sequence[Task], now: float, *, makes_room: bool) -> None:
+    def _judge(self, new: Sequence[Task], now: float, *, has_stopping_tasks: bool) -> None:
         """Raise if the rollout has failed. Stopping replicas will free resources for new ones."""
         if pull_errors := [error_of(task) for task in new if has_no_image(task)]:
             if self._refused_since is None:
@@ -248,7 +248,7 @@ class TaskWatch:
             if now - self._refused_since >= (_PULLING_S if is_of_registry else 0):
                 raise _no_image(self.name, pull_errors[0], is_of_registry=is_of_registry)
         stuck = [task for task in new if state_of(task) == "pending" and error_of(task)]
-        if stuck and not makes_room:
+        if stuck and not has_stopping_tasks:
             if self._no_node_since is None:
                 self._no_node_since = now
             if now - self._no_node_since >= _SCHEDULING_S:

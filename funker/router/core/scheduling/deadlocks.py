@@ -109,13 +109,15 @@ class Deadlock:
         if chain and pool.queue.take(chain[-1].id):
             return chain[-1]
         if not chain:  # the call that has waited longest starts the oldest chain
-            ready = [member for member in self.pools if member.free and member.room > 0]
+            ready = [
+                member for member in self.pools if member.free and member.spare_concurrency > 0
+            ]
             heads = [head for member in ready if (head := member.queue.first()) is not None]
             is_next = pool.queue.first() is min(
                 heads, key=lambda call: call.queued_at, default=None
             )
             return pool.queue.pop() if is_next else None
-        free = min(sum(replica.free for replica in pool.free.values()), pool.room)
+        free = min(sum(replica.free for replica in pool.free.values()), pool.spare_concurrency)
         held = sum(call.phase in _IN_SLOT for call in chain_calls)
         may_pass = free + held > needed and now >= self.ended_at + STILL_S
         return pool.queue.pop() if may_pass else None
@@ -245,7 +247,7 @@ class DeadlockDetector:
             replica.orphans or replica.running - self._chains.made.keys() for replica in replicas
         ):
             return False
-        is_held_back = pool.deadlock is not None or pool.room <= 0
+        is_held_back = pool.deadlock is not None or pool.spare_concurrency <= 0
         return is_held_back or all(len(replica.running) >= replica.slots for replica in replicas)
 
     def _may_be_stuck(self, call: OpenCall, full: set[FunctionPool], now: float) -> bool:

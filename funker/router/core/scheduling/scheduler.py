@@ -53,7 +53,7 @@ class Scheduler:
         """
         free = pool.free
         queue = pool.queue
-        while free and pool.room > 0:
+        while free and pool.spare_concurrency > 0:
             replica = next(iter(free.values()))
             if replica.is_suspect(now):
                 self._replicas.set_aside(replica)  # until its next message
@@ -155,7 +155,7 @@ class Scheduler:
     def record_demand(self, pool: FunctionPool) -> None:
         """Flag the function for scale-up if its starting replicas can't take all queued calls."""
         is_short = len(pool.queue) > pool.starting * pool.slots and not pool.free
-        if is_short and pool.room > 0 and pool.function in self._names:
+        if is_short and pool.spare_concurrency > 0 and pool.function in self._names:
             self.demanding.add(pool.function)
 
     # Errors and retries

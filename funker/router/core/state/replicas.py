@@ -243,7 +243,7 @@ class FunctionPool:
         )
 
     @property
-    def room(self) -> float:
+    def spare_concurrency(self) -> float:
         """How many more concurrent calls `max_inflight` allows."""
         limit = self.policy.max_inflight
         return inf if limit is None else limit - self.inflight
@@ -423,7 +423,7 @@ class Replicas:
             replica.running.remove(id)
             pool = replica.pool
             pool.inflight -= 1
-            if pool.room < inf:
+            if pool.spare_concurrency < inf:
                 self.unblocked.add(pool)
             if pool.deadlock is not None:
                 self.unblocked |= pool.deadlock.pools
@@ -431,7 +431,7 @@ class Replicas:
     def _ran(self, replica: Replica, calls: int) -> None:
         pool = replica.pool
         pool.inflight -= calls
-        if calls and pool.room < inf:
+        if calls and pool.spare_concurrency < inf:
             self.unblocked.add(pool)
 
     def free_slot(self, replica: Replica) -> None:

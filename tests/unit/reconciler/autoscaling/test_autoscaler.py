@@ -16,8 +16,8 @@ from funker.reconciler.autoscaling.autoscaler import (
     SAY_HAND,
     SAY_LIMIT,
     Growth,
-    room_to_start,
     share_starts,
+    start_capacity,
 )
 from funker.reconciler.autoscaling.recommender import SHORT, WINDOW, Stats
 from funker.reconciler.commands import LogMessage, SetReplicas
@@ -387,8 +387,8 @@ def test_starting_replicas_count_towards_the_limit() -> None:
         "b": Stats(wanted=1, ready=1, cores=1),
         "broken": Stats(wanted=9, ready=0, cores=2, failing=True),
     }
-    assert room_to_start(functions) == {"a": 5, "b": 4, "broken": 0}
-    assert room_to_start({}) == {}
+    assert start_capacity(functions) == {"a": 5, "b": 4, "broken": 0}
+    assert start_capacity({}) == {}
 
 
 def test_starts_go_to_the_function_with_the_fewest_starting_replicas() -> None:
