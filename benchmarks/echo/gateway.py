@@ -6,12 +6,12 @@ from typing import Any
 
 from funker.gateway import server
 from funker.gateway.app import App
-from funker.gateway.http.cycle import Conversation
+from funker.gateway.http.cycle import RequestCycle
 
 HEADERS = [(b"content-type", b"application/json"), (b"content-length", b"1")]
 
 
-async def answer(_app: App, _target: Any, conversation: Conversation) -> None:
+async def answer(_app: App, _target: Any, conversation: RequestCycle) -> None:
     while (await conversation.read())[1]:
         pass
     await conversation.respond(200, HEADERS, b"3")

@@ -9,10 +9,10 @@ from urllib.parse import parse_qs
 from benchmarks.programs import parts
 from funker.gateway import server
 from funker.gateway.app import App
-from funker.gateway.http.cycle import Conversation
+from funker.gateway.http.cycle import RequestCycle
 
 
-async def answer(_app: App, target: Any, conversation: Conversation) -> None:
+async def answer(_app: App, target: Any, conversation: RequestCycle) -> None:
     given = {name: each[0] for name, each in parse_qs(conversation.head.query.decode()).items()}
     read = 0
     more = True

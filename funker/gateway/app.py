@@ -30,7 +30,7 @@ from funker.gateway.api import (
 from funker.gateway.api.dashboard_cache import DashboardCache
 from funker.gateway.api.mcp import Mcp
 from funker.gateway.api.sign_in import handle_sign_in
-from funker.gateway.http.cycle import Conversation, run_asgi
+from funker.gateway.http.cycle import RequestCycle, run_asgi
 from funker.gateway.http.parser import Head
 from funker.gateway.http.response import refusal
 from funker.gateway.request.cache_refresh import FunctionList
@@ -128,7 +128,7 @@ class App:
         self._mcp = Mcp(router, self._directory, timeout_s)
         self._others.state.tools = self._mcp.tools
 
-    async def __call__(self, cycle: Conversation) -> None:
+    async def __call__(self, cycle: RequestCycle) -> None:
         path = cycle.head.path.decode("latin-1")
         if self._directory.hosts.is_cross_function_request(cycle.head.headers, path):
             _separate(cycle)
@@ -150,7 +150,7 @@ class App:
         else:
             await run_asgi(self._others, cycle)
 
-    async def _call(self, target: Target, cycle: Conversation) -> None:
+    async def _call(self, target: Target, cycle: RequestCycle) -> None:
         function = self._directory.known(target)
         now = time.time_ns()
         request = Request(
@@ -251,7 +251,7 @@ class App:
         return first_segment in OWN_PATHS or first_segment == "async-function"
 
     async def _body(
-        self, request: Request, cycle: Conversation, count_buffered: Callable[[int], None]
+        self, request: Request, cycle: RequestCycle, count_buffered: Callable[[int], None]
     ) -> tuple[bytes, AsyncIterator[bytes] | None]:
         """Return `(body, None)`, or `(b"", chunks)` if the body is too large and must be streamed.
 
@@ -275,7 +275,7 @@ class App:
         return b"", _remaining_body(chunks, cycle, has_more=has_more)
 
 
-def _separate(cycle: Conversation) -> None:
+def _separate(cycle: RequestCycle) -> None:
     """Strip cookies and browser credentials when one function's web page calls another function.
 
     At `shop.localhost`, `/function/add` routes to the function `add`, but the browser sees a single
@@ -299,7 +299,7 @@ def _is_automatic(name: bytes, value: bytes) -> bool:
 
 
 async def _remaining_body(
-    chunks: list[bytes], cycle: Conversation, *, has_more: bool
+    chunks: list[bytes], cycle: RequestCycle, *, has_more: bool
 ) -> AsyncIterator[bytes]:
     chunks.reverse()
     while chunks:

@@ -149,7 +149,7 @@ class Relay:
         try:
             while data := os.read(self._stdin, 1 << 20):
                 for frames in unpacker.feed(data):
-                    self._received(decode(frames))
+                    self._on_message(decode(frames))
         finally:
             for id in list(self._cancels):
                 self._cancel(id)
@@ -159,7 +159,7 @@ class Relay:
             if self._transport is not None:
                 self._transport.close()
 
-    def _received(self, message: Message) -> None:
+    def _on_message(self, message: Message) -> None:
         match message:
             case Call(id=id) if id in self._cancels:
                 pass  # ignore the duplicate, so that the call has a single outcome

@@ -15,7 +15,7 @@ from funker.client.caller_settings import max_body
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.tool_list import ToolList
-from funker.gateway.http.cycle import Conversation
+from funker.gateway.http.cycle import RequestCycle
 from funker.gateway.http.response import text
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import Directory
@@ -51,7 +51,7 @@ class Mcp:
         self._timeout_s = timeout_s
         self.tools = ToolList(router)
 
-    async def __call__(self, cycle: Conversation) -> None:
+    async def __call__(self, cycle: RequestCycle) -> None:
         """Handle one JSON-RPC message."""
         request_headers = dict(cycle.head.headers)
         message = Message()
@@ -98,7 +98,7 @@ class Mcp:
                 raise Refused(messages.INVALID, "cross-origin requests are not allowed", 403)
 
     async def _result(
-        self, message: Message, credential: str, cycle: Conversation
+        self, message: Message, credential: str, cycle: RequestCycle
     ) -> dict[str, Any] | None:
         """Return the result of a request, or None if it has been sent as an event stream."""
         tools = await self.tools.of(credential, is_new=message.method == "tools/list")
@@ -135,9 +135,9 @@ class Mcp:
 class _Running:
     """A running tool call. The response becomes an event stream at the first progress update."""
 
-    def __init__(self, message: Message, cycle: Conversation) -> None:
+    def __init__(self, message: Message, cycle: RequestCycle) -> None:
         self._message = message
-        self._conversation = cycle
+        self._cycle = cycle
         self._token = message.meta.get("progressToken")
         self._signs = 0
 
@@ -154,7 +154,7 @@ class _Running:
         result = tool_calls.tool_result(outcome)
         if not self._signs:
             return result
-        await self._conversation.end(_event(self._message.result(result)))
+        await self._cycle.end(_event(self._message.result(result)))
         return None
 
     async def _whole(self, reader: AsyncStreamReader) -> Result:
@@ -185,9 +185,9 @@ class _Running:
         self._signs += 1
         progress = {"progressToken": self._token, "progress": self._signs, "message": message}
         if self._signs == 1:
-            await self._conversation.begin(200, _EVENTS)
+            await self._cycle.begin(200, _EVENTS)
         notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
-        await self._conversation.write(b":\n\n" if self._token is None else _event(notification))
+        await self._cycle.write(b":\n\n" if self._token is None else _event(notification))
 
 
 def _event(message: Mapping[str, Any]) -> bytes:
@@ -203,7 +203,7 @@ def _call_id(credential: str, request_headers: Mapping[bytes, bytes], request_id
     return hashlib.sha256(repr((credential, session, request_id)).encode()).hexdigest()[:32]
 
 
-async def _body(cycle: Conversation) -> bytes:
+async def _body(cycle: RequestCycle) -> bytes:
     body = bytearray()
     has_more = True
     while has_more:

@@ -77,7 +77,7 @@ class ServerState:
     """
 
     def __init__(
-        self, handler_for: Callable[[Received], RequestHandler], max_connections: int
+        self, handler_for: Callable[[IncomingRequest], RequestHandler], max_connections: int
     ) -> None:
         self.handler_for = handler_for
         self.max_connections = max_connections
@@ -90,7 +90,7 @@ class ServerState:
         self.date = b""
 
 
-class Received:
+class IncomingRequest:
     """A request whose body may still be arriving, with methods to write its response."""
 
     __slots__ = (
@@ -171,11 +171,11 @@ class ClientConnection(asyncio.Protocol):
         #: Whether the write buffer is full because the client reads too slowly.
         self.is_slow = False
         # Requests without a complete response, oldest first.
-        self._requests: deque[Received] = deque()
+        self._requests: deque[IncomingRequest] = deque()
         # The handler of the oldest request.
         self._handler: RequestHandler | None = None
         # The most recent request, whose body may still be arriving.
-        self._latest: Received | None = None
+        self._latest: IncomingRequest | None = None
         self._refusal: Refusal | None = None
         self._is_reading = True
         self._is_half_closed = False
@@ -237,7 +237,7 @@ class ClientConnection(asyncio.Protocol):
     # Parser callbacks
 
     def on_head(self, head: Head) -> None:
-        self._latest = request = Received(head, self)
+        self._latest = request = IncomingRequest(head, self)
         self._is_used = True
         self._requests.append(request)
         if len(self._requests) == 1:
@@ -261,7 +261,7 @@ class ClientConnection(asyncio.Protocol):
         if not request.is_response_complete:
             self._on_more(request)
 
-    def _on_more(self, request: Received) -> None:
+    def _on_more(self, request: IncomingRequest) -> None:
         if self._handler is not None and request is self._requests[0]:
             self._handler.on_body()
         self.update_reading()
@@ -284,7 +284,7 @@ class ClientConnection(asyncio.Protocol):
         self._handler = handler
         handler.start()
 
-    def on_response_complete(self, request: Received) -> None:
+    def on_response_complete(self, request: IncomingRequest) -> None:
         """Called when the response to the oldest request is complete."""
         self._requests.popleft()
         request.is_response_complete = True
@@ -302,7 +302,7 @@ class ClientConnection(asyncio.Protocol):
             self.transport.close()
         self.update_reading()
 
-    def break_off(self, request: Received) -> None:
+    def break_off(self, request: IncomingRequest) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
         self._requests.clear()
         self._handler = None

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from starlette.types import ASGIApp, Message
 
-from funker.gateway.http.connection import Received, RequestHandler
+from funker.gateway.http.connection import IncomingRequest, RequestHandler
 from funker.gateway.http.response import text
 from funker.gateway.http.types import Header
 
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 WRITE_CHUNK_BYTES = 256 * 1024
 
 
-class Conversation(RequestHandler):
+class RequestCycle(RequestHandler):
     """Lets a coroutine read the request body and write the response: `begin`, `write`s, `end`.
 
     `handle` is cancelled if the client disconnects, or if graceful shutdown times out. The
@@ -28,16 +28,16 @@ class Conversation(RequestHandler):
 
     def __init__(
         self,
-        incoming: Received,
+        incoming: IncomingRequest,
         handle: Handle,
-        reroute: Callable[[Received], RequestHandler | None],
+        reroute: Callable[[IncomingRequest], RequestHandler | None],
     ) -> None:
         self.head = incoming.head
         #: Names of headers to remove from the response.
         self.dropped: frozenset[bytes] = frozenset()
         #: Whether the response has ended, the client has disconnected, or the request was rerouted.
         self.is_over = False
-        self._received = incoming
+        self._incoming = incoming
         self._framing = incoming.framing
         self._handle = handle
         self._reroute = reroute
@@ -85,9 +85,9 @@ class Conversation(RequestHandler):
 
     async def read(self) -> tuple[bytes, bool]:
         """Wait for the next chunk of the body. Return it, and whether more follows."""
-        incoming = self._received
+        incoming = self._incoming
         if not (incoming.size or incoming.is_whole) and incoming.awaits_continue:
-            self._received.write(self._framing.interim(100, b"Continue", []))
+            self._incoming.write(self._framing.interim(100, b"Continue", []))
         while not (incoming.held or incoming.is_whole):
             self._news.clear()
             await self._news.wait()
@@ -99,18 +99,18 @@ class Conversation(RequestHandler):
         if len(body) <= WRITE_CHUNK_BYTES:
             self._end(response_head + self._framing.chunk(body))
             return
-        self._received.write(response_head)
+        self._incoming.write(response_head)
         for offset in range(0, len(body), WRITE_CHUNK_BYTES):
             await self.write(body[offset : offset + WRITE_CHUNK_BYTES])
         self._end(b"")
 
     async def begin(self, status: int, headers: Sequence[Header]) -> None:
-        self._received.write(self._begin(status, headers))
+        self._incoming.write(self._begin(status, headers))
 
     async def write(self, data: bytes) -> None:
         """Send a chunk of the body, waiting first if the write buffer is full."""
         await self._is_writable.wait()
-        self._received.write(self._framing.chunk(data))
+        self._incoming.write(self._framing.chunk(data))
 
     async def end(self, data: bytes = b"") -> None:
         self._end(self._framing.chunk(data))
@@ -118,30 +118,30 @@ class Conversation(RequestHandler):
     def break_off(self) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
         self.is_over = True
-        self._received.connection.break_off(self._received)
+        self._incoming.connection.break_off(self._incoming)
 
     def pass_on(self) -> bool:
         """Pass the request to another handler. False if there is none. Call before `read`."""
-        if (handler := self._reroute(self._received)) is None:
+        if (handler := self._reroute(self._incoming)) is None:
             return False
         self.is_over = True
-        self._received.connection.start_handler(handler)
+        self._incoming.connection.start_handler(handler)
         return True
 
     def _begin(self, status: int, headers: Sequence[Header]) -> bytes:
         allowed_headers = [header for header in headers if header[0] not in self.dropped]
-        return self._received.begin(status, allowed_headers)
+        return self._incoming.begin(status, allowed_headers)
 
     def _end(self, data: bytes) -> None:
         self.is_over = True
-        self._received.end(data)
+        self._incoming.end(data)
 
 
 #: A coroutine function that handles a request.
-Handle = Callable[[Conversation], Awaitable[None]]
+Handle = Callable[[RequestCycle], Awaitable[None]]
 
 
-async def run_asgi(application: ASGIApp, cycle: Conversation) -> None:
+async def run_asgi(application: ASGIApp, cycle: RequestCycle) -> None:
     """Handle a request with an ASGI application."""
     head = cycle.head
     has_more = True

@@ -9,7 +9,12 @@ import time
 from collections.abc import Callable
 from email.utils import formatdate
 
-from funker.gateway.http.connection import ClientConnection, Received, RequestHandler, ServerState
+from funker.gateway.http.connection import (
+    ClientConnection,
+    IncomingRequest,
+    RequestHandler,
+    ServerState,
+)
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +36,7 @@ class Listener:
     """Accepts connections, checks their timeouts, and shuts down gracefully."""
 
     def __init__(
-        self, handler_for: Callable[[Received], RequestHandler], *, max_connections: int
+        self, handler_for: Callable[[IncomingRequest], RequestHandler], *, max_connections: int
     ) -> None:
         self._state = ServerState(handler_for, max_connections)
 

@@ -53,7 +53,7 @@ class Refusal(Exception):
         self.status = status
 
 
-class Taker(Protocol):
+class ParserCallbacks(Protocol):
     """Receives the events of a `RequestParser`."""
 
     def on_head(self, head: Head) -> None: ...
@@ -66,8 +66,8 @@ class Taker(Protocol):
 class RequestReader:
     """Parses the requests of one connection. Times are in seconds."""
 
-    def __init__(self, callbacks: Taker, client: str, now: float) -> None:
-        self._taker = callbacks
+    def __init__(self, callbacks: ParserCallbacks, client: str, now: float) -> None:
+        self._callbacks = callbacks
         self._client = client
         self._parser = httptools.HttpRequestParser(self)
         #: Whether the last request that the connection can carry is complete.
@@ -101,7 +101,7 @@ class RequestReader:
     def feed(self, data: bytes, now: float) -> None:
         """Parse the next bytes. Raises `Refusal`."""
         if self._is_raw:
-            self._taker.on_body(data)
+            self._callbacks.on_body(data)
         if self._is_raw or self.is_over:
             return
         self._now = now
@@ -130,7 +130,7 @@ class RequestReader:
             if self._is_offer:
                 self._decline_offer(rest)
             elif rest:
-                self._taker.on_body(rest)
+                self._callbacks.on_body(rest)
         except httptools.HttpParserCallbackError as error:
             raise (error.__context__ or error) from None
         except httptools.HttpParserInvalidMethodError:
@@ -217,7 +217,7 @@ class RequestReader:
         self._body_size = 0
         self._due = self._now + REQUEST_S
         self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
-        self._taker.on_head(
+        self._callbacks.on_head(
             Head(
                 method=method.decode(),
                 path=path.lstrip(b"*") or b"/",
@@ -236,7 +236,7 @@ class RequestReader:
         if self._body_size >= PROGRESS:
             self._body_size = 0
             self._due = self._now + REQUEST_S
-        self._taker.on_body(data)
+        self._callbacks.on_body(data)
 
     def on_message_complete(self) -> None:
         if self._is_offer:
@@ -245,7 +245,7 @@ class RequestReader:
         self._due = math.inf
         self._has_begun = False
         self.is_over = not self._keeps_alive
-        self._taker.on_whole()
+        self._callbacks.on_whole()
 
     def _check(self, version: str) -> None:
         """Raise `Refusal` for an unsupported version, or an ambiguous host or message length."""

@@ -10,7 +10,7 @@ import asyncio
 import math
 import time
 
-from funker.gateway.http.connection import Received, RequestHandler
+from funker.gateway.http.connection import IncomingRequest, RequestHandler
 from funker.gateway.proxy.leases import Lease, LeasePool
 from funker.gateway.request.function_request import Request
 from funker.gateway.response import html_pages
@@ -30,11 +30,11 @@ class ColdStartPage(RequestHandler):
     """Responds with the loading page in place of a request that is waiting for a lease."""
 
     def __init__(
-        self, incoming: Received, request: Request, pool: LeasePool, start_s: float | None
+        self, incoming: IncomingRequest, request: Request, pool: LeasePool, start_s: float | None
     ) -> None:
         """`start_s` is the duration of the app's last cold start, if known."""
         self.is_waiting = True
-        self._received = incoming
+        self._incoming = incoming
         self._request = request
         self._pool = pool
         self._start_s = start_s
@@ -50,8 +50,8 @@ class ColdStartPage(RequestHandler):
         name = self._request.target.function
         page = html_pages.starting(name, waited_s=waited_s, start_s=self._start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
-        self._received.write(
-            self._received.begin(503, headers) + self._received.framing.chunk(page)
+        self._incoming.write(
+            self._incoming.begin(503, headers) + self._incoming.framing.chunk(page)
         )
         if (lease := self._pool.take(self)) is not None:
             self.admit(lease)
@@ -76,4 +76,4 @@ class ColdStartPage(RequestHandler):
 
     def _end(self, html: bytes) -> None:
         self.is_waiting = False
-        self._received.end(self._received.framing.chunk(html))
+        self._incoming.end(self._incoming.framing.chunk(html))

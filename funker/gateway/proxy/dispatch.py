@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import time
 
-from funker.gateway.http.connection import Received, RequestHandler
-from funker.gateway.http.cycle import Conversation, Handle
+from funker.gateway.http.connection import IncomingRequest, RequestHandler
+from funker.gateway.http.cycle import Handle, RequestCycle
 from funker.gateway.proxy.leases import Leases
-from funker.gateway.proxy.proxy_request import Exchange
+from funker.gateway.proxy.proxy_request import ProxyRequest
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import Directory
 from funker.gateway.request.function_request import Request
@@ -35,13 +35,13 @@ class Dispatcher:
         self._directory = cache
         self._clients = clients
 
-    def handler_for(self, incoming: Received) -> RequestHandler:
+    def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
         return self._proxied(incoming) or self._to_app(incoming)
 
-    def _to_app(self, incoming: Received) -> RequestHandler:
-        return Conversation(incoming, self._app, self._proxied)
+    def _to_app(self, incoming: IncomingRequest) -> RequestHandler:
+        return RequestCycle(incoming, self._app, self._proxied)
 
-    def _proxied(self, incoming: Received) -> Exchange | None:
+    def _proxied(self, incoming: IncomingRequest) -> ProxyRequest | None:
         """Return a handler that proxies the request.
 
         None if the function has no web server or accepts only calls, or if the gateway responds
@@ -68,4 +68,4 @@ class Dispatcher:
         if request.is_sign_in_endpoint or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return Exchange(incoming, request, self._leases, self._directory, trace, self._to_app)
+        return ProxyRequest(incoming, request, self._leases, self._directory, trace, self._to_app)

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from funker.gateway.http.connection import AHEAD, Received, RequestHandler
+from funker.gateway.http.connection import AHEAD, IncomingRequest, RequestHandler
 from funker.gateway.http.types import SWITCHING, Header
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
 from funker.gateway.proxy.upstream import ServerConnection, connect
@@ -52,22 +52,22 @@ def _new_label() -> str:
     return _labels.pop()
 
 
-class Exchange(RequestHandler):
+class ProxyRequest(RequestHandler):
     """Proxies one request. Implements `LeaseWaiter` and `UpstreamCallbacks`."""
 
     def __init__(
         self,
-        incoming: Received,
+        incoming: IncomingRequest,
         request: Request,
         leases: Leases,
         cache: Directory,
         trace: RequestTrace | None,
-        as_call: Callable[[Received], RequestHandler],
+        as_call: Callable[[IncomingRequest], RequestHandler],
     ) -> None:
         """`as_call` returns the fallback handler for replicas that accept calls but no leases."""
         self._as_call = as_call
         self.is_waiting = True
-        self._received = incoming
+        self._incoming = incoming
         self._framing = incoming.framing
         self._request = request
         self._connection = incoming.connection
@@ -116,7 +116,7 @@ class Exchange(RequestHandler):
         """Handle the failure to get a lease."""
         self.is_waiting = False
         if error.code == NO_LEASES:
-            self._connection.start_handler(self._as_call(self._received))
+            self._connection.start_handler(self._as_call(self._incoming))
             return
         self._request.label = error.id or self._request.label
         if error.code == DeadlineExceeded.code and self._is_starting():
@@ -136,7 +136,7 @@ class Exchange(RequestHandler):
         start_s = self._directory.known(request.target).status.start_s
         self.is_waiting = False
         self._connection.start_handler(
-            ColdStartPage(self._received, request, self._function, start_s)
+            ColdStartPage(self._incoming, request, self._function, start_s)
         )
         # Only after the page has queued, or the pending lease request would be cancelled.
         self._function.prune_waiters()
@@ -169,14 +169,14 @@ class Exchange(RequestHandler):
         self._extend()
         self._lease.server.unanswered[self._lease] = time.monotonic()
         upstream.begin(
-            self, self._head() + self._more(), may_switch=bool(self._received.head.upgrade)
+            self, self._head() + self._more(), may_switch=bool(self._incoming.head.upgrade)
         )
         if self._connection.is_slow:  # the previous response still fills the write buffer
             self.pause_response()
 
     def _head(self) -> bytes:
         request = self._request
-        upgrade = self._received.head.upgrade
+        upgrade = self._incoming.head.upgrade
         path = request.target.path.encode("latin-1") or b"/"
         if request.query:
             path += b"?" + request.query
@@ -194,7 +194,7 @@ class Exchange(RequestHandler):
 
     def _more(self) -> bytes:
         """Return the body bytes not yet sent upstream, with chunked framing if needed."""
-        incoming = self._received
+        incoming = self._incoming
         if incoming.head.upgrade and not self.is_tunnel:
             # Bytes after an upgrade request aren't HTTP. Withhold them until the upstream accepts
             # it.
@@ -211,7 +211,7 @@ class Exchange(RequestHandler):
 
     def on_body(self) -> None:
         upstream = self._server
-        incoming = self._received
+        incoming = self._incoming
         if upstream is None or upstream.is_slow or not (incoming.held or not self._is_sent):
             return
         # An upstream may reject a large body and close the connection. A write would then fail and
@@ -236,11 +236,11 @@ class Exchange(RequestHandler):
         self._status = status
         self._lease.server.unanswered.pop(self._lease, None)
         forwarded = for_client(forwarded, self._request, time.time_ns())
-        self._out.append(self._received.begin(status, forwarded, reason))
+        self._out.append(self._incoming.begin(status, forwarded, reason))
         self._extend()
         if status == SWITCHING:
             self.is_tunnel = True
-            self._server.transport.write(self._received.take())
+            self._server.transport.write(self._incoming.take())
         elif self._request.is_head:
             self.on_end()
 
@@ -259,7 +259,7 @@ class Exchange(RequestHandler):
         if self._out:
             data = b"".join(self._out) if len(self._out) > 1 else self._out[0]
             self._out.clear()
-            self._received.write(data)
+            self._incoming.write(data)
         if not self._is_over:
             self.on_body()
 
@@ -350,13 +350,13 @@ class Exchange(RequestHandler):
         self._is_over = True
         self.flush()
         self._release_lease()
-        self._connection.on_response_complete(self._received)
+        self._connection.on_response_complete(self._incoming)
 
     def _break_off(self, code: str, message: str) -> None:
         self._is_over = True
         self.flush()
         self._release_lease(code, message)
-        self._connection.break_off(self._received)
+        self._connection.break_off(self._incoming)
 
     def _fail(self, code: str, message: str) -> None:
         self._release_lease(code, message)
@@ -367,7 +367,7 @@ class Exchange(RequestHandler):
         if self._trace is not None:
             self._trace.end(status, 0, error.code, error.message)
         self._is_over = True
-        self._received.end(self._received.begin(status, headers) + self._framing.chunk(body))
+        self._incoming.end(self._incoming.begin(status, headers) + self._framing.chunk(body))
 
     def _release_lease(self, code: str = "", message: str = "") -> None:
         """Record the request's stats, and release the lease for the next request."""
@@ -381,7 +381,7 @@ class Exchange(RequestHandler):
             upstream.owner = None
             upstream.transport.resume_reading()  # in case a slow client had paused it
             took_ms = round((now - self._began) * 1000)
-            sizes = self._received.size, self._response_size
+            sizes = self._incoming.size, self._response_size
             waited_ms = round((self._admitted - self._began) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)

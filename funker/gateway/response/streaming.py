@@ -12,7 +12,7 @@ import json
 import time
 
 from funker.client.transport.async_stream_reader import AsyncStreamReader
-from funker.gateway.http.cycle import Conversation
+from funker.gateway.http.cycle import RequestCycle
 from funker.gateway.request.function_request import EVENT_ID, Request
 from funker.gateway.response.from_outcome import respond
 from funker.protocol.errors import CallError, ProtocolError, RouterUnavailable
@@ -28,7 +28,7 @@ _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 
 
 async def send_stream(
-    reader: AsyncStreamReader, request: Request, cycle: Conversation
+    reader: AsyncStreamReader, request: Request, cycle: RequestCycle
 ) -> Result | Error:
     """Stream a result as the response to a request, and return the call's outcome.
 

@@ -153,7 +153,7 @@ class RelayClient(BlockingTransport):
             for stream, data in self._stream.blocks():
                 if stream == _STDOUT:
                     for frames in unpacker.feed(data):
-                        self._received(decode(frames))
+                        self._handle_message(decode(frames))
                 else:
                     self._stderr = (self._stderr + data)[-_STDERR_TAIL:]
         except ProtocolError as error:
@@ -166,7 +166,7 @@ class RelayClient(BlockingTransport):
             self._pending.finish(id, self._lost(id, reason))
         self._pending.close(self._pending.closed)
 
-    def _received(self, message: Message) -> None:
+    def _handle_message(self, message: Message) -> None:
         match message:
             case More(id=id, room=window):
                 self._pending.admit(id, window)
