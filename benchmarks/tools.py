@@ -18,7 +18,7 @@ from benchmarks.router import free_port
 from funker.backends.local.backend import Local
 from funker.deploy.keys import create_key
 from funker.deploy.pipeline import deploy_function, open_source
-from funker.project.reader import of_directory
+from funker.project.reader import read_function_settings
 from funker.spec import FunctionConfig
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
@@ -34,7 +34,10 @@ def measure(report: Report, *, calls: int) -> None:
         backend.up({"FUNKER_HTTP": str(port)})
         try:
             for name in ("add", "sandbox"):
-                settings = {"isolation": "process", **of_directory(str(EXAMPLES / name), own)}
+                settings = {
+                    "isolation": "process",
+                    **read_function_settings(str(EXAMPLES / name), own),
+                }
                 config = FunctionConfig(name=name, source=str(EXAMPLES / name), **settings)
                 deploy_function(config, open_source(config), backend)
             token = create_key(backend, "model", call=["*"], serve=[]).token

@@ -101,7 +101,7 @@ class Rollout(Protocol):
         """
 
 
-def known_versions(stored: Sequence[Version], running: Running | None) -> Sequence[Version]:
+def version_history(stored: Sequence[Version], running: Running | None) -> Sequence[Version]:
     """Return the function's versions, newest first, including a running one that isn't stored."""
     return with_running(stored, running.spec, running.changed) if running else stored
 
@@ -122,7 +122,7 @@ def begin(
     rollback redeploys.
     """
     stored = versions.of(spec.name)
-    history = known_versions(stored, running)
+    history = version_history(stored, running)
     spec = numbered(spec, history, about, back_to=back_to)
     is_unrecorded = len(history) > len(stored) and history[0].number != number_in(spec.labels)
     if is_unrecorded and running and (back_to or running.works()):

@@ -58,7 +58,7 @@ class Foreground:
         self.name = config.name
         self.backend = target.backend
         self._variables = target.variables
-        self._before = self._known()
+        self._before = self._recorded_call_ids()
         self._config = config
         self._output: _Output | None = None
         #: Whether any version has started successfully.
@@ -163,7 +163,7 @@ class Foreground:
                 replicas = functions.get(self.name, FunctionStatus()).replicas
                 yield {replica.replica for replica in replicas if replica.state == "free"}
 
-    def _known(self) -> set[str]:
+    def _recorded_call_ids(self) -> set[str]:
         """Return the ids of the calls that are already recorded under this function name."""
         from funker.backends.errors import NoController
 

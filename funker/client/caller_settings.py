@@ -65,7 +65,7 @@ def way(environ: Mapping[str, str]) -> tuple[object, ...]:
 
 def own_service(environ: Mapping[str, str] = os.environ) -> str:
     """Return the name of this process's service, or "" if unknown."""
-    return environ.get("FUNKER_SERVICE") or environ.get("FUNKER_FUNCTION") or _known_service()
+    return environ.get("FUNKER_SERVICE") or environ.get("FUNKER_FUNCTION") or _lookup_service()
 
 
 def own_name(name: str, environ: Mapping[str, str] = os.environ) -> str:
@@ -74,7 +74,7 @@ def own_name(name: str, environ: Mapping[str, str] = os.environ) -> str:
     return name + suffix if name in names.split() else name
 
 
-class _KnownService:
+class _ServiceLookup:
     """Looks up this container's service in Docker's DNS, with exponential backoff until found.
 
     Docker's DNS lists only healthy tasks, so a program's first call may come too early.
@@ -97,7 +97,7 @@ class _KnownService:
         return self._name
 
 
-_known_service = _KnownService()
+_lookup_service = _ServiceLookup()
 
 
 def _address(text: str, setting: str) -> str:

@@ -117,7 +117,7 @@ class App:
         self._functions = functions
         self._clients = clients
         self._sessions = sessions
-        self._directory = functions.directory
+        self._cache = functions.cache
         # Total bytes of the request and response bodies that are currently in memory.
         self._held = 0
         self._max_held = max_held
@@ -125,22 +125,22 @@ class App:
         self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._others.state.router = router
         self._others.state.functions = functions
-        self._mcp = Mcp(router, self._directory, timeout_s)
+        self._mcp = Mcp(router, self._cache, timeout_s)
         self._others.state.tools = self._mcp.tools
 
     async def __call__(self, cycle: RequestCycle) -> None:
         path = cycle.head.path.decode("latin-1")
-        if self._directory.hosts.is_cross_function_request(cycle.head.headers, path):
+        if self._cache.hosts.is_cross_function_request(cycle.head.headers, path):
             _separate(cycle)
         headers = cycle.head.headers
-        target = self._directory.target(headers, path)
+        target = self._cache.target(headers, path)
         if self._may_be_new(target, cycle.head):
             if not await self._functions.read_again() and target is None:
                 await cycle.respond(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
                 return
             if cycle.pass_on():
                 return
-            target = self._directory.target(headers, path)
+            target = self._cache.target(headers, path)
         if target is not None:
             await self._call(target, cycle)
         elif path.startswith("/async-function/"):
@@ -151,14 +151,14 @@ class App:
             await run_asgi(self._others, cycle)
 
     async def _call(self, target: Target, cycle: RequestCycle) -> None:
-        function = self._directory.known(target)
+        function = self._cache.function_for(target)
         now = time.time_ns()
         request = Request(
             cycle.head,
             target,
             now,
             clients=self._clients,
-            known=function,
+            function=function,
             sessions=self._sessions,
         )
         if request.is_sign_in_endpoint:
@@ -195,7 +195,7 @@ class App:
                 outcome = await self._outcome(call, body_stream)
                 if function.status.http is None and _is_redirect(outcome):  # may be a new app
                     await self._functions.read_again()
-                    request.known = self._directory.known(target)
+                    request.function = self._cache.function_for(target)
                 if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}
                     outcome = await streaming.send_stream(outcome, request, cycle)
@@ -234,7 +234,7 @@ class App:
         """Whether routing may depend on a deploy that isn't in the function cache yet."""
         if target is None:
             return not self._is_own(head.headers, head.path.decode("latin-1"))
-        if not target.is_certain or self._directory.known(target).status.http is not None:
+        if not target.is_certain or self._cache.function_for(target).status.http is not None:
             return not target.is_certain
         # The router can route calls to a new function, but handling a browser's request (a
         # preflight or a page view) requires the function's HTTP settings.
@@ -247,7 +247,7 @@ class App:
         # Until the cache is loaded, any domain may belong to an app, which can use any path.
         may_be_app = not self._functions.is_read and _is_domain(host)
         if first_segment in ("", "page") or (may_be_app and first_segment not in _WITHOUT_ROUTER):
-            return self._directory.hosts.is_dashboard(host)
+            return self._cache.hosts.is_dashboard(host)
         return first_segment in OWN_PATHS or first_segment == "async-function"
 
     async def _body(

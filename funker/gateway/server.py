@@ -103,7 +103,7 @@ async def serve(
             tracer=tracer,
             max_held=MAX_HELD // workers.size,
         )
-        dispatcher = Dispatcher(app, leases, refresher.directory, clients, sessions, tracer)
+        dispatcher = Dispatcher(app, leases, refresher.cache, clients, sessions, tracer)
         http = Listener(dispatcher.handler_for, max_connections=max_connections())
         should_exit = asyncio.Event()
         for signal_number in (signal.SIGTERM, signal.SIGINT):

@@ -206,7 +206,7 @@ def find(start: Path) -> Path | None:
     return None
 
 
-def of_directory(
+def read_function_settings(
     source: str, environ: Mapping[str, str], *, warn: Callable[[str], object] = str
 ) -> dict[str, Any]:
     """Return the settings in a function's own file, if any. Raises `FileError`."""

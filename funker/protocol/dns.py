@@ -17,7 +17,7 @@ SERVER = "127.0.0.11"
 #: Timeout for reverse lookups. Docker responds within a millisecond unless it forwards the query.
 REVERSE_LOOKUP_TIMEOUT_S = 1.0
 #: Timeout for forward lookups. Short, because every call to an unknown name waits this long.
-KNOWN_S = 0.1
+LOOKUP_TIMEOUT_S = 0.1
 #: How long a new task waits for its DNS name. The engine registers the name only after the
 #: container has started and is healthy.
 NAMED_S = 10.0
@@ -68,7 +68,7 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
         labels = name.encode("ascii").split(b".")
         if not _is_in_use() or not all(0 < len(label) < 64 for label in labels):
             return []
-        response, offset = _ask(labels, _A, KNOWN_S, server, port)
+        response, offset = _ask(labels, _A, LOOKUP_TIMEOUT_S, server, port)
         return [
             socket.inet_ntoa(response[begin:end])
             for kind, begin, end in _records(response, offset)

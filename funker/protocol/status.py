@@ -35,7 +35,7 @@ class _NestedStatus:
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        return cls(**_known(cls, fields))
+        return cls(**_known_fields(cls, fields))
 
     def to_json(self) -> dict[str, Any]:
         return dict(vars(self))
@@ -203,7 +203,7 @@ class FunctionStatus:
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        status = cls(**_known(cls, fields))
+        status = cls(**_known_fields(cls, fields))
         status.replicas = [
             ReplicaStatus.from_json(replica) for replica in fields.get("replicas") or ()
         ]
@@ -287,7 +287,7 @@ class RouterStatus:
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        status = cls(**_known(cls, fields))
+        status = cls(**_known_fields(cls, fields))
         status.functions = functions_from_json(fields.get("functions") or {})
         status.facts = [HealthReport.from_json(report) for report in fields.get("facts") or ()]
         return status
@@ -302,5 +302,5 @@ def functions_from_json(functions: Mapping[str, Mapping[str, Any]]) -> dict[str,
     return {name: FunctionStatus.from_json(fields) for name, fields in functions.items()}
 
 
-def _known(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
+def _known_fields(cls: Any, fields: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if name in cls.__dataclass_fields__}

@@ -53,7 +53,7 @@ _NAMES = 8
 
 class Planner:
     def __init__(self) -> None:
-        self._functions: dict[str, _KnownFunction] = {}
+        self._functions: dict[str, _FunctionState] = {}
         self._autoscaler = Autoscaler()
         self._canaries = Canaries()
         self._started = False
@@ -84,7 +84,7 @@ class Planner:
             commands.append(LogMessage(f"{name} is gone", name))
         for function in observed:
             if (state := states.get(function.name)) is None:
-                state = states[function.name] = _KnownFunction(function)
+                state = states[function.name] = _FunctionState(function)
                 if self._started:
                     commands.append(
                         LogMessage(f"{function.name} is new: {_replicas(function)}", function.name)
@@ -265,7 +265,7 @@ class _Revival:
 
 
 @dataclass(slots=True)
-class _KnownFunction:
+class _FunctionState:
     """The planner's state for one function."""
 
     seen: DeployedFunction

@@ -24,7 +24,7 @@ STOPPED_S = 30.0
 #: A function is reported as unused after this long without calls.
 QUIET_S = 3600.0
 #: How long the call history is kept. Beyond it, "never called" can't be established.
-KNOWN_S = 7 * 86_400.0
+HISTORY_RETENTION_S = 7 * 86_400.0
 #: Kinds of conditions in which work has stopped entirely.
 STOPPED = ("start", "crash", "circle", "schedule", "due")
 #: Why calls are queued, by the autoscaler's `limit`.
@@ -250,7 +250,7 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[C
     hours = int(idle_s // 3600)
     message = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
     if not last_at and state.last_call_s is None:
-        message = "Never called" if idle_s < KNOWN_S else "No calls for a week or more"
+        message = "Never called" if idle_s < HISTORY_RETENTION_S else "No calls for a week or more"
     yield Condition("note", "quiet", message)
 
 

@@ -140,7 +140,7 @@ class Local(StoreBackend):
 
     def versions(self, name: str) -> Sequence[Version]:
         name = self._full_name(name)
-        return deployment.known_versions(self._versions.of(name), self._running(name))
+        return deployment.version_history(self._versions.of(name), self._running(name))
 
     def roll_back(self, version: Version, *, about: About) -> Deployment:
         """Roll back, stopping the current version's replicas immediately. Raises like `deploy`."""

@@ -137,7 +137,7 @@ class Swarm(StoreBackend):
     def versions(self, name: str) -> Sequence[Version]:
         service = self._services.function(name)
         stored = self._versions.of(service["Spec"]["Name"])
-        return deployment.known_versions(stored, version_update.running(self._engine, service))
+        return deployment.version_history(stored, version_update.running(self._engine, service))
 
     def roll_back(self, version: Version, *, about: About) -> Deployment:
         """Stop all current replicas at once. Busy replicas finish their call first."""

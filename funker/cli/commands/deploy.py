@@ -293,11 +293,13 @@ def _function_to_deploy(
         )
     origin = _origin(arguments, image=image, flags=flags)
     from funker.project.merge import merged
-    from funker.project.reader import Wanted, of_directory
+    from funker.project.reader import Wanted, read_function_settings
     from funker.spec import FunctionConfig
     from funker.spec.export import settled
 
-    file_settings = {} if image else of_directory(origin["source"], os.environ, warn=output.warn)
+    file_settings = (
+        {} if image else read_function_settings(origin["source"], os.environ, warn=output.warn)
+    )
     settings = merged(file_settings, settings)
     config = FunctionConfig(**{**settled(settings), **origin})
     return Wanted(config.name, config, settings)

@@ -38,7 +38,7 @@ def rebuild(
         )
     session: Session = ctx.obj
     code = exit_codes.OK
-    for name in names or _known(session, only_outdated=outdated):
+    for name in names or _functions_to_rebuild(session, only_outdated=outdated):
         try:
             with output.progress():
                 deployment = renew_runtime(session, name, registry=registry)
@@ -56,7 +56,7 @@ def rebuild(
     raise typer.Exit(code)
 
 
-def _known(session: Session, *, only_outdated: bool) -> list[str]:
+def _functions_to_rebuild(session: Session, *, only_outdated: bool) -> list[str]:
     backend = session.backend()
     functions = backend.functions()
     if not only_outdated:

@@ -207,7 +207,7 @@ class DirectCall:
         self._started_at = now
         self._deadline = now + time_budget_s(call)
         self._cancel_by = NEVER
-        self._known = False
+        self._has_resolved = False
         self._lookup_at = now  # NEVER while a lookup is in progress
         self._lookup_interval = INITIAL_LOOKUP_INTERVAL_S
         self._peers: dict[str, _Peer] = {}
@@ -246,7 +246,7 @@ class DirectCall:
     def wakeup(self) -> float:
         """Return the latest time at which to call `on(Tick(), …)`."""
         if self.state is DirectCallState.SEEKING:
-            name_deadline = NEVER if self._known else self._started_at + NAME_S
+            name_deadline = NEVER if self._has_resolved else self._started_at + NAME_S
             probes = (peer.since + _PEER_TIMEOUTS_S[peer.state] for peer in self._peers.values())
             due = min(self._deadline, self._lookup_at, name_deadline, self._own_until, *probes)
         elif self.state is DirectCallState.ASKING:
@@ -258,7 +258,7 @@ class DirectCall:
     # Finding a replica
 
     def _on_resolved(self, addresses: tuple[str, ...], now: float) -> None:
-        self._known = self._known or bool(addresses)
+        self._has_resolved = self._has_resolved or bool(addresses)
         self._silent.intersection_update(addresses)
         self._lookup_at = now + self._lookup_interval * (0.75 + 0.5 * self._jitter())
         self._lookup_interval = min(self._lookup_interval * 1.5, MAX_LOOKUP_INTERVAL_S)
@@ -495,7 +495,7 @@ class DirectCall:
 
     def _seek_on(self, now: float) -> None:
         name = self._call.function
-        if not self._known and now >= min(self._started_at + NAME_S, self._deadline):
+        if not self._has_resolved and now >= min(self._started_at + NAME_S, self._deadline):
             self._fail(
                 "function_not_found",
                 f"no function {name!r} on this network",

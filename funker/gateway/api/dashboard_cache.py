@@ -19,12 +19,12 @@ _Key = tuple[str, bytes, str]
 class DashboardCache:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._known: dict[_Key, tuple[float, Result]] = {}
+        self._entries: dict[_Key, tuple[float, Result]] = {}
 
     def find(self, call: Call) -> Result | None:
         if call.function != DASHBOARD_FUNCTION:
             return None
-        expires_at, result = self._known.get(_key(call), (0.0, None))
+        expires_at, result = self._entries.get(_key(call), (0.0, None))
         return result if self._clock() < expires_at else None
 
     def keep(self, call: Call, outcome: object) -> None:
@@ -38,8 +38,8 @@ class DashboardCache:
         headers = dict(outcome.http["headers"])
         if max_age := re.search(r"max-age=(\d+)", headers.get("cache-control", "")):
             now = self._clock()
-            unexpired = {key: entry for key, entry in self._known.items() if now < entry[0]}
-            self._known = {**unexpired, _key(call): (now + int(max_age[1]), outcome)}
+            unexpired = {key: entry for key, entry in self._entries.items() if now < entry[0]}
+            self._entries = {**unexpired, _key(call): (now + int(max_age[1]), outcome)}
 
 
 def _key(call: Call) -> _Key:

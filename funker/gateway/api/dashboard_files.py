@@ -85,7 +85,7 @@ def policy(host: str) -> str:
 async def serve_file(request: Request) -> Response:
     """Serve the dashboard's index page or one of its files."""
     refresher: FunctionList = request.app.state.functions
-    hosts = refresher.directory.hosts
+    hosts = refresher.cache.hosts
     name = request.path_params.get("file", INDEX)
     file = _files().get(name)
     if file is None or not hosts.is_dashboard(host_of(request.scope["headers"])):

@@ -18,7 +18,7 @@ from funker.gateway.api.tool_list import ToolList
 from funker.gateway.http.cycle import RequestCycle
 from funker.gateway.http.response import text
 from funker.gateway.http.types import Header
-from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import host_of
 from funker.mcp import messages, tool_calls
@@ -45,9 +45,9 @@ _NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."
 class Mcp:
     """The MCP endpoint. `timeout_s` is how long a tool call may wait for its result to begin."""
 
-    def __init__(self, router: LoopTransport, cache: Directory, timeout_s: float) -> None:
+    def __init__(self, router: LoopTransport, cache: FunctionCache, timeout_s: float) -> None:
         self._router = router
-        self._directory = cache
+        self._cache = cache
         self._timeout_s = timeout_s
         self.tools = ToolList(router)
 
@@ -94,7 +94,7 @@ class Mcp:
             raise Refused(messages.INVALID, "messages are sent with POST", 405)
         if (origin := request_headers.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
-            if not self._directory.hosts.is_dashboard(host):
+            if not self._cache.hosts.is_dashboard(host):
                 raise Refused(messages.INVALID, "cross-origin requests are not allowed", 403)
 
     async def _result(

@@ -31,11 +31,11 @@ class CertificateNames:
     async def status_for(self, name: str) -> int:
         """Return 200 if `name` is allowed, 404 if not, or 503 if the router is unavailable."""
         # `localhost` is for URLs like https://localhost/function/add.
-        if name in ("localhost", self._functions.directory.dashboard_host):
+        if name in ("localhost", self._functions.cache.dashboard_host):
             return 200
-        if name not in self._functions.directory.hosts and not await self._functions.read_again():
+        if name not in self._functions.cache.hosts and not await self._functions.read_again():
             return 503
-        return 200 if name in self._functions.directory.hosts else 404
+        return 200 if name in self._functions.cache.hosts else 404
 
     async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one request, and close the connection."""

@@ -9,7 +9,7 @@ from funker.gateway.http.cycle import Handle, RequestCycle
 from funker.gateway.proxy.leases import Leases
 from funker.gateway.proxy.proxy_request import ProxyRequest
 from funker.gateway.request.forwarded import ClientAddresses
-from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
@@ -23,7 +23,7 @@ class Dispatcher:
         self,
         app: Handle,
         leases: Leases,
-        cache: Directory,
+        cache: FunctionCache,
         clients: ClientAddresses,
         sessions: Sessions,
         tracer: Tracer | None = None,
@@ -32,7 +32,7 @@ class Dispatcher:
         self._sessions = sessions
         self._leases = leases
         self._tracer = tracer
-        self._directory = cache
+        self._cache = cache
         self._clients = clients
 
     def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
@@ -49,23 +49,23 @@ class Dispatcher:
         """
         head = incoming.head
         path = head.path.decode("latin-1")
-        target = self._directory.target(head.headers, path)
+        target = self._cache.target(head.headers, path)
         if target is None or not target.is_certain:
             return None
-        function = self._directory.known(target)
+        function = self._cache.function_for(target)
         if not (function.is_proxied or (head.upgrade and function.may_be_proxied)):
             return None
-        if self._directory.hosts.is_cross_function_request(head.headers, path):
+        if self._cache.hosts.is_cross_function_request(head.headers, path):
             return None
         request = Request(
             head,
             target,
             time.time_ns(),
             clients=self._clients,
-            known=function,
+            function=function,
             sessions=self._sessions,
         )
         if request.is_sign_in_endpoint or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return ProxyRequest(incoming, request, self._leases, self._directory, trace, self._to_app)
+        return ProxyRequest(incoming, request, self._leases, self._cache, trace, self._to_app)

@@ -32,7 +32,7 @@ from funker.telemetry.proxy_stats import NO_LEASES, Receipt
 
 if TYPE_CHECKING:
     from funker.gateway.proxy.leases import Lease, Leases
-    from funker.gateway.request.function_cache import Directory
+    from funker.gateway.request.function_cache import FunctionCache
     from funker.gateway.request.function_request import Request
     from funker.gateway.request.tracing import RequestTrace
 
@@ -60,7 +60,7 @@ class ProxyRequest(RequestHandler):
         incoming: IncomingRequest,
         request: Request,
         leases: Leases,
-        cache: Directory,
+        cache: FunctionCache,
         trace: RequestTrace | None,
         as_call: Callable[[IncomingRequest], RequestHandler],
     ) -> None:
@@ -71,7 +71,7 @@ class ProxyRequest(RequestHandler):
         self._framing = incoming.framing
         self._request = request
         self._connection = incoming.connection
-        self._directory = cache
+        self._cache = cache
         self._trace = trace
         self._began = self._admitted = time.monotonic()
         timeout = request.client_timeout()
@@ -125,7 +125,7 @@ class ProxyRequest(RequestHandler):
 
     def _is_starting(self) -> bool:
         """Whether the app is in a cold start: it has no replicas, as opposed to only busy ones."""
-        function = self._directory.known(self._request.target)
+        function = self._cache.function_for(self._request.target)
         return function.is_app and not function.status.replicas
 
     def _show_cold_start_page(self) -> bool:
@@ -133,7 +133,7 @@ class ProxyRequest(RequestHandler):
         request = self._request
         if not (request.is_page_view and self._is_starting()):
             return False
-        start_s = self._directory.known(request.target).status.start_s
+        start_s = self._cache.function_for(request.target).status.start_s
         self.is_waiting = False
         self._connection.start_handler(
             ColdStartPage(self._incoming, request, self._function, start_s)

@@ -7,7 +7,7 @@ import contextlib
 import time
 
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_cache import FunctionCache
 from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
 
@@ -22,7 +22,7 @@ class FunctionList:
 
     def __init__(self, router: LoopTransport, dashboard_host: str = "") -> None:
         self._router = router
-        self.directory = Directory(dashboard_host)
+        self.cache = FunctionCache(dashboard_host)
         #: Whether the cache has been filled at least once.
         self.is_read = False
         self._reading = asyncio.Lock()
@@ -56,5 +56,5 @@ class FunctionList:
         return False
 
     def _learn(self, status: RouterStatus) -> None:
-        self.directory.learn(status.functions)
+        self.cache.learn(status.functions)
         self.is_read = True

@@ -12,7 +12,7 @@ from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
 
 
-class Known(NamedTuple):
+class CachedFunction(NamedTuple):
     """The properties of a function that determine how its requests are handled."""
 
     #: Whether the function needs no token. `Authorization` is then passed on to the function.
@@ -28,10 +28,10 @@ class Known(NamedTuple):
     status: FunctionStatus = FunctionStatus()
 
 
-UNKNOWN = Known()
+UNKNOWN = CachedFunction()
 
 
-class KnownFunctions:
+class FunctionIndex:
     """Looks up functions by any name that can appear in a URL."""
 
     def __init__(self, functions: Mapping[str, FunctionStatus]) -> None:
@@ -39,24 +39,24 @@ class KnownFunctions:
         self._names = FunctionNames(
             {name: status.names or () for name, status in functions.items()}
         )
-        self._known: dict[str, Known] = {}
+        self._by_name: dict[str, CachedFunction] = {}
 
-    def find(self, name: str) -> Known:
-        if (function := self._known.get(name)) is None:
+    def find(self, name: str) -> CachedFunction:
+        if (function := self._by_name.get(name)) is None:
             if len(candidates := self._names.meant_by(name)) != 1:
                 return UNKNOWN
-            function = self._known[name] = _known(self._functions[candidates[0]])
+            function = self._by_name[name] = _from_status(self._functions[candidates[0]])
         return function
 
 
-def _known(status: FunctionStatus) -> Known:
+def _from_status(status: FunctionStatus) -> CachedFunction:
     http = status.http or {}
     policy = status.policy
     # Only the router can retry a call, so functions with retries are never proxied.
     is_retried = policy is not None and bool(policy.retries or policy.idempotent)
     # Only replicas report whether they accept leases. Without replicas, infer it from the port.
     has_server = status.visits or (not status.replicas and bool(http.get("port")))
-    return Known(
+    return CachedFunction(
         is_public=bool(http.get("public")),
         is_proxied=has_server and not is_retried,
         may_be_proxied=not is_retried,
@@ -66,7 +66,7 @@ def _known(status: FunctionStatus) -> Known:
     )
 
 
-class Directory:
+class FunctionCache:
     """Resolves requests to functions."""
 
     def __init__(self, dashboard_host: str = "") -> None:
@@ -76,7 +76,7 @@ class Directory:
 
     def learn(self, functions: Mapping[str, FunctionStatus]) -> None:
         self.hosts = HostNames(functions, self.dashboard_host)
-        self._known = KnownFunctions(functions)
+        self._index = FunctionIndex(functions)
 
     def target(self, headers: Sequence[Header], path: str) -> Target | None:
         """Return the function for a host and path, or None if the request is for the gateway."""
@@ -84,7 +84,9 @@ class Directory:
             return target
         return target_of(path) if path.startswith("/function/") else None
 
-    def known(self, target: Target) -> Known:
+    def function_for(self, target: Target) -> CachedFunction:
         if target.function == ASYNC:  # the path begins with the job's function
-            return Known(origins=self._known.find(target_of(target.path[1:]).function).origins)
-        return self._known.find(target.function)
+            return CachedFunction(
+                origins=self._index.find(target_of(target.path[1:]).function).origins
+            )
+        return self._index.find(target.function)

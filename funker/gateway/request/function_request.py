@@ -12,7 +12,7 @@ from funker.client.call_encoding import request
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request.forwarded import ClientAddresses
-from funker.gateway.request.function_cache import UNKNOWN, Known
+from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
 from funker.gateway.request.headers import PARENT, passed_headers
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
@@ -63,11 +63,11 @@ class Request:
         started: int,
         *,
         clients: ClientAddresses = _UNTRUSTED,
-        known: Known = UNKNOWN,
+        function: CachedFunction = UNKNOWN,
         sessions: Sessions = _NOBODYS,
     ) -> None:
         self.target = target
-        self.known = known
+        self.function = function
         self.started = started
         self.method = head.method
         self.path = head.path
@@ -78,14 +78,14 @@ class Request:
         session = ""
         if b"cookie" in self.sent:
             headers, session = sessions.taken_out(headers, started / 1e9)
-            session = session if target.own_host and not known.is_public else ""
+            session = session if target.own_host and not function.is_public else ""
         self.headers, token = passed_headers(
             headers,
             self.sent,
             clients,
             peer=head.client,
             prefix=head.path[: len(head.path) - len(target.path)],
-            is_public=known.is_public or bool(session),  # `Authorization` may be the app's own
+            is_public=function.is_public or bool(session),  # `Authorization` may be the app's own
         )
         #: The SHA-256 of the client's token. Empty without a token or a session.
         self.credential = token or session
@@ -183,12 +183,14 @@ class Request:
 
         This checks `Accept`, because browsers send `Sec-Fetch-Mode` only over HTTPS.
         """
-        return self.known.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
+        return (
+            self.function.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
+        )
 
     @property
     def has_sign_in(self) -> bool:
         """Whether the target has a sign-in endpoint: it is a private web app at its own host."""
-        return self.known.is_app and self.target.own_host and not self.known.is_public
+        return self.function.is_app and self.target.own_host and not self.function.is_public
 
     @property
     def is_sign_in_endpoint(self) -> bool:

@@ -28,7 +28,7 @@ def permission(request: Request) -> list[Header]:
 
 def readable(headers: list[Header], request: Request) -> list[Header]:
     """Replace a response's CORS headers, so that only allowed origins can read it."""
-    if not request.known.origins:
+    if not request.function.origins:
         return headers
     new_headers = [header for header in headers if not header[0].startswith(b"access-control-")]
     if origin := _allowed(request):
@@ -41,5 +41,5 @@ def readable(headers: list[Header], request: Request) -> list[Header]:
 
 def _allowed(request: Request) -> bytes:
     origin = request.sent.get(b"origin", b"")
-    origins = request.known.origins
+    origins = request.function.origins
     return b"*" if "*" in origins else origin if origin.decode("latin-1") in origins else b""

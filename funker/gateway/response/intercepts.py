@@ -23,7 +23,7 @@ _NO_STORE: Header = (b"cache-control", b"no-store")
 
 def intercept(request: Request) -> Response | None:
     """Return the gateway's response, or None if the request must reach the function."""
-    function = request.known
+    function = request.function
     if request.method == "OPTIONS":
         return _preflight(request) if function.origins else None
     if request.method not in ("GET", "HEAD") or not function.is_app:
@@ -35,7 +35,7 @@ def intercept(request: Request) -> Response | None:
     ):
         return _state(request)
     if not request.target.path and request.is_page_view:
-        return _to_directory(request)
+        return _redirect_with_slash(request)
     return None
 
 
@@ -57,14 +57,14 @@ def _preflight(request: Request) -> Response | None:
 def _state(request: Request) -> Response:
     """Respond to an uptime monitor, whose checks would keep the app from scaling to zero."""
     name = request.target.function
-    status = request.known.status
+    status = request.function.status
     if not status.replicas and (status.failing or (status.problem and not status.warned)):
         # The reason is omitted because it may quote the app's output.
         return text(503, f"{name} can't start", [_NO_STORE])
     return text(200, f"{name} is {'awake' if status.replicas else 'asleep'}", [_NO_STORE])
 
 
-def _to_directory(request: Request) -> Response:
+def _redirect_with_slash(request: Request) -> Response:
     """Redirect /function/shop to /function/shop/, so that the app's relative links work."""
     # A relative URL is correct behind any proxy.
     location = b"./%b/" % request.path.rpartition(b"/")[2]

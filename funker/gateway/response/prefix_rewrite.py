@@ -22,7 +22,7 @@ def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
     """Return response headers with cookies and redirects rewritten. Names are lowercase."""
     if len(request.path) == len(request.target.path):
         return headers
-    if request.known.is_app:
+    if request.function.is_app:
         headers = [
             (name, redirected(value, request)) if name == b"location" else (name, value)
             for name, value in headers

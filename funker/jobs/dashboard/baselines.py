@@ -53,7 +53,7 @@ class Baselines:
 
     def __init__(self, store: RollupStore) -> None:
         self._store = store
-        self._known: tuple[tuple[float, int], Mapping[str, Present]] = ((-1, 0), {})
+        self._cache_key: tuple[tuple[float, int], Mapping[str, Present]] = ((-1, 0), {})
         self._pasts: dict[str, _Past] = {}
         #: Whether the last refresh compared all functions within its time budget.
         self.is_whole = True
@@ -73,9 +73,9 @@ class Baselines:
         newest = self._store.newest()
         # Even without new rollups, old ones must age out of the window.
         cache_key = max(newest, (_minutes_ago(2, now), 0)), functions
-        if cache_key == self._known and self.is_whole:
+        if cache_key == self._cache_key and self.is_whole:
             return
-        self._known = cache_key
+        self._cache_key = cache_key
         by_function: dict[str, list[Rollup]] = defaultdict(list)
         for rollup in self._store.since(_minutes_ago(LINE_MIN, now)):
             by_function[rollup.function].append(rollup)

@@ -25,7 +25,7 @@ T = TypeVar("T")
 #: Timeout of a request to `funker.fleet`.
 FLEET_S = 5.0
 #: How long a result of `funker.fleet` is cached.
-KNOWN_S = 5.0
+FLEET_CACHE_TTL_S = 5.0
 #: Rate limit for requests that bypass the cache. Each makes the Docker engine list all services.
 NEW_S = 0.2
 
@@ -66,7 +66,7 @@ class DashboardContext:
         if is_new:  # concurrent requests share the next result
             await asyncio.sleep(fetched_at + NEW_S - now)
             fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
-        if now < fetched_at + (0 if is_new else KNOWN_S):
+        if now < fetched_at + (0 if is_new else FLEET_CACHE_TTL_S):
             return result
         now = time.monotonic()
         try:
@@ -74,7 +74,9 @@ class DashboardContext:
         except CallError:
             result = None
         unexpired = {
-            key: entry for key, entry in self._fleet_cache.items() if now < entry[0] + KNOWN_S
+            key: entry
+            for key, entry in self._fleet_cache.items()
+            if now < entry[0] + FLEET_CACHE_TTL_S
         }
         self._fleet_cache = {**unexpired, key: (now, result)}
         return result

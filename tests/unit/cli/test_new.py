@@ -10,7 +10,7 @@ from funker import packaged
 from funker.cli import examples
 from funker.cli.commands.new import Language
 from funker.images.source.reader import read_source
-from funker.project.reader import of_directory
+from funker.project.reader import read_function_settings
 
 
 @pytest.mark.parametrize("target", ["", "deep/er"])
@@ -39,7 +39,7 @@ def test_new_has_a_function_for_each_language_that_it_names(typed, tmp_path):
         assert code == 0
         assert {Path(line).is_file() for line in out.splitlines()} == {True}
         assert f"{language}" in err
-        settings = of_directory(str(tmp_path / language), {})
+        settings = read_function_settings(str(tmp_path / language), {})
         assert ("port" in settings) == ("--public" in err), "web apps have a port"
         source = read_source(tmp_path / language, command=settings.get("command"))
         assert source.python or source.build or source.packages, "it has a library"

@@ -172,7 +172,7 @@ def test_a_name_is_known_if_there_is_an_address(
 
 def test_a_name_without_a_quick_answer_counts_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns, "SERVER", "")
-    monkeypatch.setattr(dns, "KNOWN_S", 0.01)
+    monkeypatch.setattr(dns, "LOOKUP_TIMEOUT_S", 0.01)
     with served(lambda _: None) as port:
         assert not dns.addresses("shop_add", server="127.0.0.1", port=port)
         assert dns.look_up("shop_add", server="127.0.0.1", port=port) is None, "nobody knows"

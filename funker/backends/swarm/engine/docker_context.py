@@ -43,7 +43,7 @@ def endpoint(context: str | None, environ: Mapping[str, str] = os.environ) -> En
     return _from_file(directory, context)
 
 
-def known(directory: Path) -> list[str]:
+def context_names(directory: Path) -> list[str]:
     names = {DEFAULT}
     for path in directory.glob("contexts/meta/*/meta.json"):
         name = _read(path).get("Name")
@@ -61,7 +61,7 @@ def _from_file(directory: Path, name: str) -> Endpoint:
     digest = hashlib.sha256(name.encode()).hexdigest()  # Docker names the directory after this
     path = directory / "contexts" / "meta" / digest / "meta.json"
     if not path.is_file():
-        names = known(directory)
+        names = context_names(directory)
         similar = difflib.get_close_matches(name, names, n=1)
         raise UnknownContext(
             f'no docker context "{name}"',

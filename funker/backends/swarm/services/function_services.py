@@ -181,7 +181,7 @@ class Services:
             if policies_of(latest).followed is not None:
                 _set_replicas(latest["Spec"], replicas)
 
-        return self._edit(service, apply, known=service)
+        return self._edit(service, apply, cached=service)
 
     def put_back(self, service: Service, spec: Mapping[str, Any]) -> bool:
         """Restore an earlier spec, but keep the replica count.
@@ -231,7 +231,7 @@ class Services:
         self,
         service: Service,
         change: Callable[[Service], None],
-        known: Service | None = None,
+        cached: Service | None = None,
         login: str = "",
     ) -> bool:
         """Apply `change` to the service's latest spec, and return whether the spec was written.
@@ -240,9 +240,9 @@ class Services:
         unchanged spec is only written if there is a `login` to send.
         """
         for attempt in itertools.count(1):
-            latest = known or self._newest(service["ID"], service["Spec"]["Name"])
+            latest = cached or self._newest(service["ID"], service["Spec"]["Name"])
             latest = copy.deepcopy(latest)
-            known = None
+            cached = None
             before = copy.deepcopy(latest["Spec"])
             change(latest)
             if latest["Spec"] == before and not login:

@@ -103,21 +103,21 @@ class _TaskNames:
         self.service: str = service["ID"]
         self._name: str = service["Spec"]["Name"]
         self._engine = engine
-        self._known: dict[str, str] = {}
+        self._cache: dict[str, str] = {}
 
     def replica(self, task: str) -> str:
-        if task and task not in self._known:
+        if task and task not in self._cache:
             slot = self._ask(lambda: str(self._engine.api.inspect_task(task).get("Slot") or ""))
-            self._known[task] = f"{self._name}.{slot}" if slot else self._name
-        return self._known.get(task, self._name)
+            self._cache[task] = f"{self._name}.{slot}" if slot else self._name
+        return self._cache.get(task, self._name)
 
     def node(self, node: str) -> str:
-        if node and node not in self._known:
+        if node and node not in self._cache:
             hostname = self._ask(
                 lambda: str(self._engine.api.inspect_node(node)["Description"]["Hostname"]),
             )
-            self._known[node] = hostname or node
-        return self._known.get(node, "")
+            self._cache[node] = hostname or node
+        return self._cache.get(node, "")
 
     def _ask(self, request: Callable[[], str]) -> str:
         try:

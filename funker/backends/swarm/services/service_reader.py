@@ -223,7 +223,7 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
     )
 
 
-def known_settings(service: Service) -> FunctionSettings:
+def valid_settings(service: Service) -> FunctionSettings:
     """Return the service's settings, omitting networks and invalid values."""
     fields = _settings(service)
     try:

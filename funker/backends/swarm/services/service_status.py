@@ -30,13 +30,13 @@ from funker.backends.swarm.services.service_reader import (
     image_of,
     is_function,
     is_routed,
-    known_settings,
     labels_of,
     networks_of,
     policies_of,
     stack_of,
     timeout_of,
     unix_time,
+    valid_settings,
     variables_of,
 )
 from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
@@ -54,7 +54,7 @@ def deployed_function(service: Service) -> DeployedFunction:
     warnings = (*policies.problems, *serious)
     names = {short(spec["Name"], stack_of(service)), *aliases_of(spec)}
     return DeployedFunction(
-        spec=known_settings(service),
+        spec=valid_settings(service),
         names=tuple(sorted(names - {spec["Name"], ""})),
         stack=stack_of(service),
         image=image_of(service),

@@ -67,7 +67,7 @@ class Names:
     """
 
     def __init__(self) -> None:
-        self._known: FunctionNames | None = None
+        self._function_names: FunctionNames | None = None
         self._updated_at = 0.0
         #: Resolves a project's short names for the functions of each environment.
         self.environments = Environments()
@@ -78,40 +78,44 @@ class Names:
         now: float,
         environments: Collection[Environment] = (),
     ) -> None:
-        self._known = FunctionNames(functions)
+        self._function_names = FunctionNames(functions)
         self._updated_at = now
         self.environments = Environments(environments)
 
     def may_come(self, name: str, now: float) -> bool:
         """Return whether the name is unknown, but may appear in the next catalogue."""
-        if self._known is None or self.is_overdue(now):
+        if self._function_names is None or self.is_overdue(now):
             return False
-        return not self._known.meant_by(name)
+        return not self._function_names.meant_by(name)
 
     def may_mean(self, name: str, function: str, service: str = "") -> bool:
         """Return whether `name` can refer to `function` for a caller in `service`."""
         if is_reserved(name):
             return name == function
-        return self._known is None or function in self._known.meant_by(name, service)
+        return self._function_names is None or function in self._function_names.meant_by(
+            name, service
+        )
 
     def are_in_stack(self, name: str, service: str) -> bool:
         """Return whether `name` refers to a function in the same stack as `service`."""
-        return self._known is not None and bool(self._known.in_stack(name, service))
+        return self._function_names is not None and bool(
+            self._function_names.in_stack(name, service)
+        )
 
     def is_overdue(self, now: float) -> bool:
-        return self._known is not None and now >= self._updated_at + NEXT_S
+        return self._function_names is not None and now >= self._updated_at + NEXT_S
 
     def __contains__(self, function: object) -> bool:
-        return self._known is not None and function in self._known
+        return self._function_names is not None and function in self._function_names
 
     def resolve(self, name: str, service: str = "") -> str | Error:
         """Return the full name of the function, or an error.
 
         `service` is the caller's service, or empty if it has none.
         """
-        if self._known is None or is_reserved(name):
+        if self._function_names is None or is_reserved(name):
             return name
-        candidates = self._known.meant_by(name, service)
+        candidates = self._function_names.meant_by(name, service)
         if len(candidates) == 1:
             return candidates[0]
         if candidates:
@@ -130,7 +134,7 @@ class Names:
                 "the project file uses the production function instead",
                 function=name,
             )
-        suggestion = self._known.nearest(name)
+        suggestion = self._function_names.nearest(name)
         return Error(
             code="function_not_found",
             message=f"no function {name!r}",

@@ -79,7 +79,7 @@ class _Run:
         #: Half of the timeout. After this, the next step starts in a new call with a fresh timeout.
         self.full_at = job.began + time_limit_ms(job.call) / 2000
         #: The finished steps of earlier runs, by name. None until loaded.
-        self.known: dict[str, Fields] | None = None
+        self.finished_steps: dict[str, Fields] | None = None
         self.used: set[str] = set()
         self.waiting: list[str] = []
         #: The highest position of a finished step that this run has reached.
@@ -231,7 +231,7 @@ def _take(run: _Run, name: str, fields: Fields) -> Flow:
             hint = "Add what differs: f'charge {order}'"
             raise permanent(FunkerError(f"the job has two steps with the name {name!r}. {hint}"))
         run.used.add(name)
-    if (record := (run.known or {}).get(name)) is None:
+    if (record := (run.finished_steps or {}).get(name)) is None:
         if is_main and run.taken and time.monotonic() >= run.full_at:
             yield from _pause(run, "", is_main)
         with _lock:
@@ -257,9 +257,13 @@ def _take(run: _Run, name: str, fields: Fields) -> Flow:
 def _anew(run: _Run, name: str, fields: Fields) -> Flow:
     job_id = run.call["job"]
     record = yield from _asked(
-        jobs_api.begin_step(job_id, name, run=run.token, with_finished=run.known is None, **fields)
+        jobs_api.begin_step(
+            job_id, name, run=run.token, with_finished=run.finished_steps is None, **fields
+        )
     )
-    run.known = run.known or {finished["name"]: finished for finished in record["steps"]}
+    run.finished_steps = run.finished_steps or {
+        finished["name"]: finished for finished in record["steps"]
+    }
     if record["state"] != "running":
         return record
     outcome = yield from _outcome(name)

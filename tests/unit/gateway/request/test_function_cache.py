@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.gateway.request.function_cache import KnownFunctions
+from funker.gateway.request.function_cache import FunctionIndex
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus, ReplicaStatus
 
@@ -27,14 +27,14 @@ ASLEEP = {"http": {"port": 3000}}
 def test_web_servers_without_retries_are_visited(
     status: dict[str, object], is_visited: bool
 ) -> None:
-    known = KnownFunctions({"shop_web": FunctionStatus(names=["web"], **status)})  # type: ignore[arg-type]
+    known = FunctionIndex({"shop_web": FunctionStatus(names=["web"], **status)})  # type: ignore[arg-type]
     assert known.find("web").is_proxied is is_visited
     assert known.find("shop_web") == known.find("web")
 
 
 def test_a_name_of_two_functions_or_of_none_says_nothing() -> None:
     public = FunctionStatus(names=["web"], http={"public": True}, visits=True)
-    known = KnownFunctions({"a_web": public, "b_web": public})
+    known = FunctionIndex({"a_web": public, "b_web": public})
     assert not known.find("web").is_public
     assert not known.find("other").is_proxied
     assert known.find("a_web").is_public

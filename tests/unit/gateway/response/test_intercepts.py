@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.gateway.http.parser import Head
-from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
 from funker.gateway.response.from_outcome import respond
@@ -21,11 +21,11 @@ PREFLIGHT = {"access_control_request_method": "PUT", "access_control_request_hea
 def asked(line: str, status: FunctionStatus, **headers: str) -> Request:
     method, url = line.split()
     path, _, query = url.partition("?")
-    directory = Directory()
+    directory = FunctionCache()
     directory.learn({"shop": status})
     pairs = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
     head, target = Head(method, path.encode(), query.encode(), pairs), target_of(path)
-    return Request(head, target, 0, known=directory.known(target))
+    return Request(head, target, 0, function=directory.function_for(target))
 
 
 @pytest.mark.parametrize(

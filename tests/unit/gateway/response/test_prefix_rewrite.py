@@ -6,7 +6,7 @@ import pytest
 
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
-from funker.gateway.request.function_cache import Directory
+from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import Target, target_of
 from funker.gateway.response.prefix_rewrite import kept_below_prefix, with_own_cookies
@@ -97,11 +97,11 @@ def test_a_redirect_that_would_lead_nowhere_leads_back_to_the_app(url, location,
         "till": {"host": "shared", "path": "/till"},
         "cart": {"host": "alone", "path": "/cart"},
     }
-    directory = Directory()
+    directory = FunctionCache()
     directory.learn({name: FunctionStatus(http={"port": 1, **http}) for name, http in apps.items()})
     host, path = url[: url.index("/")], url[url.index("/") :]
     head = Head("GET", path.encode(), headers=[(b"host", host.encode())])
     target = directory.target(head.headers, path)
-    request = Request(head, target, 0, known=directory.known(target))
+    request = Request(head, target, 0, function=directory.function_for(target))
     headers = kept_below_prefix([(b"location", location.encode())], request)
     assert headers == [(b"location", (expected or location).encode())]

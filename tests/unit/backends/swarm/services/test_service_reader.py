@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.swarm.services.service_reader import known_settings, spec_of
+from funker.backends.swarm.services.service_reader import spec_of, valid_settings
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.spec import FunctionSpec, ScalePolicy, Secret, SpecError
@@ -90,6 +90,6 @@ def test_settings_that_no_deploy_accepts_are_passed_over() -> None:
     service = in_stack({"FUNKER_TIMEOUT": "soon", "COLOUR": "blue"}, retries="3", idempotent="true")
     with pytest.raises(SpecError, match="soon"):
         spec_of(service, {})
-    found = known_settings(service)
+    found = valid_settings(service)
     assert (found.name, found.env, found.timeout) == ("shop_add", {"COLOUR": "blue"}, 60)
     assert found.calls.retries == 3
