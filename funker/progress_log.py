@@ -18,7 +18,7 @@ log = logging.getLogger("funker.progress_log")
 _function = ContextVar("function", default="")
 
 
-def announce(message: str) -> None:
+def report_progress(message: str) -> None:
     """Log a short progress message."""
     name = _function.get()
     if name and not message.startswith(f"{name}: "):

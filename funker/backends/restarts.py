@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol
 
 from funker.backends.errors import BackendError, Removed, Unverified
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 #: How long a preflight replica must stay up after it is ready.
 STABLE_S = 8.0
@@ -52,7 +52,7 @@ def verify_all(restarts: Sequence[Restart]) -> None:
         for future in [executor.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
             future.result()
     except KeyboardInterrupt:
-        announce("waiting for the running preflights to finish")
+        report_progress("waiting for the running preflights to finish")
         raise
     finally:
         executor.shutdown(cancel_futures=True)
@@ -109,4 +109,4 @@ def _put_back(restart: Restart) -> None:
     try:
         restart.put_back()
     except BackendError as error:  # the other functions must still be reverted
-        announce(f"{restart.name} can't be restored: {error.message}")
+        report_progress(f"{restart.name} can't be restored: {error.message}")

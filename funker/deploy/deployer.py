@@ -19,7 +19,7 @@ from funker.deploy.pipeline import open_source, prepared, warnings_of
 from funker.deploy.smoke_tests import require_readable
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
-from funker.progress_log import announce, steps_of
+from funker.progress_log import report_progress, steps_of
 from funker.project import last_applied
 from funker.project.contents import ContentCache, with_contents
 from funker.project.reader import Project, Wanted
@@ -216,7 +216,7 @@ class Deployer:
             self.backend.deploy(as_canary(spec, 0.0))
         try:
             if checks:
-                announce(f"calling the new version: {'; '.join(checks)}")
+                report_progress(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
                 return self._give_share(spec, about)

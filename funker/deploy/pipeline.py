@@ -13,7 +13,7 @@ from funker.images.errors import SourceError
 from funker.images.source import git
 from funker.images.source.handler_arguments import missing_without_a_body, signature_of
 from funker.images.source.reader import Source
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
 
 
@@ -102,5 +102,5 @@ def _made(config: FunctionConfig, source: Source | None, backend: Backend) -> Pr
     try:
         return make(backend.registry)
     except PushError as error:  # the registry may need a login that only the operator has
-        announce(f"the image stays on this node: {error.message}")
+        report_progress(f"the image stays on this node: {error.message}")
         return local_image or make(None)

@@ -17,7 +17,7 @@ from funker.client.transport.fallback import open_transport
 from funker.deploy.deployer import TakenBack, about_of, of_image
 from funker.deploy.pipeline import open_source, prepared, warnings_of
 from funker.images.source.reader import Source
-from funker.progress_log import announce, steps_of
+from funker.progress_log import report_progress, steps_of
 from funker.project.reader import Wanted
 from funker.protocol.errors import FunctionError, FunctionNotFound, FunkerError, Unauthorized
 from funker.protocol.key_files import keys_in
@@ -124,7 +124,7 @@ class KeyDeployer:
 
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
-        announce(f"{plan.fields['config']['name']}: deploying through the controller")
+        report_progress(f"{plan.fields['config']['name']}: deploying through the controller")
         result = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 

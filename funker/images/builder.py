@@ -35,7 +35,7 @@ from funker.images.languages.language_versions import DEFAULT_BASE, has_newer_py
 from funker.images.plan import Plan
 from funker.images.runtime import runtime_files
 from funker.images.source.reader import Source, check_syntax, read_source
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 
 #: Fixed modification time (1980-01-01) of all files in a build context, for reproducible layers. It
@@ -125,7 +125,7 @@ def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
     with engine_errors(f"can't build {source.name}"):
         image = find_planned(docker, plan)
         if image is None:
-            announce(f"building {plan.tag}")
+            report_progress(f"building {plan.tag}")
             if source.own_dockerfile:
                 image = _build_own(planned, docker)
             else:
@@ -152,7 +152,7 @@ def base_image(docker: DockerClient, base: str) -> Mapping[str, Any]:
     attrs = inspect_image(docker, base)
     if attrs is not None:
         return attrs
-    announce(f"pulling {base}")
+    report_progress(f"pulling {base}")
     try:
         docker.images.pull(base)
     except (DockerException, RequestException) as exc:
@@ -214,7 +214,9 @@ def _build_own(planned: Planned, docker: DockerClient) -> str:
     if problem is not None:
         raise BuildError(f"{source.location / 'Dockerfile'}: {problem[0]}", hint=problem[1])
     if config.get("Volumes"):
-        announce(f"warning: VOLUME {' '.join(config['Volumes'])} creates a volume for every call")
+        report_progress(
+            f"warning: VOLUME {' '.join(config['Volumes'])} creates a volume for every call"
+        )
     finish = finish_dockerfile(
         user=config.get("User") or "",
         handler=source.handler,
@@ -253,7 +255,7 @@ def run(
         )
         for message in messages:
             for line in log.feed(message):
-                announce(line)
+                report_progress(line)
     if log.error:
         raise BuildError(log.failure(), hint=log.hint())
     if not log.image:
@@ -275,7 +277,7 @@ def ensure_planned(
     """
     if image := find_planned(docker, plan):
         return image
-    announce(f"building {plan.tag}{why}")
+    report_progress(f"building {plan.tag}{why}")
     dockerfile = plan.labelled(plan.dockerfile)
     return run(docker, dockerfile=dockerfile, extra=extra, tag=plan.tag, buildargs=buildargs)
 

@@ -27,7 +27,7 @@ from funker.images.builder import (
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.plan import LABEL_BASE, LABEL_PLATFORM, TAG_DIGITS, Plan, digest, file_digests
 from funker.images.registry import PullError, pull
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 NAME = "funker-controller"
 #: Image label that stores the content hash.
@@ -98,11 +98,11 @@ def _was_built(docker: DockerClient) -> bool:
 
 
 def _pulled(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:
-    announce(f"pulling {reference}")
+    report_progress(f"pulling {reference}")
     try:
         pull(reference, docker=docker, silence_s=SILENCE_S)
     except PullError as error:
-        announce(error.message)
+        report_progress(error.message)
         return None
     return inspect_image(docker, reference)
 

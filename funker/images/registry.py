@@ -15,7 +15,7 @@ from urllib3.exceptions import HTTPError
 
 from funker.images.build_log import error_of
 from funker.images.plan import TAG_DIGITS, repository
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def push(
     version = version or image.id.removeprefix("sha256:")[:TAG_DIGITS]
     if existing := pushed_before(image.name, registry, version, docker=docker):
         return existing
-    announce(f"pushing {target}:{version}")
+    report_progress(f"pushing {target}:{version}")
     problem = digest = ""
     try:
         docker.api.tag(image.id, target, version)

@@ -28,7 +28,7 @@ from funker.images.dockerfiles.custom_dockerfile import finish_dockerfile
 from funker.images.dockerfiles.runtime_dockerfile import APART, ENTRYPOINT, plan_runtime
 from funker.images.plan import LABEL_BASE, LABEL_RUNTIME, TAG_DIGITS, Plan, repository
 from funker.images.runtime import runtime_files, runtime_version, version_in_image
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 
 def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
@@ -104,7 +104,7 @@ def _present(docker: DockerClient, reference: str, name: str) -> Mapping[str, An
     attrs = inspect_image(docker, reference)
     reason = "another node may have it"
     if attrs is None and "@" in reference:
-        announce(f"pulling {reference}")
+        report_progress(f"pulling {reference}")
         try:
             docker.images.pull(reference)
         except (DockerException, RequestException) as error:

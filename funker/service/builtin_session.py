@@ -69,7 +69,7 @@ class PlatformFunctionSession:
     def connected(self, now: float) -> list[Action]:
         """Register the function with the router on a new connection."""
         self._router.connected(now)
-        return [*self._announce(), self._router.ping(now)]
+        return [*self._register(), self._router.ping(now)]
 
     def disconnected(self) -> None:
         """Record a failed send. Everything is sent again on the next connection."""
@@ -91,7 +91,7 @@ class PlatformFunctionSession:
             case Ping(number=number):
                 return [self._identity.pong(number, "idle" if self._free() else "busy")]
             case Pong() if self._router.record_pong(message, now):
-                return self._announce()
+                return self._register()
             case _:
                 pass
         return []
@@ -175,7 +175,7 @@ class PlatformFunctionSession:
         del self._held[id]
         self._ledger.is_over(self._calls.pop(id).call)
 
-    def _announce(self) -> list[Action]:
+    def _register(self) -> list[Action]:
         if not self._router.is_up or (self._closed and not self._calls):
             return []
         ready = self._identity.ready(

@@ -7,18 +7,18 @@ import threading
 
 import pytest
 
-from funker.progress_log import announce, shown_by, steps_of
+from funker.progress_log import report_progress, shown_by, steps_of
 
 
 def test_steps_of_all_threads_are_shown() -> None:
     told: list[str] = []
-    announce("before")
+    report_progress("before")
     with shown_by(told.append):
-        announce("building 100 % of add")
-        thread = threading.Thread(target=announce, args=["pulling add"])
+        report_progress("building 100 % of add")
+        thread = threading.Thread(target=report_progress, args=["pulling add"])
         thread.start()
         thread.join()
-    announce("after")
+    report_progress("after")
     assert told == ["building 100 % of add", "pulling add"]
 
 
@@ -29,8 +29,8 @@ def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps
     def deploy(name: str) -> None:
         with steps_of(name):
             both.wait()
-            announce("  step 1/2: FROM python")
-            announce(f"{name}: 1 of 1 replicas up")
+            report_progress("  step 1/2: FROM python")
+            report_progress(f"{name}: 1 of 1 replicas up")
             both.wait()
 
     with shown_by(told.append):
@@ -39,7 +39,7 @@ def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps
             thread.start()
         for thread in threads:
             thread.join()
-        announce("done")
+        report_progress("done")
     assert sorted(told[:-1]) == [
         "add: 1 of 1 replicas up",
         "add: step 1/2: FROM python",
@@ -51,7 +51,7 @@ def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps
 
 def test_a_process_with_a_log_logs_the_steps(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.INFO, "funker"), steps_of("add"):
-        announce("updating the service add")
+        report_progress("updating the service add")
     (record,) = caplog.records
     assert (record.getMessage(), vars(record)["function"]) == (
         "add: updating the service add",

@@ -17,7 +17,7 @@ from typing import Any
 from funker.backends.errors import DeployFailed, NoController, Unverified
 from funker.backends.local import agent_api, logs
 from funker.backends.local.state import StateDirectory
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec import FunctionSpec
 
 
@@ -35,7 +35,7 @@ def try_out(
     id = secrets.token_hex(6)
     started = time.time()
     request_fields = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
-    announce(f"{spec.name}: trying the change in a replica that gets no calls")
+    report_progress(f"{spec.name}: trying the change in a replica that gets no calls")
     try:
         status = agent_api.ask(state, "try", spec=spec.model_dump(mode="json"), **request_fields)
         _watch(state, spec.name, id, status, stable_s)

@@ -23,7 +23,7 @@ from funker.backends.local.fleet import notify_agent
 from funker.backends.local.preflight import try_out
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec import FunctionSpec
 
 #: How long to wait for a new replica to register with the router.
@@ -208,7 +208,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             raise Unverified(name, "it was scaled to zero in the meantime")
         if function_status["settled"] != last_reported:
             last_reported = function_status["settled"]
-            announce(f"{name}: {last_reported} of {desired} replicas up")
+            report_progress(f"{name}: {last_reported} of {desired} replicas up")
         other_replicas = [
             replica
             for replica in function_status["replicas"]
@@ -249,7 +249,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
         replicas = status["functions"].get(name, {}).get("replicas", [])
         if all(replica["revision"] == record.revision for replica in replicas):
             break
-        announce(f"{name}: draining the replicas with the old key")
+        report_progress(f"{name}: draining the replicas with the old key")
     with state.changing():
         state.put(replace(_still(state, record), retired=()))
     notify_agent(state)
@@ -265,7 +265,9 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
         remaining = status["functions"].get(name, {}).get("replicas", [])
         if not remaining or state.record(name) is not None:
             return
-        announce(f"{name}: {len(remaining)} replica{'' if len(remaining) == 1 else 's'} left")
+        report_progress(
+            f"{name}: {len(remaining)} replica{'' if len(remaining) == 1 else 's'} left"
+        )
 
 
 def _still(state: StateDirectory, record: Record) -> Record:

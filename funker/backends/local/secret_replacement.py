@@ -11,7 +11,7 @@ from funker.backends import restarts
 from funker.backends.local import function_secrets, running
 from funker.backends.local.rollout import LocalRestart
 from funker.backends.local.state import Record, StateDirectory
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 
 def set_secret(
@@ -34,7 +34,7 @@ def set_secret(
         put(value, of_deployers=of_deployers)
         return
     if not running({"FUNKER_STATE_DIR": str(state.root)}):
-        announce(f"skipping the preflight for the new value of {name}: no controller is up")
+        report_progress(f"skipping the preflight for the new value of {name}: no controller is up")
         put(value, of_deployers=of_deployers)
         return
     was_deployer_owned = name in function_secrets.made(state, of_deployers=True)

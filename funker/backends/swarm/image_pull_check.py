@@ -18,7 +18,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.placement import able, hostname, node_state
 from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 #: The controller's global service. It runs on every node that can pull the controller's image.
 _ANCHOR = "funker_anchor"
@@ -98,7 +98,7 @@ def pull_on_nodes(
         return {node for node in node_ids if node in available and node not in done}
 
     hostnames = ", ".join(sorted(names[node] for node in names if node in node_ids))
-    announce(f"pulling {image.partition('@')[0]} on {hostnames}")
+    report_progress(f"pulling {image.partition('@')[0]} on {hostnames}")
     with running(engine, spec) as service:
         tasks = tasks_when(engine, service, lambda tasks: not still_pulling(tasks), _PULL_TIMEOUT_S)
     problems = dict.fromkeys(still_pulling(tasks), f"no result after {_PULL_TIMEOUT_S:g}s")

@@ -18,7 +18,7 @@ from funker.images.builder import Image
 from funker.images.registry import push, pushed_before
 from funker.images.runtime import version_in_image
 from funker.images.source.reader import Source
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 #: Length of Docker's short image IDs. A shorter reference is treated as a name.
 _ID_DIGITS = 12
@@ -227,7 +227,7 @@ def _image(id: str, tag: str, labels: Mapping[str, str]) -> Image:
 
 
 def _pull(engine: Engine, reference: str) -> Image:
-    announce(f"pulling {reference}")
+    report_progress(f"pulling {reference}")
     try:
         with engine.errors():
             image = engine.client.images.pull(reference)

@@ -17,7 +17,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import Service, is_key
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec.labels import KEY_LABEL
 
 
@@ -45,7 +45,7 @@ def rotate(engine: Engine, service: Service) -> str:
     spec["Labels"][KEY_LABEL] = f"{public},{old}"
     try:
         restarts.verify_all([edit])
-        announce(f"{name}: replacing its replicas to switch to a new key")
+        report_progress(f"{name}: replacing its replicas to switch to a new key")
         restarts.apply_all([edit])
     except BackendError as error:
         error.add_hint(f"{name} keeps its old key.")

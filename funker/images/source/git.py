@@ -31,7 +31,7 @@ from funker.images.source.git_command import (
     run_git,
 )
 from funker.images.source.reader import Source, name_of, read_source
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 
 class NoSuchRef(SourceError):
@@ -67,7 +67,7 @@ def open_source(
     else:
         source = read(address, name=name)
     for line in source.warnings:
-        announce(f"warning: {line}")
+        report_progress(f"warning: {line}")
     return source
 
 
@@ -79,7 +79,9 @@ def checkout(address: Git, *, update: bool) -> Path:
     cache = RepositoryCache(address.url, address.ref)
     with (
         _cache_errors(address, cache),
-        cache.locked(lambda: announce(f"waiting for another command that fetches {address}")),
+        cache.locked(
+            lambda: report_progress(f"waiting for another command that fetches {address}")
+        ),
     ):
         copy = cache.current()
         if copy is None:
@@ -88,10 +90,10 @@ def checkout(address: Git, *, update: bool) -> Path:
             try:
                 copy = _fetch(address, cache, copy)
             except Unreachable as exc:
-                announce(f"warning: {exc.message}")
-                announce(f"using {address} {_described(address, copy)}")
+                report_progress(f"warning: {exc.message}")
+                report_progress(f"using {address} {_described(address, copy)}")
         else:
-            announce(f"using {address} {_described(address, copy)}")
+            report_progress(f"using {address} {_described(address, copy)}")
         cache.use(copy.commit)
     return cache.path(copy.commit)
 
@@ -111,12 +113,12 @@ def _fetch(address: Git, cache: RepositoryCache, cached: Copy | None) -> Copy:
     """Fetch the ref's newest commit into the cache, unless it is the `cached` one."""
     name, commit = _resolve(address)
     if cached is None or commit != cached.commit:
-        announce(f"fetching {address}")
+        report_progress(f"fetching {address}")
         commit = _fetch_files(address, name, cache)
     if cached is not None and commit == cached.commit:
-        announce(f"{address} is up to date (commit {commit[:10]})")
+        report_progress(f"{address} is up to date (commit {commit[:10]})")
     elif (cache.path(commit) / ".gitmodules").exists():
-        announce(f"warning: the submodules of {address.repository} are not fetched")
+        report_progress(f"warning: the submodules of {address.repository} are not fetched")
     newest = Copy(commit, time.time())
     cache.record(newest, repository=address.repository, ref=address.ref)
     return newest

@@ -213,7 +213,7 @@ class Replica:
                     self._fail_call(run, error, now)
             case RouterConnected():
                 self._router.connected(now)
-                self._announce(now)
+                self._register_with_router(now)
                 self._send(ROUTER, self._router.ping(now))
             case PeerDisconnected(peer):
                 self._on_gone(peer, now)
@@ -297,7 +297,7 @@ class Replica:
                 self._on_body_chunk(self._runs[id], message, now)
             case Pong() if peer == ROUTER:
                 if self._router.record_pong(message, now):
-                    self._announce(now)
+                    self._register_with_router(now)
             case Ping(number=number):
                 if self.state is State.IDLE:
                     self._peers.record(peer, now)
@@ -415,7 +415,7 @@ class Replica:
             self._ready_at = now
             if self._once and now < self._load_by - self._settings.load_timeout + SLOW_S:
                 self._health_check = ""
-            self._announce(now)
+            self._register_with_router(now)
         elif slot.run is not None:
             self._start(slot, slot.run, now)
 
@@ -653,7 +653,7 @@ class Replica:
         self._stage = State.FAILED
         self._failure = failure
         self._failed_until = now + (KILLED_S if failure.killed and self._kept else FAILED_S)
-        self._announce(now)
+        self._register_with_router(now)
 
     def _close(self, now: float) -> None:
         self._closed = True
@@ -730,7 +730,7 @@ class Replica:
             if run.caller_gone_at is None and run.caller != ROUTER:
                 self._send(run.caller, self._identity.pong(0, "busy"))
 
-    def _announce(self, now: float) -> None:
+    def _register_with_router(self, now: float) -> None:
         """Send the router READY with this replica's calls, or FAILED if loading has failed."""
         if not self._router.is_up:
             return

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from funker.backends.errors import BackendError
 from funker.backends.local.paths import xdg_home
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 if TYPE_CHECKING:
     from funker.images.files.selection import SourceFile
@@ -89,7 +89,7 @@ def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[
     """
 
     def make(directory: Path) -> None:
-        announce("installing its packages")
+        report_progress("installing its packages")
         directory.mkdir()
         copy(directory, step.files(source.files))
         run_step(step, directory, environ)

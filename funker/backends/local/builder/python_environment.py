@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from funker.backends.local.builder.dependencies import cached, content_of, copy, run, run_step
 from funker.backends.local.builder.runtime_files import interpreter
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec.parse.text_files import TextError, read_text
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
         from funker.images.languages.language_versions import UV
 
         tools.append(tool(UV, environ, has="bin/uv"))
-    announce("installing the requirements")
+    report_progress("installing the requirements")
     venv_python = str(venv / _PYTHON)
     path = os.pathsep.join(
         [*(str(tool_directory / "bin") for tool_directory in tools), environ.get("PATH", "")]

@@ -30,7 +30,7 @@ from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.builder.runtime_files import new_directory
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import NotUnderstood, StateDirectory
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -77,7 +77,7 @@ def take(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -
     name = hashlib.sha256(text.encode()).hexdigest()
     with state.errors():
         if not (state.code / name).exists():
-            announce(f"copying {source.name}")
+            report_progress(f"copying {source.name}")
             with new_directory(state.code, name) as directory:
                 copy(directory, source.files)
                 _build(directory, source, installed.environ)
@@ -153,7 +153,7 @@ def _build(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
     step = source.build
     if step is None or step.reads is not None:
         return
-    announce(f"building {source.name}")
+    report_progress(f"building {source.name}")
     originals = [
         file
         for file in source.files

@@ -26,7 +26,7 @@ from funker.backends.local.state import AgentRunning, StateDirectory
 from funker.client.caller_settings import max_body
 from funker.client.transport.threaded import Routed
 from funker.images.runtime import current_version, program_version
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.key_files import Keys, router_keys
 from funker.protocol.messages import Pong
@@ -78,7 +78,7 @@ def up(
             status.get("program") != program_version()
             or new_options.settings != old_options.settings
         ):
-            announce("restarting the local controller: its version or settings have changed")
+            report_progress("restarting the local controller: its version or settings have changed")
             # The agent's children detect the kill and exit. Replicas and the gateway first finish
             # their calls through the next router. A graceful shutdown could deadlock: the agent
             # would wait for replicas that are calling functions without replicas.
@@ -86,7 +86,7 @@ def up(
             status = None
     port_timeout_s = 0.0
     if status is None:
-        announce("starting the local controller")
+        report_progress("starting the local controller")
         if any(state.run.glob(f"{GATEWAY}*")):
             port_timeout_s = _PORT_S
         _start(state, new_options.environment(environ), parent)
@@ -216,13 +216,13 @@ def down(state: StateDirectory) -> list[str]:
         lock = state.hold()
     except AgentRunning:
         pid = _holder(state)
-        announce("waiting for replicas to finish")
+        report_progress("waiting for replicas to finish")
         changes.append(_end_agent(state, pid, signal.SIGTERM))
         lock = state.hold()
     with lock, state.errors():
         orphaned = orphans.LeftoverProcesses(state)
         if orphaned:
-            announce("waiting for the orphaned processes of a killed controller")
+            report_progress("waiting for the orphaned processes of a killed controller")
             changes.append(
                 f"cleaned up after a controller that was killed ({len(orphaned)} processes)"
             )

@@ -21,7 +21,7 @@ from funker.backends.swarm.services.network import STACK, ensure_network, withou
 from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
 from funker.backends.swarm.services.tasks import POLL
 from funker.images.languages.language_versions import DEFAULT_BASE
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 NETWORK = "funker-registry"
 #: The registry, and the proxy (`registry-door`) that forwards to it on each node.
@@ -93,7 +93,7 @@ def _placement(engine: Engine, current: Service | None) -> str:
 
 
 def _wait_until_ready(engine: Engine) -> None:
-    announce("waiting for the registry to respond")
+    report_progress("waiting for the registry to respond")
     deadline = time.monotonic() + _READY_TIMEOUT_S
     while True:
         try:

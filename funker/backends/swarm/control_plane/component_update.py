@@ -21,7 +21,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted
 from funker.backends.swarm.services.service_spec import NANOSECONDS, same
 from funker.backends.swarm.services.tasks import POLL, error_of
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 #: Timeout for each replica to be replaced and pass its health check. The image is already pulled.
 REPLICA_TIMEOUT_S = 90.0
@@ -75,7 +75,9 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
             if task["ID"] not in probed and readiness.is_listening(engine, service, task):
                 probed.add(task["ID"])
                 last_progress_at = time.monotonic()
-                announce(f"{name}: {state.count_ready(probed)} of {state.expected} replicas up")
+                report_progress(
+                    f"{name}: {state.count_ready(probed)} of {state.expected} replicas up"
+                )
         ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
         if len(ended) >= readiness.MAX_ENDS:
             problem = next(filter(None, map(error_of, ended)), "")

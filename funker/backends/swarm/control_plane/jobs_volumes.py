@@ -15,7 +15,7 @@ from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.placement import Node, able, hostname
 from funker.backends.swarm.services.temporary_service import run_on_nodes
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 #: The name of the temporary service that inspects the volumes.
 NAME = "funker-jobs-volumes"
@@ -41,13 +41,13 @@ def inspect_all(
     engine: Engine, jobs: Mapping[str, Any], nodes: Sequence[Node]
 ) -> dict[str, JobsVolume | None]:
     """Return the store of each node that responded, by node ID. None if a node has no store."""
-    announce("looking for jobs on all nodes")
+    report_progress("looking for jobs on all nodes")
     return _run(engine, jobs, able({}, nodes), [])
 
 
 def make(engine: Engine, jobs: Mapping[str, Any], node: Node) -> JobsVolume:
     """Create an empty store on the node, unless it has one."""
-    announce(f"making the jobs' store on {hostname(node)}")
+    report_progress(f"making the jobs' store on {hostname(node)}")
     if store := _run(engine, jobs, [node], ["--new"]).get(node["ID"]):
         return store
     raise ControllerFailed(

@@ -18,7 +18,7 @@ from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted, variables_of
 from funker.backends.swarm.services.tasks import POLL, Task, TaskWatch, error_of, state_of
 from funker.client.jobs import question
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import ROUTER_PORT
 from funker.protocol.messages import Result
@@ -61,7 +61,7 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
         for component, service in services.items()
         if component not in but
     }
-    announce("waiting for the router to respond")
+    report_progress("waiting for the router to respond")
     deadline = time.monotonic() + _READY_TIMEOUT_S
     while True:
         status = _router_status(engine)
@@ -139,7 +139,7 @@ def all_gateways(engine: Engine) -> None:
                     hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
                     f"{max(1, running)}`.",
                 )
-            announce(f"{service['Spec']['Name']}: {running} of {desired} replicas up")
+            report_progress(f"{service['Spec']['Name']}: {running} of {desired} replicas up")
             time.sleep(POLL)
 
 

@@ -29,7 +29,7 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     replicas_wanted,
 )
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 Spec = Mapping[str, Any]
 
@@ -150,7 +150,7 @@ class RollingUpdate:
                 running[components.component_of({"Spec": spec})] = service, spec
                 self._had_services |= spec["Name"] not in self._created
             else:
-                announce(f"creating the service {spec['Name']}")
+                report_progress(f"creating the service {spec['Name']}")
                 self._services.create(dict(spec))
                 self._created.append(spec["Name"])
                 lines.append(f"created the service {spec['Name']}")
@@ -173,7 +173,7 @@ class RollingUpdate:
             step.nodes = node_hold.choose(spec, tasks, nodes, port_conflicts)
             step.previous_nodes = node_hold.choose(service["Spec"], tasks, nodes, ())
         step.is_awaited = component != "jobs" or jobs_node.problem(self._engine) is None
-        announce(f"updating the service {spec['Name']}")
+        report_progress(f"updating the service {spec['Name']}")
         self._steps.append(step)
         self._write(step, spec, step.nodes)
         step.has_succeeded = True
@@ -198,7 +198,7 @@ class RollingUpdate:
         if isinstance(error, BackendError):
             error.add_hint(outcome)
         else:
-            announce(outcome)
+            report_progress(outcome)
 
     def _roll_back(self) -> str:
         """Restore the previous specs, and return a message that describes the outcome."""
@@ -206,7 +206,7 @@ class RollingUpdate:
             step = self._steps[-1]
             if step.has_changed_store:
                 return self._incomplete("the jobs are in the new store already")
-            announce(f"rolling back the service {step.spec['Name']}")
+            report_progress(f"rolling back the service {step.spec['Name']}")
             try:
                 self._write(step, _restorable(step.service), step.previous_nodes)
             except BackendError as error:
@@ -227,7 +227,7 @@ class RollingUpdate:
         if not step.has_succeeded:
             self._steps.pop()
             return self._incomplete(reason)
-        announce(f"updating the service {step.spec['Name']} again")
+        report_progress(f"updating the service {step.spec['Name']} again")
         try:
             self._write(step, step.spec, step.nodes)
         except BackendError as reapply_error:

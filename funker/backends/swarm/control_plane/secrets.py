@@ -21,7 +21,7 @@ from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.key_files import make_client_key, make_keys, parse
 from funker.protocol.key_permissions import GATEWAY, gateway_key
 from funker.service.caddy_secret import make_caddy_key
@@ -53,7 +53,7 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     while len(pair := _pair(engine)) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
     if image and len(pair) == 2 and migrate_0_1.are_first(pair.values()):
-        announce("reading the keys that release 0.1.0 made")
+        report_progress("reading the keys that release 0.1.0 made")
         with engine.errors():
             migrate_0_1.label(engine, pair[CLIENT_SECRET], pair[ROUTER_SECRET], image)
         pair = _pair(engine)
@@ -134,7 +134,7 @@ def _create(engine: Engine) -> list[str]:
     public = parse(router)["ROUTER_PUBLIC"]
     lines = []
     for name, content in ((ROUTER_SECRET, router), (CLIENT_SECRET, client)):
-        announce(f"creating the secret {name}")
+        report_progress(f"creating the secret {name}")
         if not SwarmStore(engine).put("secret", name, content.encode(), {ROUTER_LABEL: public}):
             return ensure(engine)  # another `funker up` is creating them
         lines.append(f"created the secret {name}")
@@ -148,7 +148,7 @@ def _ensure_gateway(engine: Engine, router_public_key: str) -> list[str]:
     keys = _keys(engine)
     secret = _named(engine, GATEWAY_SECRET).get(GATEWAY_SECRET)
     if secret is None or secret.labels.get(ROUTER_LABEL) != router_public_key:
-        announce(f"creating the secret {GATEWAY_SECRET}")
+        report_progress(f"creating the secret {GATEWAY_SECRET}")
         if secret is not None:
             store.remove(secret)
             keys.remove(GATEWAY)
@@ -167,7 +167,7 @@ def _ensure_gateway(engine: Engine, router_public_key: str) -> list[str]:
 def _ensure_caddy(engine: Engine) -> list[str]:
     if _named(engine, CADDY_SECRET):
         return []
-    announce(f"creating the secret {CADDY_SECRET}")
+    report_progress(f"creating the secret {CADDY_SECRET}")
     SwarmStore(engine).put("secret", CADDY_SECRET, make_caddy_key().encode(), {})
     return [f"created the secret {CADDY_SECRET}"]
 

@@ -15,7 +15,7 @@ from funker.backends.swarm.services.service_reader import Service, stack_of
 from funker.backends.swarm.services.service_spec import same
 from funker.backends.swarm.services.tasks import OVER, Task, error_of, state_of
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 #: The name of the temporary service that checks a port by publishing it.
 _PORT_TRIAL = "funker-port"
@@ -86,7 +86,7 @@ def check_port(
     new ports before a running component releases its old ones.
     """
     port = " or ".join(map(str, components.ports({"Spec": desired_spec})))
-    announce(f"trying the port {port}")
+    report_progress(f"trying the port {port}")
     with running(engine, _port_trial(desired_spec), wait=True) as service:
         tasks = tasks_when(engine, service, _are_settled, _PORT_CHECK_TIMEOUT_S)
     free = [

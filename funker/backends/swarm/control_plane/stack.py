@@ -53,7 +53,7 @@ from funker.backends.swarm.services.service_reader import (
     replicas_wanted,
 )
 from funker.backends.swarm.services.tasks import state_of
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.parse.values import parse_address
@@ -87,7 +87,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     inherited = settings.keys() - overrides.keys() - os.environ.keys()
     rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in inherited]
     if options := [row.typed(settings[row.variable]) for row in rows]:
-        announce(f"as before: {' '.join(options)}")
+        report_progress(f"as before: {' '.join(options)}")
     # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     image = settings.pop("FUNKER_IMAGE", "")
@@ -167,7 +167,7 @@ def down(engine: Engine) -> list[str]:
         saved_settings.keep(
             engine, {"settings": without_defaults(_remembered(engine, all_services))}
         )
-        announce(f"removing the services {', '.join(names)}")
+        report_progress(f"removing the services {', '.join(names)}")
     # In parallel, because each removal waits 2 s between the DNS update and stopping the container.
     with ThreadPoolExecutor() as pool:
         list(pool.map(services.remove, to_remove))
@@ -409,7 +409,7 @@ def _remove_network(engine: Engine, name: str) -> tuple[list[str], list[str]]:
         if network["Id"] in networks_of(service["Spec"])
     ]
     if not attached:
-        announce(f"removing the network {name}")
+        report_progress(f"removing the network {name}")
         try:
             engine.api.remove_network(network["Id"])
             return [f"removed the network {name}"], []

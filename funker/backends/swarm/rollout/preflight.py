@@ -32,7 +32,7 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, Task, TaskWatch
 from funker.backends.swarm.services.temporary_service import running
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
 from funker.spec.parse.values import MAX_NAME
 
@@ -56,7 +56,7 @@ def try_out(
     """
     name = str(desired_spec["Name"])
     clear_trials(engine, name)
-    announce(f"{name}: trying the new version beside the old one")
+    report_progress(f"{name}: trying the new version beside the old one")
     spec = trial_spec(desired_spec, secrets.token_hex(2))
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_network(engine, subnet=None))

@@ -39,7 +39,7 @@ from funker.backends.swarm.services.tasks import (
     TaskWatch,
     state_of,
 )
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
 
@@ -164,7 +164,7 @@ def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
         done = watch.observe(tasks, time.monotonic())
         if (summary := watch.summary(tasks)) != last_summary:
             last_summary = summary
-            announce(summary)
+            report_progress(summary)
         if done:
             return
         time.sleep(POLL)  # the swarm emits no task events
@@ -198,7 +198,7 @@ def _with_relay(
             if now >= deadline:
                 hint = "See `docker node ls` and `funker nodes`, and try again."
                 raise Unverified(watch.name, error.message, hint=hint) from error
-            announce(f"{watch.name}: can't reach the new replica yet: {error.message}")
+            report_progress(f"{watch.name}: can't reach the new replica yet: {error.message}")
         time.sleep(_RELAY_PAUSE_S)
 
 
@@ -217,7 +217,7 @@ def _wait_for_handler(
     reached it.
     """
     started = time.monotonic()
-    announce(f"{watch.name}: checking whether the handler is loaded")
+    report_progress(f"{watch.name}: checking whether the handler is loaded")
     has_replied = False
     is_slow = False
     while watch.wanted:
@@ -238,7 +238,7 @@ def _wait_for_handler(
         waited = time.monotonic() - started
         if waited > _SLOW_S and not is_slow:
             is_slow = True
-            announce(f"{watch.name}: still loading. {last_output()}".rstrip())
+            report_progress(f"{watch.name}: still loading. {last_output()}".rstrip())
         # A replica that takes too long to load reports the failure itself, before this timeout.
         if waited > (PROGRESS_TIMEOUT_S if has_replied else _FIRST_PONG_S):
             problem = (
@@ -262,7 +262,7 @@ def _require_stable(
     """Raise `DeployFailed` if the preflight replica crashes within `seconds`."""
     if not seconds:
         return
-    announce(f"{watch.name}: checking that it stays up for {seconds:g}s")
+    report_progress(f"{watch.name}: checking that it stays up for {seconds:g}s")
     stable_at = time.monotonic() + seconds
     pong = first
     watch.ended.clear()

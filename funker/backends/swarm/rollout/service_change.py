@@ -28,7 +28,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.service_spec import same
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 
 
 class ServiceChange:
@@ -69,7 +69,9 @@ class ServiceChange:
             is_full = frees_resources and "insufficient resources" in error.message
             if not (is_full and replicas_wanted(current)):
                 raise
-            announce(f"{self.name}: no room for both versions: the old one stops first, calls wait")
+            report_progress(
+                f"{self.name}: no room for both versions: the old one stops first, calls wait"
+            )
             desired_spec["UpdateConfig"] = UPDATE_IN_PLACE
             return
         self.is_verified = True
@@ -83,10 +85,10 @@ class ServiceChange:
 
     def write(self) -> None:
         if self.before is None:
-            announce(f"creating the service {self.name}")
+            report_progress(f"creating the service {self.name}")
             self._services.create(self.wanted)
         else:
-            announce(f"updating the service {self.name}")
+            report_progress(f"updating the service {self.name}")
             self._services.update(self.before["ID"], self.wanted)
         self.after = self._services.existing(self.name)
 

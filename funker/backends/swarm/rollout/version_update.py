@@ -36,7 +36,7 @@ from funker.backends.swarm.services.service_spec import same, service_spec
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec import FunctionSpec, SpecError
 
 
@@ -167,7 +167,7 @@ class ServiceRollout:
             self._engine, desired_spec, here=local_node_id, label=TRIAL_LABEL
         )
         if warning:
-            announce(f"{desired_spec['Name']}: {warning}")
+            report_progress(f"{desired_spec['Name']}: {warning}")
         return (warning,) if warning else ()
 
     def _wanted(
@@ -212,7 +212,7 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
     name = service["Spec"]["Name"]
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=replicas)
     if services.scale(service, replicas):
-        announce(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
+        report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
     service = services.existing(name)
     services.revive(service)  # scaling up doesn't refill dead slots
     if not wait:

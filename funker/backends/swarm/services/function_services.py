@@ -36,7 +36,7 @@ from funker.backends.swarm.services.tasks import (
     surplus_replicas,
 )
 from funker.names import lookup
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
 
 #: Attempts to write a service when concurrent updates cause version conflicts.
@@ -357,7 +357,7 @@ class Services:
         last_count = 0
         while count := count_remaining():
             if count != last_count and not quietly:
-                announce(f"{name}: {count} replica{'' if count == 1 else 's'} finishing")
+                report_progress(f"{name}: {count} replica{'' if count == 1 else 's'} finishing")
             last_count = count
             if time.monotonic() > deadline:
                 raise BackendError(

@@ -18,7 +18,7 @@ from docker.types import IPAMConfig, IPAMPool
 from funker.backends.errors import NetworkUnusable, SubnetClash
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.placement import hostname
-from funker.progress_log import announce
+from funker.progress_log import report_progress
 from funker.spec import SpecError
 
 NETWORK = "funker"
@@ -101,7 +101,7 @@ def ensure_network(
             return _checked(existing)
         taken = [*_subnets(networks), *_addresses_of_nodes(engine)]
         _check_free(name, requested, taken)
-        announce(f"creating the network {name} ({requested})")
+        report_progress(f"creating the network {name} ({requested})")
         return _create(engine, name, requested)
 
 
