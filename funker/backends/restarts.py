@@ -18,7 +18,7 @@ from funker.progress_log import report_progress
 #: How long a preflight replica must stay up after it is ready.
 STABLE_S = 8.0
 #: Maximum number of concurrent preflights. More would compete for the CPU.
-_PARALLEL_TRIALS = 4
+_MAX_PARALLEL_PREFLIGHTS = 4
 
 
 class Restart(Protocol):
@@ -47,7 +47,7 @@ class Restart(Protocol):
 
 def verify_all(restarts: Sequence[Restart]) -> None:
     """Run the preflights of all functions. Raises the error of the first one that fails."""
-    executor = ThreadPoolExecutor(_PARALLEL_TRIALS, thread_name_prefix="funker-trial")
+    executor = ThreadPoolExecutor(_MAX_PARALLEL_PREFLIGHTS, thread_name_prefix="funker-trial")
     try:
         for future in [executor.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
             future.result()

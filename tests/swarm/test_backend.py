@@ -214,7 +214,10 @@ def test_a_broken_update_leaves_the_old_version_alone(
             swarm.deploy(spec.changed(image=image))
         assert caught.value.hint.endswith("that was deployed before still serves.")
         assert _service(engine, spec.name) == before
-        assert engine.services.list(filters={"label": f"{preflight.TRIAL_LABEL}={spec.name}"}) == []
+        assert (
+            engine.services.list(filters={"label": f"{preflight.PREFLIGHT_LABEL}={spec.name}"})
+            == []
+        )
     assert swarm.deploy(spec).outcome == "unchanged"
     assert _call(swarm, spec.name, '{"value": 1}') == b"1"
 
@@ -237,13 +240,13 @@ def test_trials_of_killed_deploys_are_removed(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def left() -> list[str]:
-        filters = {"label": f"{preflight.TRIAL_LABEL}={spec.name}"}
+        filters = {"label": f"{preflight.PREFLIGHT_LABEL}={spec.name}"}
         return [str(service.name) for service in engine.services.list(filters=filters)]
 
     def leave() -> None:
         stored = _service(engine, spec.name)["Spec"]
         none = {"Mode": {"Replicated": {"Replicas": 0}}}  # replicas would only take time
-        services.create(preflight.trial_spec(stored, secrets.token_hex(2)) | none)
+        services.create(preflight.preflight_spec(stored, secrets.token_hex(2)) | none)
         assert len(left()) == 1
 
     swarm.deploy(spec)
@@ -254,10 +257,10 @@ def test_trials_of_killed_deploys_are_removed(
         swarm.deploy(spec.changed(env={"A": "1"}))
         assert left() == []
         leave()
-        preflight.clear_old_trials(connection)
+        preflight.remove_abandoned_preflights(connection)
         assert len(left()) == 1  # the trial's deploy may still run
         monkeypatch.setattr(preflight, "_ABANDONED_S", 0.0)
-        preflight.clear_old_trials(connection)
+        preflight.remove_abandoned_preflights(connection)
         assert left() == []
         leave()
     swarm.remove(spec.name)

@@ -67,8 +67,8 @@ class Agent:
         actions: dict[str, Callable[[Request], None]] = {
             "look": self._reload,
             "http": lambda request: self._listen(str(request["address"])),
-            "try": self._begin_trial,
-            "end_trial": lambda request: self._supervisor.end_trial(str(request["id"])),
+            "try": self._start_preflight,
+            "end_trial": lambda request: self._supervisor.stop_preflight(str(request["id"])),
         }
         self._server = Server(state, self._selector, actions=actions, get_status=self._status)
         self._supervisor = Supervisor(state, self._selector)
@@ -159,11 +159,13 @@ class Agent:
         self._supervisor.retry(str(request["retry"]))
         self._supervisor.carry_out()
 
-    def _begin_trial(self, request: Request) -> None:
+    def _start_preflight(self, request: Request) -> None:
         with contextlib.suppress(SpecError):  # a newer release's spec: no preflight in the status
             spec = FunctionSpec(**request["spec"])
             variables = dict(request["variables"])
-            self._supervisor.begin_trial(str(request["id"]), spec, variables, int(request["pid"]))
+            self._supervisor.start_preflight(
+                str(request["id"]), spec, variables, int(request["pid"])
+            )
 
     def _listen(self, address: str) -> None:
         if not self._shutdown_requests:
@@ -189,7 +191,7 @@ class Agent:
             },
             "https": self._caddy and self._caddy.status(),
             "functions": self._supervisor.status(),
-            "trials": self._supervisor.trials(),
+            "trials": self._supervisor.preflight_status(),
             **self._supervisor.news(),
         }
 

@@ -40,7 +40,7 @@ def set_secret(
     was_deployer_owned = name in function_secrets.made(state, of_deployers=True)
     with restarts.old_value_stays(name), _staged(state, name, value) as staged:
         changes = [
-            LocalRestart(state, holder, _trial_variables(state, holder, name, staged))
+            LocalRestart(state, holder, _preflight_variables(state, holder, name, staged))
             for holder in holders
         ]
         if not force:
@@ -67,7 +67,7 @@ def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
             staged.unlink(missing_ok=True)
 
 
-def _trial_variables(
+def _preflight_variables(
     state: StateDirectory, holder: Record, name: str, staged: Path
 ) -> dict[str, str]:
     """Return the environment variables that point a function's preflight at the staged value."""

@@ -63,7 +63,7 @@ class Function:
 
 
 @dataclass(slots=True, kw_only=True)
-class Trial(Function):
+class Preflight(Function):
     """A single replica that tests a change. It doesn't register with the router."""
 
     #: Overrides for the function's environment variables.
@@ -84,7 +84,7 @@ class Supervisor:
         self._node = socket.gethostname()
         self._url = ""
         self._functions: dict[str, Function] = {}
-        self._trials: dict[str, Trial] = {}
+        self._preflights: dict[str, Preflight] = {}
         self._processes: dict[str, ReplicaProcess] = {}
         #: The function or preflight of each process, by replica ID.
         self._function_of: dict[str, Function] = {}
@@ -142,9 +142,9 @@ class Supervisor:
             return
         self._next_scan = time.monotonic() + SCAN_S
         self._renew_without_dependencies()
-        for id, preflight in self._trials.items():
+        for id, preflight in self._preflights.items():
             if self._shutting_down or not _is_alive(preflight.owner):
-                self.end_trial(id)
+                self.stop_preflight(id)
         with self._state.errors():
             mtime_ns = self._state.functions.stat().st_mtime_ns
         if mtime_ns == self._seen and not now:
@@ -202,7 +202,7 @@ class Supervisor:
         if name in self._functions:
             self._functions[name].pool.retry()
 
-    def begin_trial(
+    def start_preflight(
         self, id: str, spec: FunctionSpec, variables: dict[str, str], owner: int
     ) -> None:
         if self._shutting_down:
@@ -210,13 +210,13 @@ class Supervisor:
         record = Record(spec=spec, created=0.0, updated=0.0)
         records = {record.revision: record}
         variables = {**variables, "FUNKER_TRIAL": "1"}
-        preflight = Trial(spec.name, records=records, variables=variables, owner=owner)
+        preflight = Preflight(spec.name, records=records, variables=variables, owner=owner)
         preflight.pool.want(record.revision, 1)
-        self._trials[id] = preflight
+        self._preflights[id] = preflight
 
-    def end_trial(self, id: str) -> None:
-        if id in self._trials:
-            self._trials[id].pool.want("", 0)
+    def stop_preflight(self, id: str) -> None:
+        if id in self._preflights:
+            self._preflights[id].pool.want("", 0)
 
     def carry_out(self) -> None:
         for function in sorted(self._all(), key=Function.turn):
@@ -226,8 +226,8 @@ class Supervisor:
                         self._start(function, step)
                     case Stop():
                         self._stop(function, step)
-        self._trials = {
-            id: preflight for id, preflight in self._trials.items() if not preflight.is_gone
+        self._preflights = {
+            id: preflight for id, preflight in self._preflights.items() if not preflight.is_gone
         }
         if not self._shutting_down:
             for name in [name for name, function in self._functions.items() if function.is_gone]:
@@ -236,7 +236,7 @@ class Supervisor:
                 self._generation += 1
 
     def _all(self) -> list[Function]:
-        return [*self._functions.values(), *self._trials.values()]
+        return [*self._functions.values(), *self._preflights.values()]
 
     def _starting(self) -> list[float]:
         """Return, for each starting replica, when it stops counting against the start limit."""
@@ -262,7 +262,7 @@ class Supervisor:
                 function.dependencies = image.dependencies
                 command = image.command
                 variables = self._environment(function.pool, record, image)
-                variables |= function.variables if isinstance(function, Trial) else {}
+                variables |= function.variables if isinstance(function, Preflight) else {}
             else:
                 command = restore.command(record.snapshot)
                 variables = restore.environment(os.environ)
@@ -339,7 +339,7 @@ class Supervisor:
                         function.pool.ready(process.id, time.monotonic())
                     case {"state": "failed", **failure}:
                         function.pool.failed(process.id, **failure)
-                    case {"crash": crash} if isinstance(function, Trial):
+                    case {"crash": crash} if isinstance(function, Preflight):
                         function.crash = crash
                 self._generation += 1
             if process.is_disconnected:
@@ -367,7 +367,7 @@ class Supervisor:
                     self._selector.unregister(descriptor)
             self._cleaner.do(process.clean_up(self._journal).clear)
             function = self._function_of.pop(process.id)
-            if isinstance(function, Trial) and function.pool.settled:
+            if isinstance(function, Preflight) and function.pool.settled:
                 function.crash = function.crash or exit_reason or "exited"
             function.pool.exited(process.id, exit_reason, now)
             self._generation += 1
@@ -387,8 +387,8 @@ class Supervisor:
     def status(self) -> dict[str, Any]:
         return {name: self._described(function.pool) for name, function in self._functions.items()}
 
-    def trials(self) -> dict[str, Any]:
-        preflights = self._trials.items()
+    def preflight_status(self) -> dict[str, Any]:
+        preflights = self._preflights.items()
         return {
             id: self._described(preflight.pool) | {"crash": preflight.crash}
             for id, preflight in preflights

@@ -199,7 +199,7 @@ class Swarm(StoreBackend):
                 f"{name} belongs to the stack {stack}",
                 hint=f"Remove it from the stack file, or run `docker stack rm {stack}`.",
             )
-        preflight.clear_trials(self._engine, service["Spec"]["Name"])
+        preflight.remove_preflights(self._engine, service["Spec"]["Name"])
         # Delete the version history first. If the rest is interrupted, a new function with this
         # name must not inherit it.
         self._versions.forget(service["Spec"]["Name"])

@@ -24,7 +24,7 @@ from funker.backends.models import DeployedFunction
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.rollout.preflight import clear_old_trials
+from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
@@ -156,7 +156,7 @@ class SwarmFleet:
     def _tidy(self) -> None:
         if time.monotonic() >= self._next_tidying:
             jobs_node.label_node_unattended(self._engine)
-            clear_old_trials(self._engine)
+            remove_abandoned_preflights(self._engine)
             function_keys.remove_unused(self._engine, self._seen, _UNUSED_KEY_S)
             if pruning_job.clear(self._engine) and time.monotonic() >= self._next_pruning:
                 pruning_job.start(self._engine)

@@ -19,7 +19,7 @@ from funker.telemetry.latency_regression import fails_more, is_failing
 
 
 @dataclass(slots=True)
-class _Trial:
+class _Evaluation:
     #: The value of the canary's label, which distinguishes it from later canaries.
     label: str
     since: float
@@ -52,30 +52,30 @@ class Canaries:
     """Evaluates all canaries, keyed by the name of their function."""
 
     def __init__(self) -> None:
-        self._trials: dict[str, _Trial] = {}
+        self._evaluations: dict[str, _Evaluation] = {}
 
     @property
     def is_trying(self) -> bool:
-        return any(not evaluation.is_decided for evaluation in self._trials.values())
+        return any(not evaluation.is_decided for evaluation in self._evaluations.values())
 
     def decide_again(self, name: str) -> None:
         """Reevaluate a canary because the last decision could not be executed."""
-        if name in self._trials:
-            self._trials[name].is_decided = False
+        if name in self._evaluations:
+            self._evaluations[name].is_decided = False
 
     def evaluate(
         self, labels: Mapping[str, str], functions: Mapping[str, FunctionStatus], now: float
     ) -> list[Command]:
         """Evaluate all canaries. `labels` maps each canary that gets traffic to its label."""
-        self._trials = {
+        self._evaluations = {
             name: evaluation
-            for name, evaluation in self._trials.items()
+            for name, evaluation in self._evaluations.items()
             if labels.get(canary_of(name)) == evaluation.label
         }
         commands = []
         for canary, label in labels.items():
             name = function_of_canary(canary)
-            evaluation = self._trials.setdefault(name, _Trial(label, now))
+            evaluation = self._evaluations.setdefault(name, _Evaluation(label, now))
             for counter, function_name in ((evaluation.new, canary), (evaluation.old, name)):
                 status = functions.get(function_name, FunctionStatus())
                 counter.update(status.calls, status.faults)

@@ -18,7 +18,7 @@ from funker.backends.swarm.services.temporary_service import once_per_node, runn
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that checks a port by publishing it.
-_PORT_TRIAL = "funker-port"
+_PORT_CHECK_SERVICE = "funker-port"
 #: Substrings of the engine's and the swarm's errors for a port that is in use.
 _TAKEN = ("already in use", "already allocated")
 #: Hints for a port conflict, by component. Other components have a CLI option for their port.
@@ -87,7 +87,7 @@ def check_port(
     """
     port = " or ".join(map(str, components.ports({"Spec": desired_spec})))
     report_progress(f"trying the port {port}")
-    with running(engine, _port_trial(desired_spec), wait=True) as service:
+    with running(engine, _port_check_spec(desired_spec), wait=True) as service:
         tasks = tasks_when(engine, service, _are_settled, _PORT_CHECK_TIMEOUT_S)
     free = [
         task for task in tasks if state_of(task) == "running" or task.get("NodeID") in current_nodes
@@ -113,12 +113,12 @@ def _are_settled(tasks: Sequence[Task]) -> bool:
     )
 
 
-def _port_trial(desired_spec: Mapping[str, Any]) -> dict[str, Any]:
+def _port_check_spec(desired_spec: Mapping[str, Any]) -> dict[str, Any]:
     template = desired_spec["TaskTemplate"]
     copied_fields = ("Image", "User", "Init", "ReadOnly", "CapabilityDrop")
     container = {name: template["ContainerSpec"][name] for name in copied_fields}
     spec = once_per_node(
-        _PORT_TRIAL,
+        _PORT_CHECK_SERVICE,
         desired_spec["Labels"],
         ContainerSpec={**container, "Command": ["sleep", "infinity"]},
         Placement=template["Placement"],

@@ -19,7 +19,7 @@ from typing import Any
 
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.rollout.replica_readiness import OUTPUT_TAIL, wait_for_trial
+from funker.backends.swarm.rollout.replica_readiness import OUTPUT_TAIL, wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import ensure_network
@@ -37,7 +37,7 @@ from funker.protocol.messages import Pong
 from funker.spec.parse.values import MAX_NAME
 
 #: Marks a preflight service ("trial" in stored names). The value is the function's name.
-TRIAL_LABEL = "funker.trial"
+PREFLIGHT_LABEL = "funker.trial"
 #: Age at which a preflight can no longer belong to a running deploy.
 _ABANDONED_S = 2 * PROGRESS_TIMEOUT_S
 
@@ -55,9 +55,9 @@ def try_out(
     `ImageMissing` or `Unverified`.
     """
     name = str(desired_spec["Name"])
-    clear_trials(engine, name)
+    remove_preflights(engine, name)
     report_progress(f"{name}: trying the new version beside the old one")
-    spec = trial_spec(desired_spec, secrets.token_hex(2))
+    spec = preflight_spec(desired_spec, secrets.token_hex(2))
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_network(engine, subnet=None))
     with running(engine, spec) as service:
@@ -71,7 +71,7 @@ def try_out(
             raise Overtaken(f"another deploy of {name} has started")
 
         try:
-            return wait_for_trial(engine, service, watch, fetch, stable_s=stable_s)
+            return wait_for_preflight(engine, service, watch, fetch, stable_s=stable_s)
         except (Overtaken, Unverified):
             raise
         except DeployFailed as error:
@@ -87,7 +87,7 @@ def _attach(spec: dict[str, Any], network: str) -> None:
         spec["TaskTemplate"]["Networks"] = [*attached, {"Target": network}]
 
 
-def trial_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
+def preflight_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
     function = str(desired_spec["Name"])
     name = f"{function[: MAX_NAME - len('-trial-') - len(nonce)].rstrip('-_')}-trial-{nonce}"
     template = copy.deepcopy(desired_spec["TaskTemplate"])
@@ -105,23 +105,25 @@ def trial_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
         attachment.pop("Aliases", None)
     return {
         "Name": name,
-        "Labels": {TRIAL_LABEL: function},
+        "Labels": {PREFLIGHT_LABEL: function},
         "TaskTemplate": template,
         "Mode": {"Replicated": {"Replicas": 1}},
         "EndpointSpec": {"Mode": "dnsrr"},
     }
 
 
-def clear_trials(engine: Engine, function: str) -> None:
+def remove_preflights(engine: Engine, function: str) -> None:
     """Remove the function's preflights, which killed deploys may have left behind."""
-    _clear(engine, f"{TRIAL_LABEL}={function}", lambda _: True)
+    _clear(engine, f"{PREFLIGHT_LABEL}={function}", lambda _: True)
 
 
-def clear_old_trials(engine: Engine) -> None:
+def remove_abandoned_preflights(engine: Engine) -> None:
     """Remove all preflights that are too old to belong to a running deploy."""
     now = time.time()
     _clear(
-        engine, TRIAL_LABEL, lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_S
+        engine,
+        PREFLIGHT_LABEL,
+        lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_S,
     )
 
 

@@ -107,7 +107,7 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     _wait_for_old_versions(watch, fetch)
 
 
-def wait_for_trial(
+def wait_for_preflight(
     engine: Engine,
     service: Service,
     watch: TaskWatch,

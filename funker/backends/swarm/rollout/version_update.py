@@ -17,7 +17,7 @@ from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.rollout.preflight import TRIAL_LABEL, try_out
+from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, try_out
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services.function_services import Services
@@ -164,7 +164,7 @@ class ServiceRollout:
         """Report and return a warning if some nodes can't pull the image."""
         local_node_id = str(info["Swarm"]["NodeID"])
         warning = image_pull_check.lacking(
-            self._engine, desired_spec, here=local_node_id, label=TRIAL_LABEL
+            self._engine, desired_spec, here=local_node_id, label=PREFLIGHT_LABEL
         )
         if warning:
             report_progress(f"{desired_spec['Name']}: {warning}")

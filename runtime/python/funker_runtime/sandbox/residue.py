@@ -39,7 +39,7 @@ from funker_runtime.sandbox.call_setup import CallSetup
 OOM_SCORE_ADJ = b"500"
 
 #: Time limit for removing the self-test's directories.
-_TRIAL_S = 5.0
+_SELF_TEST_CLEANUP_TIMEOUT_S = 5.0
 
 _PR_SET_NO_NEW_PRIVS = 38
 
@@ -81,7 +81,7 @@ def restrict(
     if memory is not None:
         always_writable.append(shared_memory.DIRECTORY)
     sandbox = landlock.Sandbox(abi, [*always_writable, *shared])
-    if reason := _trial(sandbox):
+    if reason := _self_test(sandbox):
         return CallSetup(f"off: {reason}", None, ulimits, memory, listener)
     level = "partial" if gaps else "enforced"
     if shared:
@@ -109,7 +109,7 @@ def _filter_system_calls() -> tuple[str, int]:
     return (reason if listener < 0 else ""), listener
 
 
-def _trial(sandbox: landlock.Sandbox) -> str:
+def _self_test(sandbox: landlock.Sandbox) -> str:
     """Have a sandboxed process try to write. Return why the sandbox doesn't work, or ""."""
     base = call_directories.base(os.environ)
     inside = call_directories.make(base)
@@ -120,7 +120,7 @@ def _trial(sandbox: landlock.Sandbox) -> str:
         _, status = os.waitpid(pid, 0)
         return _OUTCOMES.get(os.waitstatus_to_exitcode(status), "the Landlock self-test failed")
     finally:
-        deadline = time.monotonic() + _TRIAL_S
+        deadline = time.monotonic() + _SELF_TEST_CLEANUP_TIMEOUT_S
         call_directories.remove(inside, deadline)
         call_directories.remove(outside, deadline)
 

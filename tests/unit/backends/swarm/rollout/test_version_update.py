@@ -11,7 +11,7 @@ import pytest
 
 from funker.backends.errors import NoNodeFits
 from funker.backends.swarm.rollout import service_change
-from funker.backends.swarm.rollout.preflight import trial_spec
+from funker.backends.swarm.rollout.preflight import preflight_spec
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services import health_check
 from funker.backends.swarm.services.service_settings import SwarmContext
@@ -33,7 +33,7 @@ def test_a_trial_is_the_same_version_with_one_replica_and_no_calls() -> None:
     shop = Network(name="shop", aliases=("sum",))
     wanted = made(env={"KEY": "value"}, networks=(shop,), limit_cpu=0.5, constraints=("a==b",))
     kept = copy.deepcopy(wanted)
-    tried = trial_spec(wanted, "1f2e")
+    tried = preflight_spec(wanted, "1f2e")
     assert wanted == kept
     assert (tried["Name"], tried["Mode"]) == ("add-trial-1f2e", {"Replicated": {"Replicas": 1}})
     assert tried["Labels"] == {"funker.trial": "add"}
@@ -49,7 +49,7 @@ def test_a_trial_is_the_same_version_with_one_replica_and_no_calls() -> None:
 
 @pytest.mark.parametrize("name", ["a" * MAX_NAME, "a" * 51 + "-" * 11 + "b"])
 def test_a_trial_s_name_is_valid_however_long_the_function_s_name_is(name: str) -> None:
-    tried = trial_spec(made(name), "1f2e")
+    tried = preflight_spec(made(name), "1f2e")
     assert check_name(tried["Name"]).endswith("a-trial-1f2e")
     assert tried["Labels"] == {"funker.trial": name}
 
@@ -112,7 +112,7 @@ def test_the_service_gets_the_health_check_that_its_replica_recommends(
     checked = wanted["TaskTemplate"]
     assert checked["ContainerSpec"]["Healthcheck"]["Test"] == test
     assert same(checked, made()["TaskTemplate"]), "it would be deployed again"
-    trial = trial_spec(wanted, "1f2e")["TaskTemplate"]["ContainerSpec"]
+    trial = preflight_spec(wanted, "1f2e")["TaskTemplate"]["ContainerSpec"]
     assert trial["Healthcheck"] == {"Test": ["NONE"]}
 
 

@@ -24,7 +24,7 @@ from funker.backends.swarm import image_pull_check, pruning_job
 from funker.backends.swarm.control_plane import jobs_volumes, migrate_0_1, service_writer
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.rollout import preflight, replica_readiness
-from funker.backends.swarm.rollout.preflight import TRIAL_LABEL
+from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL
 from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_settings import SwarmContext
@@ -96,7 +96,7 @@ LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), cl
 CASES: dict[str, Callable[[PretendSwarm], object]] = {
     "add-trial-0001": lambda swarm: preflight.try_out(swarm.engine, function()),
     "funker-reach-0001": lambda swarm: image_pull_check.lacking(
-        swarm.engine, function(), here="node-1", label=TRIAL_LABEL
+        swarm.engine, function(), here="node-1", label=PREFLIGHT_LABEL
     ),
     "funker-pull": lambda swarm: image_pull_check.pull_on_nodes(
         swarm.engine, IMAGE, {"node-2"}, labels=LABELS
@@ -154,9 +154,9 @@ def test_what_a_killed_deploy_has_left_is_removed(
 ) -> None:
     swarm.add(RECORD[name])
     if remover == "reconciler":
-        preflight.clear_old_trials(swarm.engine)
+        preflight.remove_abandoned_preflights(swarm.engine)
     else:
-        preflight.clear_trials(swarm.engine, "add")
+        preflight.remove_preflights(swarm.engine, "add")
     assert swarm.changes == [f"removed {name}"]
 
 
@@ -194,7 +194,9 @@ def test_a_port_in_use_is_an_error_that_names_the_node(swarm: PretendSwarm) -> N
 
 def test_nodes_without_a_way_to_the_image_are_named(swarm: PretendSwarm) -> None:
     swarm.troubles = {"node-2": ("rejected", "No such image: add")}
-    warning = image_pull_check.lacking(swarm.engine, function(), here="node-1", label=TRIAL_LABEL)
+    warning = image_pull_check.lacking(
+        swarm.engine, function(), here="node-1", label=PREFLIGHT_LABEL
+    )
     assert "no replica can run on two" in warning
     assert not swarm.services
 
