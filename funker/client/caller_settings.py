@@ -68,7 +68,7 @@ def own_service(environ: Mapping[str, str] = os.environ) -> str:
     return environ.get("FUNKER_SERVICE") or environ.get("FUNKER_FUNCTION") or _lookup_service()
 
 
-def own_name(name: str, environ: Mapping[str, str] = os.environ) -> str:
+def name_in_environment(name: str, environ: Mapping[str, str] = os.environ) -> str:
     """Append the environment's suffix if the caller's environment has a function of this name."""
     suffix, _, names = environ.get("FUNKER_OWN_NAMES", "").partition(" ")
     return name + suffix if name in names.split() else name
@@ -89,7 +89,7 @@ class _ServiceLookup:
         if not self._name and time.monotonic() >= self._ask_at:
             from funker.protocol import dns  # rarely needed: most callers have FUNKER_FUNCTION
 
-            self._name = dns.own_service() or self._name  # keep what another thread has found
+            self._name = dns.container_service() or self._name  # keep what another thread has found
             now = time.monotonic()
             if self._first_at is None:
                 self._first_at = now

@@ -31,7 +31,7 @@ from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
 from funker.spec.export import Difference, differences, written
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import is_own
+from funker.spec.labels import is_internal_label
 from funker.spec.reserved_names import check_function_name
 from funker.spec.signature import LABEL as SIGNATURE
 from funker.spec.versions import NO_DEPLOY_INFO, About, find_given_up, is_same
@@ -424,7 +424,7 @@ def of_image(spec: FunctionSpec) -> FunctionConfig:
     labels = {
         name: text
         for name, text in spec.labels.items()
-        if not is_own(name) or name in (OWN_NAMES, SIGNATURE)
+        if not is_internal_label(name) or name in (OWN_NAMES, SIGNATURE)
     }
     # An image ID is only valid on this engine.
     image = spec.image if "@" in spec.image else spec.image_name

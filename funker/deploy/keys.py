@@ -21,7 +21,7 @@ from funker.protocol.key_permissions import Key
 from funker.spec.parse.values import SpecError, check_name, parse_patterns
 
 #: The name prefix that is reserved for the controller's own keys.
-OWN = "funker"
+RESERVED_PREFIX = "funker"
 #: How long to wait for the reconciler to send a key change to the router, and for job queries.
 _CONTROLLER_TIMEOUT_S = 10.0
 #: How often to query the router while waiting.
@@ -194,11 +194,11 @@ def rotate_key(backend: Backend, name: str) -> None:
 
 def _check_ours(name: str) -> None:
     check_name(name)
-    if name.startswith(OWN):
+    if name.startswith(RESERVED_PREFIX):
         raise SpecError(
             "name",
             f"{name} is reserved for the controller's own keys",
-            hint=f"Choose a name that doesn't begin with {OWN}.",
+            hint=f"Choose a name that doesn't begin with {RESERVED_PREFIX}.",
         )
 
 

@@ -34,7 +34,7 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
     )
     if config.port is None:
         return source
-    if source.runtime != "exec" and not source.own_dockerfile:
+    if source.runtime != "exec" and not source.has_custom_dockerfile:
         raise SourceError(
             f"{source.location}: a handler has no port",
             hint="Name the command that starts the web server: `--command 'python3 app.py'`.",

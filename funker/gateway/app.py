@@ -36,7 +36,7 @@ from funker.gateway.http.response import refusal
 from funker.gateway.request.cache_refresh import FunctionList
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_request import URL_HINT, Request
-from funker.gateway.request.routes import OWN_PATHS, Headers, Target, host_of, target_of
+from funker.gateway.request.routes import GATEWAY_PATHS, Headers, Target, host_of, target_of
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import Tracer
 from funker.gateway.response import streaming
@@ -233,14 +233,14 @@ class App:
     def _may_be_new(self, target: Target | None, head: Head) -> bool:
         """Whether routing may depend on a deploy that isn't in the function cache yet."""
         if target is None:
-            return not self._is_own(head.headers, head.path.decode("latin-1"))
+            return not self._is_gateway_endpoint(head.headers, head.path.decode("latin-1"))
         if not target.is_certain or self._cache.function_for(target).status.http is not None:
             return not target.is_certain
         # The router can route calls to a new function, but handling a browser's request (a
         # preflight or a page view) requires the function's HTTP settings.
         return head.method == "OPTIONS" or b"text/html" in dict(head.headers).get(b"accept", b"")
 
-    def _is_own(self, headers: Headers, path: str) -> bool:
+    def _is_gateway_endpoint(self, headers: Headers, path: str) -> bool:
         """Whether the request is for a gateway endpoint, whichever functions have been deployed."""
         first_segment = path[1:].partition("/")[0]
         host = host_of(headers)
@@ -248,7 +248,7 @@ class App:
         may_be_app = not self._functions.is_read and _is_domain(host)
         if first_segment in ("", "page") or (may_be_app and first_segment not in _WITHOUT_ROUTER):
             return self._cache.hosts.is_dashboard(host)
-        return first_segment in OWN_PATHS or first_segment == "async-function"
+        return first_segment in GATEWAY_PATHS or first_segment == "async-function"
 
     async def _body(
         self, request: Request, cycle: RequestCycle, count_buffered: Callable[[int], None]

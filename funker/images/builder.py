@@ -126,8 +126,8 @@ def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
         image = find_planned(docker, plan)
         if image is None:
             report_progress(f"building {plan.tag}")
-            if source.own_dockerfile:
-                image = _build_own(planned, docker)
+            if source.has_custom_dockerfile:
+                image = _build_custom(planned, docker)
             else:
                 ensure_runtime(docker, planned.runtime, planned.files, planned.base)
                 image = run(
@@ -202,7 +202,7 @@ def build_dockerfile(planned: Planned, *, docker: DockerClient) -> str:
         return run(docker, files=files, buildargs={"FUNKER_BASE": planned.runtime.tag})
 
 
-def _build_own(planned: Planned, docker: DockerClient) -> str:
+def _build_custom(planned: Planned, docker: DockerClient) -> str:
     source = planned.source
     plan = planned.plan
     runtime = planned.runtime

@@ -57,7 +57,7 @@ class Environments:
             function: environment for environment in self._all for function in environment.functions
         }
         # The name in funker.yaml and the environment, by full function name, deployed or not.
-        self._own = {
+        self._by_full_name = {
             name + environment.suffix: (name, environment)
             for environment in self._all
             for name in environment.names
@@ -82,7 +82,7 @@ class Environments:
 
     def missing(self, full_name: str) -> tuple[str, str] | None:
         """Return the environment that should have this function, and its name in funker.yaml."""
-        name, environment = self._own.get(full_name, ("", None))
+        name, environment = self._by_full_name.get(full_name, ("", None))
         return None if environment is None else (environment.name, name)
 
     def named(self, name: str) -> list[Environment]:

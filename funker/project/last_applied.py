@@ -15,7 +15,7 @@ from typing import Any
 
 from funker.project.merge import Fields, merged
 from funker.spec.export import differences
-from funker.spec.labels import is_own
+from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 
 #: The last-applied label. Looks like a user's label, so that earlier releases leave it alone.
@@ -42,7 +42,7 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
             settings["env"] = {name: env[name] for name in settings["env"] if name in env}
     except (ValueError, TypeError):  # edited by hand
         return {}
-    user_labels = {name: text for name, text in labels.items() if not is_own(name)}
+    user_labels = {name: text for name, text in labels.items() if not is_internal_label(name)}
     return settings | ({"labels": user_labels} if user_labels and settings else {})
 
 

@@ -46,7 +46,7 @@ from funker.spec import (
     previews,
 )
 from funker.spec.attachments import Config, Mount, Network, Secret, Value, nearest
-from funker.spec.environments import OwnNames, is_in
+from funker.spec.environments import EnvironmentLabel, is_in
 from funker.spec.export import settled
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import substituted
@@ -141,11 +141,11 @@ class Project(NamedTuple):
     #: Problems that aren't errors, such as variables that aren't set.
     warnings: tuple[str, ...]
     #: The content of the functions' environment label. None if the environment has no suffix.
-    own_names: OwnNames | None = None
+    environment: EnvironmentLabel | None = None
 
     @property
     def is_preview(self) -> bool:
-        return bool(self.own_names and self.own_names.branch)
+        return bool(self.environment and self.environment.branch)
 
     def has_deployed(self, function: FunctionSpec) -> bool:
         """Whether the function belongs to the project, in this environment.
@@ -210,7 +210,7 @@ def read_function_settings(
     source: str, environ: Mapping[str, str], *, warn: Callable[[str], object] = str
 ) -> dict[str, Any]:
     """Return the settings in a function's own file, if any. Raises `FileError`."""
-    if (file := own_file(source)) is None:
+    if (file := function_settings_file(source)) is None:
         return {}
     document, variables = _open(file, environ)
     layer = _Layer(document, ())
@@ -221,7 +221,7 @@ def read_function_settings(
     return settings
 
 
-def own_file(source: str) -> Path | None:
+def function_settings_file(source: str) -> Path | None:
     """Return the file in a function's directory, if it isn't a project's."""
     file = _file_in(Path(source)) if Path(source).is_dir() else None
     return file if file is not None and not _is_project(file) else None
@@ -265,7 +265,7 @@ def read_project(
         if isinstance(definition, dict)
     ]
     left_out = {*env_config.shared, *(str(name) for name in cleanups if name != env_config.cleanup)}
-    names = OwnNames(
+    names = EnvironmentLabel(
         file.name,
         environment,
         env_config.suffix,
@@ -301,7 +301,7 @@ def read_project(
                 _Layer(document, (*environment_path, "functions", key)),
             ]
         settings = [layer.settings(variables) for layer in layers]
-        if function_file := own_file(str(merged(*settings).get("source", ""))):
+        if function_file := function_settings_file(str(merged(*settings).get("source", ""))):
             function_document, function_variables = _open(function_file, environ)
             layers.insert(1, _Layer(function_document, ()))
             settings.insert(1, layers[1].settings(function_variables))

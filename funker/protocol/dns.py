@@ -32,7 +32,7 @@ _MALFORMED = (IndexError, ValueError, struct.error)
 _RECURSION_DESIRED = 0x0100
 
 
-def own_name() -> str:
+def container_name() -> str:
     """Return this container's DNS name: `service.slot.task.network`, or `container.network`.
 
     Empty if Docker's DNS is unavailable, as on the default bridge network or outside a container.
@@ -43,17 +43,17 @@ def own_name() -> str:
         return ""
 
 
-def await_own_name() -> str:
+def wait_for_container_name() -> str:
     """Return `container_name()`, waiting for a newly started container to be registered."""
     deadline = time.monotonic() + NAMED_S
-    while not (name := own_name()) and _is_in_use() and time.monotonic() < deadline:
+    while not (name := container_name()) and _is_in_use() and time.monotonic() < deadline:
         time.sleep(AGAIN_S)
     return name
 
 
-def own_service() -> str:
+def container_service() -> str:
     """Return the name of this container's swarm service, or an empty string if it has none."""
-    service, _, task = own_name().partition(".")
+    service, _, task = container_name().partition(".")
     return service if task.count(".") > 1 else ""
 
 

@@ -55,7 +55,7 @@ class NodeReply(NamedTuple):
     address: str
     is_open: bool
     #: This machine's address on the same network.
-    own: str
+    local_address: str
 
 
 def replies(addresses: Iterable[str], port: int, timeout_s: float) -> Generator[NodeReply]:

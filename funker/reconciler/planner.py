@@ -35,7 +35,7 @@ from funker.reconciler.rollout.deploy_watch import DeployWatch, rollback_note
 from funker.reconciler.rollout.regression import Regression
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import share_of
-from funker.spec.environments import environments, with_own_names
+from funker.spec.environments import environments, with_environment_names
 from funker.spec.versions import number_in
 
 #: Seconds for which a function must have no problems before they count as resolved.
@@ -181,7 +181,9 @@ class Planner:
         return json.dumps(
             {
                 "functions": functions,
-                "keys": [key.to_json() for key in with_own_names(valid_keys, all_environments)],
+                "keys": [
+                    key.to_json() for key in with_environment_names(valid_keys, all_environments)
+                ],
                 "environments": [environment.to_json() for environment in all_environments],
                 "jobs_problem": problem and {"message": problem.message, "hint": problem.hint},
                 "facts": [report.to_json() for report in self._health_reports(now)],

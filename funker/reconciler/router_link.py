@@ -117,10 +117,10 @@ def open_link(environ: Mapping[str, str] = os.environ) -> Link:
     are no keys. Raises `FunkerError`.
     """
     address = environ.get("FUNKER_CONTROL") or f"{ROUTER_NAME}:{CONTROL_PORT}"
-    return Link(address, own_keys(environ))
+    return Link(address, router_client_keys(environ))
 
 
-def own_keys(environ: Mapping[str, str]) -> Keys | None:
+def router_client_keys(environ: Mapping[str, str]) -> Keys | None:
     """Return the router's own key as client credentials. Raises `FunkerError`."""
     if environ.get("FUNKER_INSECURE") == "1":
         return None

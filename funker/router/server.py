@@ -116,7 +116,7 @@ class RouterServer:
         self._stopping = False
         self._context = zmq.Context()
         keys = settings.keys
-        access = Access(_own_keys(keys) if keys else None)
+        access = Access(_static_keys(keys) if keys else None)
         self._authenticator = None
         if keys is not None:
             router = keys.public.decode()
@@ -481,7 +481,7 @@ class RouterServer:
         )
 
 
-def _own_keys(keys: RouterKeys) -> list[Key]:
+def _static_keys(keys: RouterKeys) -> list[Key]:
     """Return the router's key, which the reconciler shares, and the CLI's key.
 
     Stack files also use the CLI's key.

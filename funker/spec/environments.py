@@ -22,7 +22,7 @@ LABEL = "io.funker.environment"
 PROJECT_LABEL = "io.funker.project"
 
 
-class OwnNames(NamedTuple):
+class EnvironmentLabel(NamedTuple):
     """The content of the environment label."""
 
     project: str
@@ -142,7 +142,7 @@ class _Found:
     end: float = 0.0
 
 
-def with_own_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
+def with_environment_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:
     """Let the keys of an environment's functions call their targets' copies in it."""
     by_function = {
         function: environment for environment in environments for function in environment.functions
@@ -169,16 +169,16 @@ def is_preview(labels: Mapping[str, str]) -> bool:
     return bool((label := read(labels)) and label.branch)
 
 
-def read(labels: Mapping[str, str]) -> OwnNames | None:
+def read(labels: Mapping[str, str]) -> EnvironmentLabel | None:
     """Parse the environment label. None if it is missing, or this release can't read it."""
     return _read(labels[LABEL]) if LABEL in labels else None
 
 
 @functools.lru_cache(maxsize=256)  # functions deployed together have the same label
-def _read(text: str) -> OwnNames | None:
+def _read(text: str) -> EnvironmentLabel | None:
     try:
         content = json.loads(text)
-        return OwnNames(
+        return EnvironmentLabel(
             project=str(content["project"]),
             environment=str(content["environment"]),
             suffix=str(content["suffix"]),

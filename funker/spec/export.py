@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import is_own
+from funker.spec.labels import is_internal_label
 from funker.spec.reserved_names import check_user_labels
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults, without_server_defaults
@@ -62,7 +62,9 @@ def written(function: FunctionSettings) -> dict[str, Any]:
             settings.pop(name, None)
         explicit = without_server_defaults(dict(function))
         settings |= {name: _plain(name, value) for name, value in explicit.items()}
-    if labels := {label: text for label, text in function.labels.items() if not is_own(label)}:
+    if labels := {
+        label: text for label, text in function.labels.items() if not is_internal_label(label)
+    }:
         settings["labels"] = labels
     if function.scale is None:
         return {"replicas": function.replicas, **settings}

@@ -81,7 +81,7 @@ class Policies:
         return None if self.pinned else self.scale
 
 
-def is_own(label: str) -> bool:
+def is_internal_label(label: str) -> bool:
     """Whether a label is one that Funker sets under `io.funker.`, among the user's labels."""
     return label.startswith("io.funker.")
 

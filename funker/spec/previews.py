@@ -44,7 +44,7 @@ def slug(branch: str) -> str:
     return f"{cleaned[: LONGEST - _DIGITS - 1].strip('-')}-{digest}".lstrip("-")
 
 
-def own_host(function: str) -> str:
+def placeholder_host(function: str) -> str:
     """Return the host name of a preview's function, under the placeholder domain."""
     return re.sub("[^a-z0-9]", "-", function.lower()) + HERE
 
@@ -64,8 +64,10 @@ def host_setting(
     if any("http_host" in settings for settings in overrides):
         return {}
     if host := str(fields.get("http_host") or "").lower():
-        return {"http_host": own_host(first_by_host.setdefault(host, name))}
-    return {"http_host": own_host(name)} if fields.get("port") or fields.get("public") else {}
+        return {"http_host": placeholder_host(first_by_host.setdefault(host, name))}
+    return (
+        {"http_host": placeholder_host(name)} if fields.get("port") or fields.get("public") else {}
+    )
 
 
 def at(address: Address | None, domain: str = "") -> dict[str, Any]:

@@ -58,7 +58,7 @@ def without_null(schema: Schema) -> Schema:
     return {**variants[0], **keywords} if len(variants) == 1 else schema
 
 
-def own_types(module: ast.Module, annotations_text: Sequence[str]) -> dict[str, Schema]:
+def module_types(module: ast.Module, annotations_text: Sequence[str]) -> dict[str, Schema]:
     """Return the schemas of the module's classes and aliases that the annotations refer to."""
     types: dict[str, Schema] = {}
     for node in module.body * _DEPTH:  # several passes, because a class may refer to a later one

@@ -20,7 +20,7 @@ from typing import Any
 from funker import __version__
 from funker.protocol.errors import FunkerError
 from funker.spec.function import FunctionSpec
-from funker.spec.labels import is_own
+from funker.spec.labels import is_internal_label
 from funker.spec.parse.values import SpecError
 
 #: Number of versions to retain per function.
@@ -123,7 +123,7 @@ def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
 
 
 def _essence(spec: FunctionSpec) -> FunctionSpec:
-    labels = {name: text for name, text in spec.labels.items() if not is_own(name)}
+    labels = {name: text for name, text in spec.labels.items() if not is_internal_label(name)}
     # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
     is_built = _BUILT.search(spec.image_name)
     image = f"sha256:{spec.image_name}" if is_built else spec.image

@@ -36,7 +36,7 @@ FAILING = 0.01
 #: The fraction of the total time from which a callee, the queue or cold starts are the bottleneck.
 BLAME = 0.6
 #: The key in `spent` for the function's own work. The other keys are mostly names of callees.
-OWN = ""
+OWN_KEY = ""
 #: The key in `spent` for time in the queue. It isn't a valid function name.
 QUEUE = "+queue"
 
@@ -63,7 +63,7 @@ class Counts(NamedTuple):
             took.update(rollup.took)
             start_ms = rollup.others.get(START, 0)
             spent[QUEUE] += rollup.queue_ms - start_ms
-            spent[OWN] += max(0, rollup.run_ms + start_ms - sum(rollup.others.values()))
+            spent[OWN_KEY] += max(0, rollup.run_ms + start_ms - sum(rollup.others.values()))
             spent.update(rollup.others)
         return cls(calls, errors, dict(took), dict(spent))
 
@@ -95,8 +95,8 @@ class Latency(NamedTuple):
     @property
     def bottleneck(self) -> str:
         """The key in `spent` with at least `BOTTLENECK_FRACTION` of the time, or else `OWN_KEY`."""
-        key = max(self.spent, key=self.spent.__getitem__, default=OWN)
-        return key if self.spent.get(key, 0) >= BLAME * sum(self.spent.values()) else OWN
+        key = max(self.spent, key=self.spent.__getitem__, default=OWN_KEY)
+        return key if self.spent.get(key, 0) >= BLAME * sum(self.spent.values()) else OWN_KEY
 
 
 UNKNOWN = Latency()

@@ -23,7 +23,7 @@ from funker.project.reader import Wanted
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
-from funker.spec.environments import OwnNames
+from funker.spec.environments import EnvironmentLabel
 from tests.journeys.conftest import Home
 from tests.ports import free_port
 from tests.waiting import until
@@ -251,7 +251,7 @@ def _page_or_none(shop: Shop, host: str) -> str | None:
 def forged(name="web-9", project="shop/preview/9", own=(), **settings):
     fields = {"project": "shop", "environment": "preview/9", "suffix": "-9", "branch": "9"}
     fields |= {"names": ("web", "pay", "send"), "expires": int(time.time()) + 3600, **dict(own)}
-    settings = {"may_call": (), "labels": OwnNames(**fields).label(), **settings}
+    settings = {"may_call": (), "labels": EnvironmentLabel(**fields).label(), **settings}
     return Wanted(name, FunctionConfig(name=name, image="any", **settings), {}, project)
 
 

@@ -161,7 +161,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a replica waits while its caller asks for the outcome"),
         (direct_call.CONNECT_S, idle_peers.PROBE_S,
             "a replica that leaves tells all callers that may still send a call"),
-        (direct_call.OWN_S, direct_call.NAME_S,
+        (direct_call.OWN_STACK_WAIT_S, direct_call.NAME_S,
             "another stack's function may answer before a name is unknown"),
     ],
     "a call ends at its deadline": [

@@ -69,7 +69,7 @@ class Preflight(Function):
     #: Overrides for the function's environment variables.
     variables: dict[str, str]
     #: The PID of the process that is waiting for the result.
-    owner: int
+    owner_pid: int
     #: How the process exited after the replica was ready. Empty if it hasn't.
     crash: str = ""
 
@@ -143,7 +143,7 @@ class Supervisor:
         self._next_scan = time.monotonic() + SCAN_S
         self._renew_without_dependencies()
         for id, preflight in self._preflights.items():
-            if self._shutting_down or not _is_alive(preflight.owner):
+            if self._shutting_down or not _is_alive(preflight.owner_pid):
                 self.stop_preflight(id)
         with self._state.errors():
             mtime_ns = self._state.functions.stat().st_mtime_ns
@@ -210,7 +210,7 @@ class Supervisor:
         record = Record(spec=spec, created=0.0, updated=0.0)
         records = {record.revision: record}
         variables = {**variables, "FUNKER_TRIAL": "1"}
-        preflight = Preflight(spec.name, records=records, variables=variables, owner=owner)
+        preflight = Preflight(spec.name, records=records, variables=variables, owner_pid=owner)
         preflight.pool.want(record.revision, 1)
         self._preflights[id] = preflight
 

@@ -49,7 +49,7 @@ def prepare(
     docker = engine.client
     planned = builder.planned(source, base=base, docker=docker)
     version = planned.plan.tag.rpartition(":")[2]
-    if source.own_dockerfile:  # the image's user can only be read from a local copy
+    if source.has_custom_dockerfile:  # the image's user can only be read from a local copy
         version = ""
     if registry and version and not tag:
         pushed_image = pushed_before(source.name, registry, version, docker=docker)
@@ -58,7 +58,7 @@ def prepare(
                 image=pushed_image, image_name=planned.plan.tag, platform=planned.platform
             )
     image = None
-    if source.port is not None and source.own_dockerfile:  # with any base
+    if source.port is not None and source.has_custom_dockerfile:  # with any base
         user_image = builder.build_dockerfile(planned, docker=docker)
         image = web_image.build(
             engine.api.inspect_image(user_image),

@@ -26,7 +26,11 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import OVER, state_of
-from funker.backends.swarm.services.temporary_service import FEW_RESOURCES, once_per_node, own_name
+from funker.backends.swarm.services.temporary_service import (
+    FEW_RESOURCES,
+    available_name,
+    once_per_node,
+)
 from funker.images.unused_images import hashes
 
 #: The name of the service and of its config.
@@ -49,7 +53,7 @@ def start(engine: Engine) -> bool:
         config = SwarmStore(engine).put("config", NAME, needed.encode(), labels)
         if config:
             spec = _spec(reconciler, config)
-            Services(engine).create({**spec, "Name": own_name(engine, spec)})
+            Services(engine).create({**spec, "Name": available_name(engine, spec)})
     return bool(config)
 
 
@@ -70,17 +74,17 @@ def remove(engine: Engine) -> None:
         with contextlib.suppress(docker.errors.NotFound):
             engine.api.remove_service(service["ID"])
     for config in engine.api.configs(filters={"name": NAME}):
-        if _is_own(config["Spec"]):
+        if _belongs_to_job(config["Spec"]):
             with contextlib.suppress(docker.errors.APIError):  # another manager has removed it
                 engine.api.remove_config(config["ID"])
 
 
 def _jobs(engine: Engine) -> list[Service]:
     services: list[Service] = engine.api.services(filters={"name": NAME})
-    return [service for service in services if _is_own(service["Spec"])]
+    return [service for service in services if _belongs_to_job(service["Spec"])]
 
 
-def _is_own(spec: Mapping[str, Any]) -> bool:
+def _belongs_to_job(spec: Mapping[str, Any]) -> bool:
     """Whether a service or config belongs to the job. Docker's name filter matches by prefix."""
     has_name = re.fullmatch(rf"{NAME}(-\d+)?", spec["Name"]) is not None
     return has_name and STACK_LABEL in (spec.get("Labels") or {})

@@ -208,7 +208,7 @@ def deploy(
         code = deploy_all(
             deployer, functions, orphans, output_format, left_out=_left_out(project, functions)
         )
-        if (label := project.own_names) and (label.branch or label.expires) and not code:
+        if (label := project.environment) and (label.branch or label.expires) and not code:
             from funker.deploy.deployed_environment import urls
 
             _introduce_environment(project, urls(backend, project.label))
@@ -315,9 +315,9 @@ def _origin(
                 raise UsageError(f"--{name} and --image exclude each other")
         return {"image": image, "name": arguments[0] if arguments else build.basename(image)}
     from funker.images.source.git import default_name
-    from funker.project.reader import own_file
+    from funker.project.reader import function_settings_file
 
-    arguments = arguments or (["."] if own_file(".") else [])
+    arguments = arguments or (["."] if function_settings_file(".") else [])
     if not arguments:
         hint = "Usage: funker deploy SRC [NAME]"
         raise UsageError("the source is missing", hint=hint)
@@ -356,12 +356,12 @@ def _with_last_deploy(deployer: Deployer, desired: Wanted, *, keep: bool) -> Wan
 
 def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
     """Print an environment's expiry date and URLs on stderr."""
-    assert project.own_names is not None
-    name = project.own_names.environment
-    expires_at = time.localtime(project.own_names.expires)
+    assert project.environment is not None
+    name = project.environment.environment
+    expires_at = time.localtime(project.environment.expires)
     date = f"{expires_at.tm_mday} {time.strftime('%B', expires_at)}"
     expiry = f", and expires on {date} unless it is redeployed"
-    output.note(f"{name} is up{expiry if project.own_names.expires else ''}.")
+    output.note(f"{name} is up{expiry if project.environment.expires else ''}.")
     for url in urls:
         output.note(f"  {url}")
 

@@ -109,9 +109,9 @@ def _wanted(
         return [Wanted(name or "", foreground.config(src, name, flags), {})]
     selection = project_of(file, environment, (), flags.settings())
     if selection is None:
-        from funker.project.reader import own_file
+        from funker.project.reader import function_settings_file
 
-        if own_file("."):
+        if function_settings_file("."):
             return [Wanted(name or "", foreground.config(".", name, flags), {})]
         hint = "Usage: funker dev SRC. For a project of several functions, run `funker init`."
         raise UsageError("the source is missing", hint=hint)

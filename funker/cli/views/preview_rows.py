@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from funker.cli.output import age
 from funker.cli.views.function_status import Live
-from funker.spec.environments import OwnNames, read
+from funker.spec.environments import EnvironmentLabel, read
 
 #: `funker ls` warns about environments that expire within this many seconds.
 SOON_S = 2 * 86_400
@@ -49,9 +49,9 @@ def warnings(states: Sequence[Live], now: float) -> list[str]:
     ]
 
 
-def _environments(states: Sequence[Live]) -> list[tuple[OwnNames, list[Live]]]:
+def _environments(states: Sequence[Live]) -> list[tuple[EnvironmentLabel, list[Live]]]:
     """Group functions by environment. Each group comes with the label that expires last."""
-    groups: dict[tuple[str, str], list[tuple[OwnNames, Live]]] = {}
+    groups: dict[tuple[str, str], list[tuple[EnvironmentLabel, Live]]] = {}
     for state in states:
         if label := read(state.function.labels):
             groups.setdefault((label.whole_name, label.suffix), []).append((label, state))

@@ -184,7 +184,7 @@ class _Links:
     def __init__(self, direct: Direct, function: str, stack_names: Sequence[str]) -> None:
         self._direct = direct
         self._function = function
-        self._own = stack_names
+        self._stack_names = stack_names
         self._poller = zmq.Poller()
         self._dealers: dict[str, zmq.Socket[bytes]] = {}
         self._monitors: dict[str, zmq.Socket[bytes]] = {}
@@ -198,7 +198,7 @@ class _Links:
         threading.Thread(target=self._run_lookup, daemon=True).start()
 
     def _run_lookup(self) -> None:
-        name = next(filter(dns.addresses, self._own), self._function)
+        name = next(filter(dns.addresses, self._stack_names), self._function)
         address = self._direct.address
         addresses = _addresses(address or name)
         self._post_addresses(addresses)

@@ -44,7 +44,7 @@ from funker.util.frozen_record import Record
 #: to replace a function's only replica.
 NAME_S = 10.0
 #: How long to wait for the caller's own stack before a short name may match another stack.
-OWN_S = 3.0
+OWN_STACK_WAIT_S = 3.0
 #: Maximum number of candidate stacks derived from a service name.
 STACKS = 3
 #: Initial interval between DNS lookups. It grows with exponential backoff.
@@ -202,7 +202,9 @@ class DirectCall:
         stack_names = () if fixed else names_in_stack(call.function, call.service)
         self._names = (*stack_names, call.function)
         self._stacks = stacks_of(call.service)
-        self._own_until = now + min(OWN_S, time_budget_s(call) / 2) if stack_names else NEVER
+        self._own_stack_until = (
+            now + min(OWN_STACK_WAIT_S, time_budget_s(call) / 2) if stack_names else NEVER
+        )
         self._actions: list[Action] = []
         self._started_at = now
         self._deadline = now + time_budget_s(call)
@@ -248,7 +250,9 @@ class DirectCall:
         if self.state is DirectCallState.SEEKING:
             name_deadline = NEVER if self._has_resolved else self._started_at + NAME_S
             probes = (peer.since + _PEER_TIMEOUTS_S[peer.state] for peer in self._peers.values())
-            due = min(self._deadline, self._lookup_at, name_deadline, self._own_until, *probes)
+            due = min(
+                self._deadline, self._lookup_at, name_deadline, self._own_stack_until, *probes
+            )
         elif self.state is DirectCallState.ASKING:
             due = min(self._deadline + GRACE_S, self._ask_until, self._reconnect_at)
         else:
@@ -317,7 +321,7 @@ class DirectCall:
             in_own_stack = {
                 function for function in responders if function.startswith(self._stacks)
             }
-            if awaiting_pong or (self._own_until < NEVER and not in_own_stack):
+            if awaiting_pong or (self._own_stack_until < NEVER and not in_own_stack):
                 return  # a function that hasn't replied yet may have the same alias
             candidates = in_own_stack or responders
         pongs = {
@@ -517,8 +521,8 @@ class DirectCall:
         if now >= self._lookup_at:
             self._lookup_at = NEVER
             self._actions.append(Resolve())
-        if now >= self._own_until:
-            self._own_until = NEVER
+        if now >= self._own_stack_until:
+            self._own_stack_until = NEVER
             self._choose(now)
             if self.state is not DirectCallState.SEEKING:
                 return

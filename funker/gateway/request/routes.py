@@ -22,7 +22,7 @@ _FUNCTION = "/function/"
 _ASYNC = "/async-function/"
 _LOCAL = ".localhost"
 #: The first path segment of the gateway's own endpoints.
-OWN_PATHS = frozenset({"events", "healthz", "mcp", "metrics", "openapi.json", "page", "system"})
+GATEWAY_PATHS = frozenset({"events", "healthz", "mcp", "metrics", "openapi.json", "page", "system"})
 #: Loopback host names, at which the gateway serves the dashboard.
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "[::1]"})
 
@@ -87,7 +87,7 @@ class HostNames:
         if path.startswith(_ASYNC):
             return None
         is_known = name.lower() in self._names
-        if not is_known and path[1:].partition("/")[0] in OWN_PATHS:
+        if not is_known and path[1:].partition("/")[0] in GATEWAY_PATHS:
             return None  # the host name is an alias of the gateway
         return Target(name, path, own_host=True, is_certain=is_known)
 

@@ -27,7 +27,7 @@ def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
             (name, redirected(value, request)) if name == b"location" else (name, value)
             for name, value in headers
         ]
-    return with_own_cookies(headers, request)
+    return scope_cookies(headers, request)
 
 
 def redirected(location: bytes, request: Request) -> bytes:
@@ -48,7 +48,7 @@ def redirected(location: bytes, request: Request) -> bytes:
     return url[1] + prefix + url[3] + url[4]
 
 
-def with_own_cookies(headers: list[Header], request: Request) -> list[Header]:
+def scope_cookies(headers: list[Header], request: Request) -> list[Header]:
     """Scope the cookies of a response to the function's path prefix.
 
     Cookies of a function with its own host name or path are left unchanged.

@@ -12,7 +12,7 @@ from funker.images.plan import LABEL_RUNTIME, Plan, join_lines
 from funker.images.source.entrypoint import DEFAULT_HANDLER, Runtime
 from funker.images.source.reader import Source
 
-_OWN_ENTRYPOINT = (
+_ENTRYPOINT_HINT = (
     "Remove ENTRYPOINT: the runtime calls the handler, or runs the CMD. Only a program that "
     'calls funker.handle(...) needs its own, ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"].'
 )
@@ -77,7 +77,7 @@ def custom_image_problem(
     if entrypoint[:2] != ENTRYPOINT[:2]:
         return (
             f"the Dockerfile's ENTRYPOINT {json.dumps(entrypoint)} hides the runtime's",
-            _OWN_ENTRYPOINT,
+            _ENTRYPOINT_HINT,
         )
     if entrypoint != ENTRYPOINT:
         return None

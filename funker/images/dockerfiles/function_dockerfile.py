@@ -77,7 +77,7 @@ def plan_function(source: Source, runtime: Plan) -> Plan:
 
     For a source with a custom Dockerfile, the planned Dockerfile has no `FROM` line yet.
     """
-    if source.own_dockerfile:
+    if source.has_custom_dockerfile:
         dockerfile = finish_dockerfile(
             user="", command=source.command, port=source.port, runtime=source.runtime
         )

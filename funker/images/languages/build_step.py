@@ -86,7 +86,7 @@ class Tree:
         except ValueError as exc:
             raise SourceError(f"{self.files[path].location}: {exc}") from exc
 
-    def own(self, name: str) -> str:
+    def function_path(self, name: str) -> str:
         return join(self.inside, name)
 
     def upwards(self) -> list[str]:

@@ -146,13 +146,13 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
     Raises `SourceError` for an invalid manifest.
     """
     first, *rest = command
-    script = next((word for word in rest if tree.own(word) in tree), "")
+    script = next((word for word in rest if tree.function_path(word) in tree), "")
     check = _CHECKS[first].format(shlex.quote(script)) if script and first in _CHECKS else ""
     if interpreter_of(command) == "php" and _wants_composer(tree):
         step = _step(tree, _COMPOSER, {"composer": "composer unzip"}, by_hand=_COMPOSER)
         return Program((*command,), step, check)
     if first == "ruby" and _wants_gems(tree) and _GEMS not in command:
-        frozen = str(tree.own("Gemfile.lock") in tree).lower()
+        frozen = str(tree.function_path("Gemfile.lock") in tree).lower()
         local_flag = " --local" if any(path.endswith(".gem") for path in tree.files) else ""
         needs = {"bundle": "ruby-bundler ruby-dev build-essential"}
         reads = [path for path in tree.files if _is_gems(path, local)]
@@ -160,7 +160,7 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
         step = _step(tree, install, needs, by_hand="bundle install", reads=reads, makes=_BUNDLED)
         return Program((first, "-r", _GEMS, *rest), step, check)
     for word in command:
-        path = PurePosixPath(tree.own(word))
+        path = PurePosixPath(tree.function_path(word))
         if (word.startswith("./") or word.endswith(".jar")) and ".." not in path.parts:
             build = _build(tree, word)
             if str(path) not in tree:
@@ -171,13 +171,13 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
 
 
 def unsupported_manifests(tree: Tree, command: Sequence[str]) -> tuple[str, ...]:
-    if tree.own("pom.xml") in tree:
+    if tree.function_path("pom.xml") in tree:
         return ()
     names = _UNSUPPORTED.get(command[0], {})
     return tuple(
         f"{path} isn't supported: {instead}"
         for name, instead in names.items()
-        if (path := tree.own(name)) in tree
+        if (path := tree.function_path(name)) in tree
     )
 
 
@@ -189,17 +189,17 @@ def _build(tree: Tree, target: str) -> Step | None:
     output = shlex.quote(target)
     if target.endswith(".jar"):
         needs = "default-jdk-headless"
-        if tree.own("pom.xml") in tree:
+        if tree.function_path("pom.xml") in tree:
             maven = {"mvn": f"maven {needs}"}
             return _step(tree, _MAVEN.format(output), maven, by_hand="mvn package")
-        if tree.own("Handler.java") in tree:
-            text = tree.text(tree.own("Handler.java"))
+        if tree.function_path("Handler.java") in tree:
+            text = tree.text(tree.function_path("Handler.java"))
             package = re.search(r"(?m)^\s*package\s+([\w.]+)\s*;", text)
             name = f"{package[1]}.Handler" if package else "Handler"
             by_hand = "javac -d /tmp/classes Handler.java"
             return _step(tree, _JAVAC.format(name, output), {"javac": needs}, by_hand=by_hand)
         return None
-    if tree.own("Cargo.toml") in tree:
+    if tree.function_path("Cargo.toml") in tree:
         name = shlex.quote(_crate(tree))
         lock = any(join(top, "Cargo.lock") in tree for top in tree.upwards())
         command = _CARGO.format(" --locked" if lock else "", name, name, output)
@@ -264,12 +264,14 @@ def _step(
 
 
 def _wants_gems(tree: Tree) -> bool:
-    return re.search(r"(?m)^\s*(gem|gemspec)\b", tree.text(tree.own("Gemfile"))) is not None
+    return (
+        re.search(r"(?m)^\s*(gem|gemspec)\b", tree.text(tree.function_path("Gemfile"))) is not None
+    )
 
 
 def _wants_composer(tree: Tree) -> bool:
-    path = tree.own("composer.json")
-    if path not in tree or tree.own("vendor/autoload.php") in tree:
+    path = tree.function_path("composer.json")
+    if path not in tree or tree.function_path("vendor/autoload.php") in tree:
         return False
     manifest = tree.json(path)
     # Platform requirements such as `php` and `ext-json` have no slash, and aren't installed.
@@ -286,15 +288,17 @@ def _is_gems(path: str, local: Sequence[str]) -> bool:
 
 def _crate(tree: Tree) -> str:
     """Return the name of the binary that `cargo run` would choose. Raises `SourceError`."""
-    path = tree.own("Cargo.toml")
+    path = tree.function_path("Cargo.toml")
     manifest = tree.toml(path)
     package = manifest.get("package", {})
     programs = [
         package.get("default-run"),
         *(binary.get("name") for binary in manifest.get("bin", [])),
     ]
-    if not any(programs) and tree.own("src/main.rs") not in tree:
-        binary_pattern = re.compile(re.escape(tree.own("src/bin/")) + r"([^/]+)(?:\.rs|/main\.rs)")
+    if not any(programs) and tree.function_path("src/main.rs") not in tree:
+        binary_pattern = re.compile(
+            re.escape(tree.function_path("src/bin/")) + r"([^/]+)(?:\.rs|/main\.rs)"
+        )
         programs = [match[1] for file in tree.files if (match := binary_pattern.fullmatch(file))]
         if len(programs) > 1:
             raise SourceError(

@@ -95,17 +95,17 @@ def packages(tree: Tree, local: Sequence[str], *, is_alone: bool = False) -> Pac
         join(top, name) for top in tree.upwards() for name in (*_LOCKS, _UNSUPPORTED_LOCK)
     ]
     locks = [path for path in lock_paths if path in tree]
-    requirements = tree.text(tree.own(REQUIREMENTS))
+    requirements = tree.text(tree.function_path(REQUIREMENTS))
     if requirements.strip():
         # Only pip knows which files a requirements.txt refers to.
-        reads = None if need_files(requirements) else frozenset([tree.own(REQUIREMENTS)])
+        reads = None if need_files(requirements) else frozenset([tree.function_path(REQUIREMENTS)])
         warnings = () if is_alone or reads is None else _missing_requirements(requirements, tree)
         command = "python3 -m pip install -r requirements.txt"
         step = _step(command, tree.inside, reads, _VARIABLE.findall(requirements))
         return Packages(step, (*_ignored(locks, REQUIREMENTS), *warnings))
     if is_alone:
         return Packages()
-    project = tree.toml(tree.own(_PROJECT))
+    project = tree.toml(tree.function_path(_PROJECT))
     manifests = frozenset(_files_read(tree, local))
     lock = next((path for path in locks if not path.endswith(_UNSUPPORTED_LOCK)), None)
     if lock is not None:
@@ -161,7 +161,9 @@ def _ignored(locks: Sequence[str], winner: str) -> tuple[str, ...]:
 
 def _missing_requirements(requirements: str, tree: Tree) -> tuple[str, ...]:
     try:
-        declared = tree.toml(tree.own(_PROJECT)).get("project", {}).get("dependencies", [])
+        declared = (
+            tree.toml(tree.function_path(_PROJECT)).get("project", {}).get("dependencies", [])
+        )
     except SourceError:  # an invalid pyproject.toml doesn't matter here
         return ()
     names = [
@@ -170,7 +172,9 @@ def _missing_requirements(requirements: str, tree: Tree) -> tuple[str, ...]:
         for name in re.findall(r"^\s*([\w.-]+)", requirement)
     ]
     missing = sorted(name for name in names if name not in _normalised(requirements))
-    message = f"{tree.own(_PROJECT)} is ignored: {REQUIREMENTS} takes precedence, and lacks "
+    message = (
+        f"{tree.function_path(_PROJECT)} is ignored: {REQUIREMENTS} takes precedence, and lacks "
+    )
     return (message + ", ".join(missing),) if missing else ()
 
 
@@ -180,15 +184,15 @@ def _normalised(text: str) -> str:
 
 def _not_installed(tree: Tree, project: dict[str, Any]) -> Iterator[str]:
     advice = f"name its packages in {REQUIREMENTS}"
-    pyproject = tree.own(_PROJECT)
+    pyproject = tree.function_path(_PROJECT)
     dependencies = project.get("tool", {}).get("poetry", {}).get("dependencies", {})
     if dependencies.keys() - {"python"}:
         yield f"{pyproject}: Poetry needs a lock file; run `poetry lock`"
     elif "dependencies" in project.get("project", {}).get("dynamic", []):
         yield f"{pyproject}: dynamic dependencies aren't installed: {advice}"
     for name, pattern in _UNSUPPORTED.items():
-        if re.search(pattern, tree.text(tree.own(name))):
-            yield f"{tree.own(name)} isn't supported: {advice}"
+        if re.search(pattern, tree.text(tree.function_path(name))):
+            yield f"{tree.function_path(name)} isn't supported: {advice}"
 
 
 def _name(tree: Tree, project: dict[str, Any]) -> str:

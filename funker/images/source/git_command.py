@@ -128,11 +128,11 @@ def _environment() -> dict[str, str]:
         "LANGUAGE": "C",
     }
     if "GIT_SSH_COMMAND" not in environ and "GIT_SSH" not in environ:
-        environ["GIT_SSH_COMMAND"] = f"{_own_ssh(environ) or _SSH} -o BatchMode=yes"
+        environ["GIT_SSH_COMMAND"] = f"{_user_ssh_command(environ) or _SSH} -o BatchMode=yes"
     return environ
 
 
-def _own_ssh(environ: Mapping[str, str]) -> str:
+def _user_ssh_command(environ: Mapping[str, str]) -> str:
     """Return the user's `core.sshCommand`, which setting GIT_SSH_COMMAND would override."""
     process = subprocess.run(
         ["git", "config", "--get", "core.sshCommand"],

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from funker.spec.parse.python_syntax import parse_module
 from funker.spec.parse.values import SpecError
 from funker.spec.signature import BODIES, FILES, Parameter, Signature
-from funker.spec.signature_schema import own_types
+from funker.spec.signature_schema import module_types
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -30,7 +30,7 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
             signature._replace(doc=ast.get_docstring(function) or ""), function.args
         )
         annotation_texts = [parameter.type for parameter in signature.parameters or ()]
-        signature = signature._replace(types=own_types(_module(source), annotation_texts))
+        signature = signature._replace(types=module_types(_module(source), annotation_texts))
     if config.parameters:
         try:
             (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body

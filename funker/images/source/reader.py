@@ -48,7 +48,7 @@ class Source:
     build: Step | None = None  # installs other packages or builds a program, in the tree itself
     warnings: tuple[str, ...] = ()  # about files that are ignored
     check: str = ""  # a shell command that finds syntax errors in the program
-    own_dockerfile: bool = False
+    has_custom_dockerfile: bool = False
     runtime: Runtime = "python"
     command: tuple[str, ...] = ()  # for the `exec` runtime; empty if the Dockerfile sets it
     port: int | None = None  # set for a web server
@@ -94,7 +94,9 @@ def read_source(
         entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
         if "Dockerfile" in paths:
             tree = Tree({file.path: file for file in files})
-            return replace(_source(location, name, entry, tree), own_dockerfile=True, build=None)
+            return replace(
+                _source(location, name, entry, tree), has_custom_dockerfile=True, build=None
+            )
         # Only a build of a custom Dockerfile needs .dockerignore itself.
         files = tuple(file for file in files if file.path != ".dockerignore")
         if entry.runtime == "python":
@@ -124,12 +126,12 @@ def _source(
         command, build, check, program_warnings = programs.program(tree, command, local)
         notices = (*notices, *program_warnings)
     files = (file for file in tree.files.values() if build is None or not _is_made(file, build))
-    packages_file = tree.own("packages.txt")
+    packages_file = tree.function_path("packages.txt")
     return Source(
         location=location,
         name=check_name(name or name_of(location)),
         handler=entry.handler,
-        handler_file=entry.file and tree.own(entry.file),
+        handler_file=entry.file and tree.function_path(entry.file),
         files=tuple(files),
         inside=tree.inside,
         packages=parse_packages(tree.text(packages_file), where=str(location / "packages.txt")),

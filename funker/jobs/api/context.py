@@ -74,7 +74,7 @@ class Jobs:
 
         def add(store: Store) -> tuple[str, list[str]]:
             replaced = store.replaced_by(job)
-            (id,) = store.add([anonymous_keys.with_own_key(store, job)], time.time())
+            (id,) = store.add([anonymous_keys.with_scoped_key(store, job)], time.time())
             if id == job.id:
                 return id, replaced
             if (existing := store.get(id)) and existing.body != job.body:

@@ -19,7 +19,7 @@ from funker.protocol.errors import (
 from funker.protocol.key_permissions import FLEET, JOBS
 from funker.spec.signature import read as read_signature
 from funker.telemetry.function_conditions import is_stopped
-from funker.telemetry.latency_regression import OWN, QUEUE, Counts
+from funker.telemetry.latency_regression import OWN_KEY, QUEUE, Counts
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, Rollup, quantile_ms
 
 #: Maximum number of points in a graph. Over longer spans, each point aggregates several minutes.
@@ -136,7 +136,7 @@ class Function(DashboardRequest):
 
 
 def _is_shown(component: str, can_see: Sees) -> bool:
-    return component in (OWN, QUEUE, START) or can_see(component)
+    return component in (OWN_KEY, QUEUE, START) or can_see(component)
 
 
 def _series(rollups: Sequence[Rollup], until: int, minutes: int) -> dict[str, Any]:

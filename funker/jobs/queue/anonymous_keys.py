@@ -29,7 +29,7 @@ _CREDENTIALS = ("cookie", "x-api-key")
 _has_random_part = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE).search
 
 
-def with_own_key(store: Store, job: NewJob) -> NewJob:
+def with_scoped_key(store: Store, job: NewJob) -> NewJob:
     """Return the job, with its body's digest appended to the key if an unrelated job holds it."""
     if job.caller != ANYBODY or not job.idempotency_key or _has_random_part(job.idempotency_key):
         return job

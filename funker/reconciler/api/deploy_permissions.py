@@ -12,7 +12,7 @@ from funker.spec import FunctionConfig, Secret, SpecError, check_name
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import is_own
+from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
 
@@ -78,7 +78,8 @@ def with_operators(
     labels = {
         name: text
         for name, text in current.labels.items()
-        if name in (OWN_NAMES, PROJECT_LABEL) or not (name.startswith(LABELS) or is_own(name))
+        if name in (OWN_NAMES, PROJECT_LABEL)
+        or not (name.startswith(LABELS) or is_internal_label(name))
     }
     operator_secrets = [
         secret

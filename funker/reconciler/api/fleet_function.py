@@ -47,7 +47,7 @@ from funker.reconciler.api.function_requests import (
     Versions,
 )
 from funker.reconciler.api.secret_requests import SecretRm, Secrets, SecretSet
-from funker.reconciler.router_link import own_keys
+from funker.reconciler.router_link import router_client_keys
 from funker.service.builtin_function import PlatformFunction
 from funker.service.builtin_request import read_request
 
@@ -99,7 +99,7 @@ def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[PlatformFu
     Authenticates with the router's own key, as `open_link` does. Raises `FunkerError`.
     """
     router = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
-    keys = own_keys(environ)
+    keys = router_client_keys(environ)
     return [
         PlatformFunction(name, handler, router=router, keys=keys, slots=SLOTS)
         for name in (FLEET, *SCOPES)

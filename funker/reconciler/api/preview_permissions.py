@@ -13,7 +13,7 @@ from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
 from funker.reconciler.api.deploy_permissions import with_operators
 from funker.spec import FunctionConfig, SpecError, Triggers, check_name, previews
-from funker.spec.environments import PROJECT_LABEL, OwnNames, read
+from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel, read
 from funker.spec.function import FunctionSettings
 
 #: Maximum remaining lifetime of a preview, in seconds. Allows for `expires: 90d` being rounded up.
@@ -36,16 +36,16 @@ def with_rights(
     `funker up --preview-host`. Nothing is inherited from the function's current version. Raises
     `NameTaken` or `SpecError`.
     """
-    environment = _own_names(config, preview_name, now)
+    environment = _validated_environment(config, preview_name, now)
     host = config.address.host if config.address else ""
     if host and host not in [
-        previews.own_host(name + environment.suffix) for name in environment.names
+        previews.placeholder_host(name + environment.suffix) for name in environment.names
     ]:
         raise SpecError("http-host", "the operator chooses a preview's host names", hint=_IN_FILE)
     for other in there:
         owner = other.labels.get(PROJECT_LABEL, "")
         names = (other.name, *other.names)
-        hosts = (*(other.spec.address or ())[:1], *map(previews.own_host, names))
+        hosts = (*(other.spec.address or ())[:1], *map(previews.placeholder_host, names))
         has_same_host = host and (host in hosts or previews.below(domain, host) in hosts)
         if owner != preview_name and (config.name in names or has_same_host):
             raise NameTaken(
@@ -74,7 +74,9 @@ def with_rights(
         raise SpecError(error.field, error.problem, hint=_IN_FILE) from None
 
 
-def _own_names(config: FunctionConfig, preview_name: str, now: float) -> OwnNames:
+def _validated_environment(
+    config: FunctionConfig, preview_name: str, now: float
+) -> EnvironmentLabel:
     """Return the function's environment label. Raises `SpecError` if invalid for the preview."""
     environment = read(config.labels)
     is_preview = (

@@ -56,7 +56,7 @@ class View(NamedTuple):
     #: down.
     ports: dict[str, ControlPort]
     #: This router's address. Empty if the probe didn't reveal it.
-    own: str = ""
+    local_address: str = ""
     #: The active routers that have replied since the previous probe.
     active_routers: tuple[ServingRouter, ...] = ()
 
@@ -70,7 +70,7 @@ class View(NamedTuple):
     def ahead(self) -> int:
         """The number of standbys that take precedence over this one."""
         closed = [address for address, port in self.ports.items() if port is ControlPort.CLOSED]
-        return sum(address < self.own for address in closed)
+        return sum(address < self.local_address for address in closed)
 
 
 class OtherRouters:
@@ -98,7 +98,7 @@ class OtherRouters:
             ports[""] = ControlPort.SILENT
         for probe in replies(addresses, CONTROL_PORT, _CONNECT_TIMEOUT_S):
             address = probe.address
-            local_address = probe.own
+            local_address = probe.local_address
             if not probe.is_open:
                 ports[address] = ControlPort.CLOSED
                 if address in self._links:

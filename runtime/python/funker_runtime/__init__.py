@@ -41,8 +41,8 @@ from funker_runtime.settings import (
     SettingError,
     Settings,
     endpoint,
+    function_token,
     identity,
-    own_token,
     read_settings,
 )
 
@@ -134,7 +134,7 @@ def _serve(loader: worker.Finder, default_name: str) -> NoReturn:
             from funker_runtime.sandbox import no_internet
 
             loader = functools.partial(no_internet.load, loader)
-        elif settings.router and (token := own_token(os.environ)):
+        elif settings.router and (token := function_token(os.environ)):
             # Lets any program that the handler runs call other functions.
             os.environ.setdefault("FUNKER_URL", GATEWAY_URL)
             os.environ.setdefault("FUNKER_TOKEN", token)

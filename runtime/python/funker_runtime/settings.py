@@ -134,7 +134,7 @@ def time_limit_ms(call: Mapping[str, Any]) -> float:
     return min(replica_timeout_ms, call.get("timeout_ms") or replica_timeout_ms)
 
 
-def own_token(environ: Mapping[str, str]) -> str:
+def function_token(environ: Mapping[str, str]) -> str:
     """Return the function's HTTP token, or "" if there is no gateway or no key.
 
     Raises `Unauthorized`.
@@ -241,7 +241,7 @@ def identity(environ: Mapping[str, str], default: str, token: str = "") -> Ident
     if not function:
         from funker.protocol import dns  # most replicas have FUNKER_FUNCTION
 
-        dns_name = dns.await_own_name()
+        dns_name = dns.wait_for_container_name()
         function, _, rest = dns_name.partition(".")
         # The DNS name is service.slot.task.network in a swarm, and container.network elsewhere.
         replica = replica or (".".join(dns_name.split(".")[:3]) if rest.count(".") > 1 else "")

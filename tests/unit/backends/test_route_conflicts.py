@@ -8,14 +8,14 @@ from funker.backends.errors import AddressTaken
 from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import require_free, with_owners
 from funker.spec import FunctionSpec
-from funker.spec.environments import PROJECT_LABEL, OwnNames
+from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from tests.deployed import deployed
 
 HOST = "shop.example.com"
 PRODUCTION = {PROJECT_LABEL: "shop"}
 STAGING = {
     PROJECT_LABEL: "shop/staging",
-    **OwnNames("shop", "staging", "-staging", ("cart",)).label(),
+    **EnvironmentLabel("shop", "staging", "-staging", ("cart",)).label(),
 }
 
 

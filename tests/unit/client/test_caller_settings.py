@@ -104,7 +104,7 @@ def test_a_caller_s_service_comes_from_a_variable_or_is_looked_up_once(
         asked.append(1)
         return "shop_front.1.kx3v9.shop_default"
 
-    monkeypatch.setattr(dns, "own_name", own_name)
+    monkeypatch.setattr(dns, "container_name", own_name)
     monkeypatch.setattr(caller_settings, "_lookup_service", caller_settings._ServiceLookup())
     told = {"FUNKER_SERVICE": "shop_web", "FUNKER_FUNCTION": "shop_add"}
     assert own_service(told) == "shop_web"
@@ -122,7 +122,7 @@ def test_a_caller_that_has_no_name_yet_asks_again_but_not_for_each_call(monkeypa
         return "shop_front" if now >= 10 else ""
 
     monkeypatch.setattr(caller_settings, "_lookup_service", caller_settings._ServiceLookup())
-    monkeypatch.setattr(dns, "own_service", named_after_ten_seconds)
+    monkeypatch.setattr(dns, "container_service", named_after_ten_seconds)
     monkeypatch.setattr(caller_settings, "time", SimpleNamespace(monotonic=lambda: now))
     for tick in range(2100):
         now = tick / 100

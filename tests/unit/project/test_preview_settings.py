@@ -10,7 +10,7 @@ from funker.deploy.deployed_environment import expired
 from funker.project.reader import read_project, whole_name
 from funker.project.yaml_document import FileError
 from funker.spec import check_name
-from funker.spec.environments import OwnNames
+from funker.spec.environments import EnvironmentLabel
 from funker.spec.previews import end_of, slug
 
 SHOP = """\
@@ -79,7 +79,7 @@ def test_an_environment_goes_as_a_whole_after_its_last_deploy():
     assert end_of(14 * day, 10 * day + 1) == end_of(14 * day, 11 * day) == 25 * day
     ends = {"web-1": 5, "api-1": 9, "web-2": 0}
     functions = [
-        (name, OwnNames("shop", f"preview/{name[-1]}", name[-2:], (), expires=end).label())
+        (name, EnvironmentLabel("shop", f"preview/{name[-1]}", name[-2:], (), expires=end).label())
         for name, end in ends.items()
     ]
     assert (expired(functions, 8), expired(functions, 9)) == ([], [["web-1", "api-1"]])

@@ -186,8 +186,8 @@ def test_a_name_without_a_quick_answer_counts_as_unknown(monkeypatch: pytest.Mon
 def test_a_container_without_a_service_has_no_service_name(
     name: str, service: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dns, "own_name", lambda: name)
-    assert dns.own_service() == service
+    monkeypatch.setattr(dns, "container_name", lambda: name)
+    assert dns.container_service() == service
 
 
 @pytest.mark.parametrize(
@@ -201,9 +201,9 @@ def test_a_container_without_a_name_has_no_service_name(
 
     monkeypatch.setattr(dns, "SERVER", "")  # in every resolv.conf
     monkeypatch.setattr(socket, "gethostbyname", fail)
-    assert dns.own_name() == ""
+    assert dns.container_name() == ""
 
 
 def test_without_dockers_dns_there_is_no_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns, "SERVER", "no such server")
-    assert dns.own_name() == ""
+    assert dns.container_name() == ""

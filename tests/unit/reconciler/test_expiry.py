@@ -9,7 +9,7 @@ import pytest
 from funker.backends.errors import BackendError
 from funker.reconciler import expiry
 from funker.spec import FunctionSpec
-from funker.spec.environments import OwnNames
+from funker.spec.environments import EnvironmentLabel
 
 
 class BackendWithStuckFunctions:
@@ -21,7 +21,7 @@ class BackendWithStuckFunctions:
             name: FunctionSpec(
                 name=name,
                 image=f"sha256:{64 * '0'}",
-                labels=OwnNames("shop", name, f"-{name}", (), expires=1).label(),
+                labels=EnvironmentLabel("shop", name, f"-{name}", (), expires=1).label(),
             )
             for name in names
         }

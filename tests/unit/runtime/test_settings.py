@@ -26,7 +26,7 @@ def dns_knows(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Set this container's name in the network's DNS."""
 
     def say(name: str) -> None:
-        monkeypatch.setattr(dns, "await_own_name", lambda: name)
+        monkeypatch.setattr(dns, "wait_for_container_name", lambda: name)
 
     say("")
     return say

@@ -6,9 +6,15 @@ import pytest
 
 from funker.names.environments import Environment
 from funker.protocol.key_permissions import ALL, Key, function_key
-from funker.spec.environments import PROJECT_LABEL, OwnNames, environments, is_in, with_own_names
+from funker.spec.environments import (
+    PROJECT_LABEL,
+    EnvironmentLabel,
+    environments,
+    is_in,
+    with_environment_names,
+)
 
-STAGING = OwnNames("shop", "staging", "-staging", ("cart", "price"))
+STAGING = EnvironmentLabel("shop", "staging", "-staging", ("cart", "price"))
 
 
 def test_a_function_that_was_deployed_alone_knows_all_names_of_the_file() -> None:
@@ -41,7 +47,7 @@ def test_a_function_of_an_earlier_release_belongs_to_its_environment() -> None:
     assert environments(labels)[0].functions == {"cart-staging", "price-staging"}
 
 
-BLUE = OwnNames("shop", "preview", "-blue", ("web",))
+BLUE = EnvironmentLabel("shop", "preview", "-blue", ("web",))
 PREVIEW = {PROJECT_LABEL: "shop/preview"}
 
 
@@ -84,7 +90,10 @@ def test_functions_of_an_earlier_release_are_shared_out_among_previews() -> None
 
 
 def test_projects_without_a_name_are_kept_apart() -> None:
-    one, other = STAGING._replace(project=""), OwnNames("", "staging", "-staging", ("mail",))
+    one, other = (
+        STAGING._replace(project=""),
+        EnvironmentLabel("", "staging", "-staging", ("mail",)),
+    )
     found = environments({"cart-staging": one.label(), "mail-staging": other.label()})
     assert [{*each.names} for each in found] == [{"cart", "price"}, {"mail"}]
 
@@ -109,13 +118,19 @@ def test_a_function_may_call_those_of_its_environment_that_its_deploy_has_listed
 ) -> None:
     found = environments({"cart-staging": STAGING.label()})
     others = [Key("cart-staging", "p", call=written), function_key("cart", "p", written)]
-    own, *same = with_own_names([function_key("cart-staging", "p", written), *others], found)
+    own, *same = with_environment_names(
+        [function_key("cart-staging", "p", written), *others], found
+    )
     assert (own.call, same) == (meant, others)
 
 
 def test_a_preview_may_call_only_those_of_its_names_that_it_has_deployed() -> None:
     """With the branch `mail`, the name `send` must not grant another project's `send-mail`."""
-    preview = OwnNames("shop", "preview/mail", "-mail", ("web", "cart", "send"), branch="mail")
+    preview = EnvironmentLabel(
+        "shop", "preview/mail", "-mail", ("web", "cart", "send"), branch="mail"
+    )
     labels = {"web-mail": preview.label(), "cart-mail": preview.label(), "send-mail": {}}
-    (key,) = with_own_names([function_key("web-mail", "p", ("cart", "send"))], environments(labels))
+    (key,) = with_environment_names(
+        [function_key("web-mail", "p", ("cart", "send"))], environments(labels)
+    )
     assert key.call == ("cart-mail",)

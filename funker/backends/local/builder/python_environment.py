@@ -65,7 +65,7 @@ def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
         run(
             [python, "-m", "pip", "install", "--target", str(directory), package],
             directory.parent,
-            {**_own(environ), **_INSTALLING},
+            {**_clean_environ(environ), **_INSTALLING},
             f"{package} can't be installed",
             f"Try it: pip download {package}",
         )
@@ -77,7 +77,7 @@ def _for_this_python(content: str) -> str:
     return "\0".join([content, sys.version, interpreter(), _FIND_RUNTIME])
 
 
-def _own(environ: Mapping[str, str]) -> dict[str, str]:
+def _clean_environ(environ: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in environ.items() if name not in _FOREIGN}
 
 
@@ -102,7 +102,7 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
     with tempfile.TemporaryDirectory(prefix=".source-", dir=venv.parent) as directory:
         copy(Path(directory), step.files(source.files))
         _install_for_good(Path(directory), step.directory)
-        run_step(step, Path(directory), {**_own(environ), **variables})
+        run_step(step, Path(directory), {**_clean_environ(environ), **variables})
 
 
 def _pip(environ: Mapping[str, str]) -> Path:
@@ -118,7 +118,7 @@ def _make_environment(venv: Path, options: list[str], environ: Mapping[str, str]
     run(
         [interpreter(), "-m", "venv", *options, str(venv)],
         venv.parent,
-        _own(environ),
+        _clean_environ(environ),
         "can't create a virtual environment",
         "The Python that runs Funker needs the venv module (on Debian: python3-venv).",
     )

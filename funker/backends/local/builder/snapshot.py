@@ -124,7 +124,7 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
     node = ""
     directories = dict[str, Path]()
     if source.runtime == "node":
-        if source.own_dockerfile:
+        if source.has_custom_dockerfile:
             raise dockerfile_reader.DockerfileTooMuch(
                 f"{source.location / 'Dockerfile'}: no engine is here to build it",
                 hint="Deploy it to a swarm; or take the Dockerfile away: a handler needs none.",
@@ -277,7 +277,7 @@ def prune(state: StateDirectory, used: set[str]) -> None:
 
 
 def _arguments(source: Source) -> list[str]:
-    if source.command or not source.own_dockerfile:
+    if source.command or not source.has_custom_dockerfile:
         return [*_SERVE, *source.command]
     file = next(file for file in source.files if file.path == "Dockerfile")
     text = file.read().decode(errors="replace")

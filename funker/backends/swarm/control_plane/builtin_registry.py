@@ -72,7 +72,7 @@ def users(services: Sequence[Service]) -> list[str]:
     return [
         service["Spec"]["Name"]
         for service in services
-        if str(container_of(service)["Image"]).startswith(f"{components.OWN_REGISTRY}/")
+        if str(container_of(service)["Image"]).startswith(f"{components.BUILTIN_REGISTRY}/")
         and not components.component_of(service)
     ]
 
@@ -97,14 +97,14 @@ def _wait_until_ready(engine: Engine) -> None:
     deadline = time.monotonic() + _READY_TIMEOUT_S
     while True:
         try:
-            engine.api.inspect_distribution(f"{components.OWN_REGISTRY}/none:none")
+            engine.api.inspect_distribution(f"{components.BUILTIN_REGISTRY}/none:none")
         except docker.errors.APIError as error:
             problem = str(error.explanation)
         if "unknown" in problem:  # the registry has responded that there is no such image
             return
         if time.monotonic() > deadline:
             raise ControllerFailed(
-                f"the registry doesn't respond at {components.OWN_REGISTRY}: {problem}",
+                f"the registry doesn't respond at {components.BUILTIN_REGISTRY}: {problem}",
                 hint="See `docker service logs funker_registry` and `… funker_registry-door`.",
             )
         time.sleep(POLL)

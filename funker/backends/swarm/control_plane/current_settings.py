@@ -15,7 +15,7 @@ from typing import Any
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
-from funker.backends.swarm.services.components import OWN_REGISTRY, component_of, published
+from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published
 from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
@@ -58,7 +58,7 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
         settings["FUNKER_JOBS_REPLICAS"] = str(replicas) if replicas > 1 else ""
     if "reconciler" in by_component:
         registry = settings.get("FUNKER_REGISTRY", _registry_of(by_component["reconciler"]))
-        is_builtin = "registry" in by_component and registry == OWN_REGISTRY
+        is_builtin = "registry" in by_component and registry == BUILTIN_REGISTRY
         settings["FUNKER_REGISTRY"] = "" if is_builtin else registry
         settings["FUNKER_WITH_REGISTRY"] = "1" if is_builtin else ""
     elif "registry" in by_component:  # `funker down` keeps a registry that has function images

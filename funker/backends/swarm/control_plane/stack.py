@@ -99,7 +99,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     if "FUNKER_WITH_REGISTRY" in settings:
         with engine.errors():
             lines = builtin_registry.up(engine, settings.get("FUNKER_BASE", ""), before)
-        settings["FUNKER_REGISTRY"] = components.OWN_REGISTRY
+        settings["FUNKER_REGISTRY"] = components.BUILTIN_REGISTRY
     image = image or _image(engine, settings)
     with (
         engine.errors(),

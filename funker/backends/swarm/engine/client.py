@@ -34,7 +34,7 @@ class Engine:
         self._where = engine_endpoint
         self._tunnel: Tunnel | None = None
         self._version: str | None = None
-        self._own = threading.local()
+        self._thread_local = threading.local()
         self._lock = threading.Lock()
         self._clients: dict[threading.Thread, docker.DockerClient] = {}
         if engine_endpoint.host and engine_endpoint.host.startswith("ssh://"):
@@ -42,7 +42,7 @@ class Engine:
 
     @property
     def client(self) -> docker.DockerClient:
-        client: docker.DockerClient | None = getattr(self._own, "client", None)
+        client: docker.DockerClient | None = getattr(self._thread_local, "client", None)
         if client is None:
             with self.errors():
                 client = self._make()
@@ -50,7 +50,7 @@ class Engine:
                 for thread in [thread for thread in self._clients if not thread.is_alive()]:
                     self._clients.pop(thread).close()
                 self._clients[threading.current_thread()] = client
-            self._own.client = client
+            self._thread_local.client = client
         return client
 
     @property
@@ -95,7 +95,7 @@ class Engine:
             for client in self._clients.values():
                 client.close()
             self._clients.clear()
-        self._own = threading.local()
+        self._thread_local = threading.local()
         if self._tunnel is not None:
             self._tunnel.close()
 

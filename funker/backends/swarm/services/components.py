@@ -14,7 +14,7 @@ from funker.backends.swarm.services.tasks import state_of
 COMPONENT_LABEL = "funker.control"
 ANCHOR_LABEL = f"{COMPONENT_LABEL}=anchor"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
-OWN_REGISTRY = "127.0.0.1:5000"
+BUILTIN_REGISTRY = "127.0.0.1:5000"
 
 
 def services(engine: Engine) -> list[Service]:
@@ -38,7 +38,7 @@ def registry(engine: Engine) -> str:
     """Return the controller's registry. Without a controller, the built-in one if it is running."""
     by_component = services_by_component(engine)
     if "reconciler" not in by_component:
-        return OWN_REGISTRY if "registry" in by_component else ""
+        return BUILTIN_REGISTRY if "registry" in by_component else ""
     return variables_of(by_component["reconciler"]["Spec"]).get("FUNKER_REGISTRY", "")
 
 

@@ -66,7 +66,7 @@ def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bo
     )
 
 
-def own_volumes(mounts: Iterable[Mount]) -> list[str]:
+def node_local_volumes(mounts: Iterable[Mount]) -> list[str]:
     """Return the names of the node-local volumes, whose data isn't shared between nodes."""
     return [
         mount.source

@@ -85,7 +85,7 @@ def find_attachments(
     )
     if pinning.warning:
         warnings.append(pinning.warning)
-    if volumes := placement.own_volumes(spec.mounts):
+    if volumes := placement.node_local_volumes(spec.mounts):
         eligible = [node for node in nodes if pinning.node in ("", node["ID"])]
         eligible = [node for node in eligible if placement.fits(spec, node)]
         warnings += _scattered(engine, spec.name, volumes, before, nodes, eligible, builder)
@@ -101,7 +101,7 @@ def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, A
     for config in spec.configs:
         _require("config", config.source, {item.name: item for item in store.items("config")})
     placement.place(spec, engine.api.nodes(), builder=str(info["Swarm"]["NodeID"]), pinned=False)
-    _own_networks(engine, spec, gone=())
+    _user_networks(engine, spec, gone=())
 
 
 def _scattered(
@@ -210,10 +210,10 @@ def _networks(
     gone: Collection[str],
 ) -> dict[str, str]:
     funker_network = ensure_network(engine, subnet=subnet, without=gone)
-    return {NETWORK: funker_network, **_own_networks(engine, spec, gone=gone)}
+    return {NETWORK: funker_network, **_user_networks(engine, spec, gone=gone)}
 
 
-def _own_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) -> dict[str, str]:
+def _user_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) -> dict[str, str]:
     """Return the IDs of the networks that the spec names, by name."""
     network_ids = {}
     listed: Sequence[Network] = engine.api.networks() if spec.networks else []

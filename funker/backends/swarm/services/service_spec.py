@@ -102,7 +102,7 @@ def same(left: Any, right: Any) -> bool:
 
 def _bare(value: Any) -> Any:
     if isinstance(value, Mapping):
-        normalized = {key: _bare(item) for key, item in value.items() if key not in _ENGINES_OWN}
+        normalized = {key: _bare(item) for key, item in value.items() if key not in _IGNORED_FIELDS}
         return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
         return [_bare(item) for item in value]
@@ -111,7 +111,14 @@ def _bare(value: Any) -> Any:
 
 #: Fields that are ignored when specs are compared. The engine fills in most of them. `ForceUpdate`
 #: counts forced restarts, and the health check is derived from the image.
-_ENGINES_OWN = {"Runtime", "Isolation", "ForceUpdate", "RollbackConfig", "Monitor", "Healthcheck"}
+_IGNORED_FIELDS = {
+    "Runtime",
+    "Isolation",
+    "ForceUpdate",
+    "RollbackConfig",
+    "Monitor",
+    "Healthcheck",
+}
 
 
 def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:

@@ -16,8 +16,8 @@ from funker.backends.swarm.services.placement import (
     able,
     hostname,
     last_node,
+    node_local_volumes,
     node_state,
-    own_volumes,
     scattered,
 )
 from funker.backends.swarm.services.service_reader import (
@@ -100,7 +100,7 @@ def details_of(
     funker_networks = [
         network_id for network_id, network in networks_by_id.items() if is_ours(network)
     ]
-    volumes = own_volumes(function.spec.mounts)
+    volumes = node_local_volumes(function.spec.mounts)
     eligible = able(service["Spec"]["TaskTemplate"], nodes)
     if warning := scattered(function.name, volumes, eligible, had=last_node(tasks, nodes)):
         warnings.append(warning)

@@ -32,7 +32,7 @@ def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iter
     containers have stopped.
     """
     services = Services(engine)
-    name = own_name(engine, spec)
+    name = available_name(engine, spec)
 
     def remove() -> None:
         if service := services.named(name):
@@ -46,7 +46,7 @@ def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iter
         remove()
 
 
-def own_name(engine: Engine, spec: Mapping[str, Any]) -> str:
+def available_name(engine: Engine, spec: Mapping[str, Any]) -> str:
     """Return the first of `NAME`, `NAME-2`, ... that isn't taken by a user's service.
 
     A leftover temporary service is recognized by the spec's labels, or by a stack label. That can

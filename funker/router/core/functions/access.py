@@ -51,16 +51,16 @@ def fingerprint(public: str) -> bytes:
 class Access:
     """All known keys. If `static_keys` is None, authentication is off and everything is allowed."""
 
-    def __init__(self, own: Iterable[Key] | None = None) -> None:
-        self.is_open = own is None
+    def __init__(self, static_keys: Iterable[Key] | None = None) -> None:
+        self.is_open = static_keys is None
         #: Number of messages that were rejected because of their key.
         self.refused = 0
         # Whether the reconciler has sent this router a catalogue.
         self._knows_keys = False
         #: Whether the previous router's replicas have had time to join and register their tokens.
         self.knows_tokens = True
-        self._own = {fingerprint(key.public): key for key in own or ()}
-        self._keys = dict(self._own)
+        self._static_keys = {fingerprint(key.public): key for key in static_keys or ()}
+        self._keys = dict(self._static_keys)
         self._tokens: dict[str, Key] = {}
         #: Token hashes that key owners have registered, by key fingerprint.
         self._credentials: dict[bytes, str] = {}
@@ -76,7 +76,7 @@ class Access:
         """
         self._knows_keys = not is_recalled
         self.knows_tokens = self.knows_tokens and not is_recalled
-        self._keys = {fingerprint(key.public): key for key in keys} | self._own
+        self._keys = {fingerprint(key.public): key for key in keys} | self._static_keys
         self._tokens = {key.token: key for key in keys if key.token}
         self._credentials = {
             key: credential for key, credential in self._credentials.items() if key in self._keys
@@ -151,7 +151,7 @@ class Access:
             return None
         if function == DASHBOARD_FUNCTION and key is not None and key is not self._anybody:
             return None
-        is_static = peer[:FINGERPRINT] in self._own and not is_job
+        is_static = peer[:FINGERPRINT] in self._static_keys and not is_job
         is_known = self._knows_keys and (key is not None or not credential or self.knows_tokens)
         if not is_static and not is_known:
             return UNDECIDED

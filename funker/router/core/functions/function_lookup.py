@@ -53,7 +53,7 @@ class FunctionLookup:
         """Resolve a name as for a call. The caller is identified as in `Access.check_call`."""
         if self._names.environments and self._access.may_become_known(peer, credential):
             return UNDECIDED  # the caller's environment isn't known yet
-        name = self._own_name(name, peer, credential, on_behalf_of, service)
+        name = self._global_name(name, peer, credential, on_behalf_of, service)
         pool = self._replicas.pools.get(name)
         is_served = pool is not None and pool.joined_at is not None  # with or without a catalogue
         if is_served and not self._names.are_in_stack(name, service):
@@ -65,7 +65,7 @@ class FunctionLookup:
         refusal = self._access.refusal(peer, credential, function, on_behalf_of)
         return refusal or self.unserved_error(function, now) or function
 
-    def _own_name(
+    def _global_name(
         self, name: str, peer: bytes, credential: str, on_behalf_of: str, service: str
     ) -> str:
         """Translate a name within the caller's environment to its global name."""
@@ -78,7 +78,7 @@ class FunctionLookup:
         """Return the global name of the call's function."""
         message = call.message
         peer = call.caller.peer
-        return self._own_name(
+        return self._global_name(
             message.function, peer, message.credential, message.caller, message.service
         )
 

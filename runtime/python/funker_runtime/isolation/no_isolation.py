@@ -88,7 +88,7 @@ class NoIsolation:
         self.leader = pid
         self._tree = control
         self._log = log
-        self._own_output = Output(out, err, log)
+        self._starter_output = Output(out, err, log)
         self._settings = settings
         #: The processes that are alive or have undrained output, by the descriptor of their link.
         self._processes: dict[int, SharedProcess] = {}
@@ -334,7 +334,7 @@ class NoIsolation:
                     if not running.is_given_up:
                         events.append(Died("was killed", self._tail(process, running), slot))
             is_idle = not any(process.calls for process in self._processes.values())
-            tail = self._own_output.tail()
+            tail = self._starter_output.tail()
             events.append(PoolDied("can't be started any more", tail, is_crash=is_idle))
             return
         match json.loads(data):

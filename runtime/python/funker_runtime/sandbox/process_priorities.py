@@ -34,14 +34,14 @@ def judge(listener: int) -> None:
         id, caller_pid, _, number, _, _, *arguments = _QUESTION.unpack(notification)
         pid_index = 1 if number in PROCESS_SECOND else 0
         process = arguments[pid_index] & 0xFFFFFFFF
-        error = 0 if _is_own(caller_pid, process) else -errno.EPERM
+        error = 0 if _same_session(caller_pid, process) else -errno.EPERM
         response = _RESPONSE.pack(id, 0, error, 0 if error else _CONTINUE)
         fcntl.ioctl(listener, _SEND, response)
     except FileNotFoundError:
         pass  # the calling process has died
 
 
-def _is_own(caller_pid: int, target_pid: int) -> bool:
+def _same_session(caller_pid: int, target_pid: int) -> bool:
     """Return whether two processes share a session, as the processes of one call do."""
     try:
         return os.getsid(target_pid) == os.getsid(caller_pid)

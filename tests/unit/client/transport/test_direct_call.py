@@ -16,7 +16,7 @@ from funker.client.transport.direct_call import (
     INITIAL_LOOKUP_INTERVAL_S,
     MAX_LOOKUP_INTERVAL_S,
     NAME_S,
-    OWN_S,
+    OWN_STACK_WAIT_S,
     RETRY_S,
     SILENCE_S,
     STRANGER_S,
@@ -418,7 +418,7 @@ def test_another_stack_s_function_is_called_only_if_the_caller_s_has_none_for_a_
     calling.resolves(A)
     calling.sees(ConnectedTo(A))
     calling.hears(in_stack(A, "blog_add"))
-    calling.lives(OWN_S - 0.1, in_stack(A, "blog_add"))
+    calling.lives(OWN_STACK_WAIT_S - 0.1, in_stack(A, "blog_add"))
     assert calling.state is DirectCallState.SEEKING
     calling.lives(0.2, in_stack(A, "blog_add"))
     assert (calling.state, calling.machine.function) == (DirectCallState.SENT, "blog_add")

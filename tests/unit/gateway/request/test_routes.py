@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from funker.gateway.app import ROUTES
-from funker.gateway.request.routes import OWN_PATHS, HostNames, Target, target_of
+from funker.gateway.request.routes import GATEWAY_PATHS, HostNames, Target, target_of
 from funker.protocol.status import FunctionStatus
 
 
@@ -112,4 +112,4 @@ def test_the_page_s_host_name_belongs_to_no_function() -> None:
 
 def test_the_gateway_s_own_paths_are_known() -> None:
     routes = {path.split("/")[1] for route in ROUTES if isinstance(path := route.path, str)}
-    assert routes - {""} | {"mcp"} == OWN_PATHS  # `Gateway` itself answers /mcp
+    assert routes - {""} | {"mcp"} == GATEWAY_PATHS  # `Gateway` itself answers /mcp

@@ -9,7 +9,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import Target, target_of
-from funker.gateway.response.prefix_rewrite import kept_below_prefix, with_own_cookies
+from funker.gateway.response.prefix_rewrite import kept_below_prefix, scope_cookies
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
 
@@ -18,7 +18,7 @@ def returned(cookie: str, url: str, target: Target | None = None) -> list[Header
     """Return the headers of an answer that sets a cookie."""
     request = Request(Head("GET", url.encode()), target or target_of(url), 0)
     headers = [(b"content-type", b"text/html"), (b"set-cookie", cookie.encode())]
-    return with_own_cookies(headers, request)
+    return scope_cookies(headers, request)
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ def test_a_directory_with_a_handler_is_a_function_named_after_it(tmp_path: Path)
     assert source.name == "add"
     assert source.handler == "handler:handle"
     assert source.handler_file == "handler.py"
-    assert not source.own_dockerfile
+    assert not source.has_custom_dockerfile
     assert source.python is None
 
 
@@ -392,7 +392,7 @@ def test_a_dockerfile_of_its_own_is_sent_with_dockerignore_for_the_engine(tmp_pa
 
     source = read_source(tmp_path, name="add")
 
-    assert source.own_dockerfile
+    assert source.has_custom_dockerfile
     assert source.handler_file is None
     assert paths(source.files) == [".dockerignore", "Dockerfile", "app.py"]
 

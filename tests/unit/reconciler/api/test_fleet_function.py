@@ -30,7 +30,7 @@ from funker.reconciler.api.context import FleetContext
 from funker.reconciler.api.fleet_function import FleetFunction
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.canary import LABEL
-from funker.spec.environments import PROJECT_LABEL, OwnNames
+from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.versions import About, Version
 from tests.deployed import deployed
 from tests.waiting import PATIENCE
@@ -293,7 +293,7 @@ def test_an_operator_who_keeps_the_last_options_gets_none_of_a_deployers_own(fle
 
 
 def test_a_function_stays_in_its_environment_after_any_deploy(fleet: Fleet) -> None:
-    own = OwnNames("shop", "staging", "-staging", ("sub",)).label()
+    own = EnvironmentLabel("shop", "staging", "-staging", ("sub",)).label()
     fleet.deploy(labels=own)
     fleet.until_deployed()
     fleet.backend.specs["sub"] = FunctionSpec(

@@ -9,11 +9,13 @@ from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
 from funker.reconciler.api.preview_permissions import LONGEST_S, with_rights
 from funker.spec import FunctionConfig, SpecError, previews
-from funker.spec.environments import PROJECT_LABEL, OwnNames
+from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.function import FunctionSettings
 
 NOW = 1_800_000_000
-PREVIEW = OwnNames("shop", "preview/42", "-42", ("web", "cart"), branch="42", expires=NOW + 60)
+PREVIEW = EnvironmentLabel(
+    "shop", "preview/42", "-42", ("web", "cart"), branch="42", expires=NOW + 60
+)
 DOMAIN = "preview.example.com"
 SECRETS = (
     *("stripe", "shop-stripe", "shop-previews", "shop-preview-stripe"),
@@ -21,7 +23,7 @@ SECRETS = (
 )
 
 
-def function(label: OwnNames = PREVIEW, **fields: object) -> FunctionConfig:
+def function(label: EnvironmentLabel = PREVIEW, **fields: object) -> FunctionConfig:
     usual = {"name": "web-42", "image": "web:1", "may_call": (), "labels": label.label()}
     return FunctionConfig(**usual | fields)
 

@@ -8,7 +8,7 @@ import pytest
 
 from funker.backends.errors import ImageMissing, NoNodeFits
 from funker.backends.swarm.image_pull_check import proven
-from funker.backends.swarm.services.placement import cores, own_volumes, place, scattered
+from funker.backends.swarm.services.placement import cores, node_local_volumes, place, scattered
 from funker.backends.swarm.services.service_status import node_reports
 from funker.spec import FunctionSpec, Mount
 
@@ -93,7 +93,7 @@ LEDGER = {"source": "ledger", "target": "/ledger"}
     ],
 )
 def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: Any) -> None:
-    assert own_volumes([Mount(**mount)]) == names
+    assert node_local_volumes([Mount(**mount)]) == names
 
 
 @pytest.mark.parametrize(

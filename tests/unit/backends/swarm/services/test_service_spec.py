@@ -9,9 +9,9 @@ import pytest
 
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import same, service_spec
-from funker.client.caller_settings import own_name
+from funker.client.caller_settings import name_in_environment
 from funker.spec import CallPolicy, Config, FunctionSpec, Mount, Network, ScalePolicy, Secret
-from funker.spec.environments import OwnNames
+from funker.spec.environments import EnvironmentLabel
 
 ID = "sha256:" + "a" * 64
 DIGEST = "registry.example/add@sha256:" + "b" * 64
@@ -94,14 +94,17 @@ def test_labels_and_replicas_leave_the_task_template_alone() -> None:
 
 
 def test_without_a_key_replicas_get_the_names_of_their_environment() -> None:
-    names = OwnNames("shop", "staging", "-staging", ("cart", "price"))
+    names = EnvironmentLabel("shop", "staging", "-staging", ("cart", "price"))
     networks = {"funker": "n0"}
     alone = container(made(labels=names.label()))
     routed = container(made(SwarmContext(networks=networks, key="k"), labels=names.label()))
     (told,) = {*alone["Env"]} - {*routed["Env"]}
     environ = dict([told.split("=", 1)])
-    assert [own_name(name, environ) for name in ("price", "mail")] == ["price-staging", "mail"]
-    assert own_name("price", {}) == "price"
+    assert [name_in_environment(name, environ) for name in ("price", "mail")] == [
+        "price-staging",
+        "mail",
+    ]
+    assert name_in_environment("price", {}) == "price"
 
 
 def test_the_order_of_settings_doesn_t_change_the_template() -> None:
