@@ -179,7 +179,7 @@ def job(
         tempfile.TemporaryDirectory() as directory,
         contextlib.closing(Store(f"{directory}/jobs.db")) as store,
         _recording() as sent,
-        mock.patch.object(durable_steps, "ask", ask),
+        mock.patch.object(durable_steps, "send_request", ask),
         contextlib.ExitStack() as cleanup,
     ):
         cleanup.callback(call_context.begin, {})

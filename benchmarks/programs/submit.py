@@ -18,13 +18,13 @@ from typing import Any
 from funker.admin import jobs_admin_api
 from funker.client import call_encoding, jobs_api
 from funker.client.builtin_request import BuiltinRequest
-from funker.client.jobs import question
+from funker.client.jobs import build_jobs_call
 from funker.client.transport import event_loop
 from funker.protocol.messages import JSON
 
 
 async def ask(request: BuiltinRequest[Any]) -> Any:
-    return call_encoding.decode_result(await event_loop.run(question(request)))
+    return call_encoding.decode_result(await event_loop.run(build_jobs_call(request)))
 
 
 async def submit(

@@ -137,11 +137,11 @@ class LocalRig:
 
     @property
     def agent_pid(self) -> int:
-        return int(agent_api.ask(self._state, "status")["pid"])
+        return int(agent_api.send_request(self._state, "status")["pid"])
 
     @property
     def router_pid(self) -> int:
-        return int(agent_api.ask(self._state, "status")["children"]["router"])
+        return int(agent_api.send_request(self._state, "status")["children"]["router"])
 
     def calls(self, name: str, limit: int) -> list[dict[str, Any]]:
         """Return the last calls that the router remembers."""
@@ -153,7 +153,7 @@ class LocalRig:
         """Yield the agent's status of the function after each change."""
         generation = -1
         while True:
-            status = agent_api.ask(
+            status = agent_api.send_request(
                 self._state, "wait", of="generation", since=generation, seconds=PATIENCE
             )
             if status["generation"] == generation:

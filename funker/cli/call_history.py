@@ -36,7 +36,7 @@ _STORE_S = 5.0
 
 
 @contextlib.contextmanager
-def asking(session: Session, name: str | None, router: str | None) -> Iterator[History]:
+def open_history(session: Session, name: str | None, router: str | None) -> Iterator[History]:
     """Yield the call history of a function, or of all functions if `name` is None.
 
     A removed function is found only by its full name.
@@ -128,14 +128,14 @@ class History:
 
     def tree(self, id: str) -> list[CallRecord]:
         """Return all calls in the trace of a call, including those that aren't stored yet."""
-        stored = self._asked(jobs_admin_api.tree(id)) or []
+        stored = self._query_job_service(jobs_admin_api.tree(id)) or []
         recent = self._router.query("calls", function="", limit=_RECENT)
         records = {fields["id"]: CallRecord.from_json(fields) for fields in [*stored, *recent]}
         return connected([*records.values()], id) if id in records else []
 
     def contents(self, id: str) -> Mapping[str, Any]:
         """Return a call's payload sample: its truncated input, result and traceback, if stored."""
-        details = self._asked(dashboard_api.call(id))
+        details = self._query_job_service(dashboard_api.call(id))
         return (details["contents"] if details else None) or {}
 
     def rollups(self, *, since: float) -> list[dict[str, Any]]:
@@ -147,7 +147,7 @@ class History:
             raise self._unknown
         minutes = round((time.time() - since) / 60)
         request = dashboard_api.function(self.function, minutes=min(max(minutes, 1), WEEK))
-        if (details := self._asked(request)) is None:
+        if (details := self._query_job_service(request)) is None:
             return []
         series = details["minutes"]
         return [
@@ -209,7 +209,9 @@ class History:
         filters = {"function": self.function, **filters}
         while len(records) < limit:
             page_size = min(limit - len(records), _RECENT)
-            if (page := self._asked(jobs_admin_api.calls(limit=page_size, **filters))) is None:
+            if (
+                page := self._query_job_service(jobs_admin_api.calls(limit=page_size, **filters))
+            ) is None:
                 break
             self._gaps |= dict.fromkeys(_missing(gap, now=time.time()) for gap in page["gaps"])
             records |= {record["id"]: CallRecord.from_json(record) for record in page["calls"]}
@@ -218,9 +220,9 @@ class History:
             filters["after"] = page["calls"][-1]["id"]
         return records
 
-    def _asked(self, request: BuiltinRequest[T]) -> T | None:
+    def _query_job_service(self, request: BuiltinRequest[T]) -> T | None:
         """Send a request to the job service. Warn and return None if that fails."""
-        from funker.client.jobs import question
+        from funker.client.jobs import build_jobs_call
 
         jobs = RouterStatus.from_json(self._router.query("status")).functions.get(JOBS)
         # Only keys that may call `funker.jobs` see its status.
@@ -228,7 +230,7 @@ class History:
             output.warn("earlier calls are missing: the job service isn't running")
             return None
         try:
-            call = question(request, deadline=_STORE_S).replace(function=request.function)
+            call = build_jobs_call(request, deadline=_STORE_S).replace(function=request.function)
             return request.result(self._router.run(call))
         except CallError as error:
             output.warn(f"earlier calls are missing: {error.message}")

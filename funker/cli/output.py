@@ -215,7 +215,7 @@ def confirm(prompt: str, *, yes: bool) -> None:
         raise UsageError("nothing was done")
 
 
-def ask(prompt: str, choices: Mapping[str, str]) -> str:
+def prompt_choice(prompt: str, choices: Mapping[str, str]) -> str:
     """List the choices with their descriptions, and return the one that the user enters.
 
     Return "" if there is no terminal. Raises `UsageError` for any other input.

@@ -82,18 +82,18 @@ class _ServiceLookup:
 
     def __init__(self) -> None:
         self._name = ""
-        self._ask_at = 0.0
+        self._next_lookup_at = 0.0
         self._first_at: float | None = None
 
     def __call__(self) -> str:
-        if not self._name and time.monotonic() >= self._ask_at:
+        if not self._name and time.monotonic() >= self._next_lookup_at:
             from funker.protocol import dns  # rarely needed: most callers have FUNKER_FUNCTION
 
             self._name = dns.container_service() or self._name  # keep what another thread has found
             now = time.monotonic()
             if self._first_at is None:
                 self._first_at = now
-            self._ask_at = now + max(now - self._first_at, dns.AGAIN_S)
+            self._next_lookup_at = now + max(now - self._first_at, dns.AGAIN_S)
         return self._name
 
 

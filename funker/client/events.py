@@ -8,7 +8,7 @@ from typing import Any
 
 from funker.client import jobs_api
 from funker.client.call_encoding import NOTHING
-from funker.client.jobs import ask_jobs
+from funker.client.jobs import send_jobs_request
 
 #: Timeout for storing an event.
 PUBLISH_TIMEOUT_S = 60.0
@@ -30,7 +30,9 @@ def publish(
     - `in_environment`: deliver the event in this environment instead of the caller's.
     """
     event = described(type, data, attributes)
-    ask_jobs(jobs_api.publish([event], environment=in_environment), deadline=PUBLISH_TIMEOUT_S)
+    send_jobs_request(
+        jobs_api.publish([event], environment=in_environment), deadline=PUBLISH_TIMEOUT_S
+    )
     return str(event["id"])
 
 

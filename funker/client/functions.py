@@ -302,4 +302,4 @@ class Submission(NamedTuple):
         limits = {"timeout": function.timeout, "deadline": function.deadline}
         options = {**self.options, **limits, "idempotent": function.idempotent or None}
         request = jobs_api.submit(call.function, call.body or b"", call.content_type, **options)
-        return jobs.Job(jobs.ask_jobs(request)["id"])
+        return jobs.Job(jobs.send_jobs_request(request)["id"])

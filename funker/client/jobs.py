@@ -37,7 +37,7 @@ FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 BESIDE = 64 * 1024
 
 #: Sends a request to `funker.jobs`, and returns the result.
-Ask = Callable[[BuiltinRequest[Any]], Any]
+SendRequest = Callable[[BuiltinRequest[Any]], Any]
 
 
 def in_json(max_body: int) -> int:
@@ -51,16 +51,16 @@ class Job:
     `Job(id)` refers to an existing job, by its ID or its idempotency key.
     """
 
-    def __init__(self, id: str, *, ask: Ask | None = None) -> None:
+    def __init__(self, id: str, *, ask: SendRequest | None = None) -> None:
         self.id = id
-        self._ask: Ask = ask_jobs if ask is None else ask
+        self._send: SendRequest = send_jobs_request if ask is None else ask
 
     def __repr__(self) -> str:
         return f"Job({self.id!r})"
 
     def status(self) -> dict[str, Any]:
         """Return the job's status: `state` is waiting, running, done, cancelled, dead or lost."""
-        return dict(self._ask(jobs_api.status(self.id)))
+        return dict(self._send(jobs_api.status(self.id)))
 
     def signal(self, name: str, value: Any = None, /) -> bool:
         """Send a signal: the job's `wait_for(name)` returns `value`.
@@ -68,7 +68,7 @@ class Job:
         Only the first signal for each name counts. Later ones return False.
         """
         content_type, body = call_encoding.encode_value(value)
-        return bool(self._ask(jobs_api.complete_step(self.id, name, content_type, body))["is_new"])
+        return bool(self._send(jobs_api.complete_step(self.id, name, content_type, body))["is_new"])
 
     def answer(self, name: str, value: Any = None, /) -> bool:
         """Alias for `signal`."""
@@ -76,11 +76,11 @@ class Job:
 
     def steps(self) -> list[dict[str, Any]]:
         """Return the job's steps: those that have finished, and those that it is waiting for."""
-        return list(self._ask(jobs_api.steps(self.id)))
+        return list(self._send(jobs_api.steps(self.id)))
 
     def cancel(self) -> dict[str, Any]:
         """Cancel the job, even if it is running. Returns the job's status afterwards."""
-        return dict(self._ask(jobs_api.cancel(self.id)))
+        return dict(self._send(jobs_api.cancel(self.id)))
 
     def result(self, timeout: float | None = None) -> Any:
         """Wait for the job to finish, and return its result.
@@ -90,12 +90,12 @@ class Job:
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         while True:
-            request = self._question(deadline)
-            if self._ask is ask_jobs and request["wait"] < WAIT_S:
+            request = self._result_request(deadline)
+            if self._send is send_jobs_request and request["wait"] < WAIT_S:
                 # The timeout also limits the wait for an unavailable router.
-                reply = ask_jobs(request, deadline=request["wait"] + TIMEOUT_GRACE_S)
+                reply = send_jobs_request(request, deadline=request["wait"] + TIMEOUT_GRACE_S)
             else:
-                reply = self._ask(request)
+                reply = self._send(request)
             if self._has_ended(reply, deadline):
                 return decode_job_result(reply)
 
@@ -106,12 +106,12 @@ class Job:
         from funker.client.transport import event_loop  # importing asyncio takes 25 ms
 
         while True:
-            outcome = await event_loop.run(question(self._question(None)))
+            outcome = await event_loop.run(build_jobs_call(self._result_request(None)))
             reply = call_encoding.decode_result(outcome)
             if self._has_ended(reply, None):
                 return decode_job_result(reply)
 
-    def _question(self, deadline: float | None) -> BuiltinRequest[jobs_api.JobResult]:
+    def _result_request(self, deadline: float | None) -> BuiltinRequest[jobs_api.JobResult]:
         wait_s = WAIT_S if deadline is None else min(max(deadline - time.monotonic(), 0.0), WAIT_S)
         return jobs_api.result(self.id, wait_s=wait_s)
 
@@ -135,7 +135,9 @@ def decode_job_result(reply: Mapping[str, Any]) -> Any:
     raise Error(**default_error | reply.get("failure", {})).exception()
 
 
-def question(request: BuiltinRequest[Any], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S) -> Call:
+def build_jobs_call(
+    request: BuiltinRequest[Any], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S
+) -> Call:
     """Build the call for a request to `funker.jobs`.
 
     The call is idempotent: sending the same submission twice creates one job.
@@ -154,7 +156,9 @@ def question(request: BuiltinRequest[Any], *, deadline: float = REQUEST_TIMEOUT_
     return call.replace(max_answer=limit)
 
 
-def ask_jobs(request: BuiltinRequest[T], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S) -> T:
+def send_jobs_request(
+    request: BuiltinRequest[T], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S
+) -> T:
     """Send a request to `funker.jobs`, and return the result. Raises a `CallError`."""
-    call = question(request, deadline=deadline)
+    call = build_jobs_call(request, deadline=deadline)
     return cast("T", call_encoding.decode_result(pool.transport().run(call)))

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from funker.admin import jobs_admin_api
 from funker.backends.base import Backend
 from funker.backends.errors import ControllerFailed, MissingResource, NameTaken, NoController
-from funker.client.jobs import question
+from funker.client.jobs import build_jobs_call
 from funker.client.jobs_api import JobStatus
 from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import make_client_key, parse
@@ -177,7 +177,7 @@ def dependent_jobs(backend: Backend, name: str) -> tuple[int, list[JobStatus]]:
     if problem := backend.jobs_problem():
         raise problem
     request = jobs_admin_api.dependents(name)
-    call = question(request, deadline=_CONTROLLER_TIMEOUT_S)
+    call = build_jobs_call(request, deadline=_CONTROLLER_TIMEOUT_S)
     with backend.controller() as controller:  # FUNKER_KEY_FILE may name this very key
         dependents = request.result(controller.run(call))
     return dependents["count"], dependents["jobs"]

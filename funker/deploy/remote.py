@@ -109,7 +109,7 @@ class KeyDeployer:
         """
         deploys = [plan.fields for plan in plans]
         try:
-            errors = self._ask(fleet_api.begin(deploys, left_out=left_out, scope=plans[0].scope))[
+            errors = self._send(fleet_api.begin(deploys, left_out=left_out, scope=plans[0].scope))[
                 "errors"
             ]
         except DeployFailed as error:
@@ -125,14 +125,14 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         report_progress(f"{plan.fields['config']['name']}: deploying through the controller")
-        result = self._ask(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
+        result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 
     def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
         """Remove a preview through the controller's `RmPreview`. Raises `FunkerError`."""
-        return self._ask(fleet_api.remove_preview(whole_name, keep=keep))
+        return self._send(fleet_api.remove_preview(whole_name, keep=keep))
 
-    def _ask(self, request: BuiltinRequest[T]) -> T:
+    def _send(self, request: BuiltinRequest[T]) -> T:
         call = request.call(timeout=_DEPLOY_TIMEOUT_S)
         try:
             return request.result(self._router.run(call))

@@ -68,7 +68,7 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
         labels = name.encode("ascii").split(b".")
         if not _is_in_use() or not all(0 < len(label) < 64 for label in labels):
             return []
-        response, offset = _ask(labels, _A, LOOKUP_TIMEOUT_S, server, port)
+        response, offset = _query(labels, _A, LOOKUP_TIMEOUT_S, server, port)
         return [
             socket.inet_ntoa(response[begin:end])
             for kind, begin, end in _records(response, offset)
@@ -91,11 +91,11 @@ def _is_in_use() -> bool:
 def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:
     """Return the name of an IPv4 address, or "". Raises `OSError`, including on timeout."""
     labels = [label.encode() for label in (*reversed(address.split(".")), "in-addr", "arpa")]
-    response, offset = _ask(labels, _PTR, REVERSE_LOOKUP_TIMEOUT_S, server, port)
+    response, offset = _query(labels, _PTR, REVERSE_LOOKUP_TIMEOUT_S, server, port)
     return _first_name(response, offset)
 
 
-def _ask(
+def _query(
     labels: Sequence[bytes], kind: int, timeout_s: float, server: str, port: int
 ) -> tuple[bytes, int]:
     """Send a query. Return the response, empty if its id differs, and the offset of its records."""

@@ -19,7 +19,7 @@ _FADING = 0.98
 #: message would only delay the outcome.
 ACCEPT_S = 0.002
 #: After a failover, how long callers may take to resend their calls to the new router.
-ASKED_S = 5.0
+RESEND_WINDOW_S = 5.0
 #: How long to wait for the ACK of a BYE.
 BYE_S = 0.3
 
@@ -83,7 +83,7 @@ class RouterPresence:
         self._silence_timeout = SilenceTimeout()
         self._ping_at = 0.0
         # End of the period in which callers may resend the previous router's calls to this one.
-        self._asked_until = 0.0
+        self._resend_window_end = 0.0
 
     def connected(self, now: float) -> None:
         """Record a new connection, which may lead to a different router."""
@@ -91,7 +91,7 @@ class RouterPresence:
         self._last_seen = now
         self.link += 1
         if self._epoch:  # the next PONG shows whether the router has changed
-            self._asked_until = NEVER
+            self._resend_window_end = NEVER
 
     def disconnected(self) -> None:
         """Record a failed send or a dropped connection."""
@@ -108,7 +108,7 @@ class RouterPresence:
 
         If this router also dies during that period, callers resend them to the next one.
         """
-        return self._last_seen < self._asked_until
+        return self._last_seen < self._resend_window_end
 
     def relies(self, now: float) -> bool:
         """Return whether a router may still depend on this replica for a call."""
@@ -129,9 +129,9 @@ class RouterPresence:
         self._silence_timeout.record_pong()
         if epoch_changed := self._epoch not in ("", pong.epoch):
             self.has_ready = True
-            self._asked_until = now + ASKED_S
-        elif self._asked_until == NEVER:
-            self._asked_until = 0.0
+            self._resend_window_end = now + RESEND_WINDOW_S
+        elif self._resend_window_end == NEVER:
+            self._resend_window_end = 0.0
         self._epoch = pong.epoch
         self._stamp = pong.stamp
         return epoch_changed or not pong.known
@@ -148,5 +148,5 @@ class RouterPresence:
     def is_silent(self, now: float) -> bool:
         return self.is_up and now >= self._last_seen + self._silence_timeout.seconds
 
-    def is_to_be_asked(self, now: float) -> bool:
+    def is_ping_due(self, now: float) -> bool:
         return self.is_up and now >= self._ping_at

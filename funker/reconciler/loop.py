@@ -50,10 +50,10 @@ log = logging.getLogger(__name__)
 #: Seconds between observations of the fleet while nothing changes.
 POLL = 2.0
 #: Maximum seconds between snapshots sent to the router.
-ASK = 3.0
+SNAPSHOT_INTERVAL_S = 3.0
 #: Seconds between snapshots while calls are queued, a canary is being evaluated, or the router is
 #: unreachable (its replacement starts without any state).
-ASK_BUSY = 0.5
+URGENT_SNAPSHOT_INTERVAL_S = 0.5
 #: Minimum seconds between observations. Deploying a stack of fifty services causes fifty events.
 GAP = 0.2
 #: Initial delay before retrying after a backend error, in seconds. Doubles with each failure.
@@ -175,7 +175,7 @@ class Reconciler:
                 sync_at = time.monotonic() + self._pause()
                 self._observed.set()
             elif now >= sync_at:
-                await self._ask()
+                await self._sync_with_router()
                 sync_at = time.monotonic() + self._pause()
             else:
                 observe_at = earliest_observe_at if self._changed else retry_at
@@ -184,7 +184,7 @@ class Reconciler:
     def _pause(self) -> float:
         """Return the seconds until the next snapshot, if nothing changes."""
         is_urgent = self._router.is_lost or self._planner.is_urgent
-        return ASK_BUSY if is_urgent else ASK
+        return URGENT_SNAPSHOT_INTERVAL_S if is_urgent else SNAPSHOT_INTERVAL_S
 
     async def _until(self, deadline: float) -> None:
         """Sleep until the loop is woken, or until `deadline` on the monotonic clock."""
@@ -202,9 +202,9 @@ class Reconciler:
         self._planner.lose_nodes(self._fleet.lost_nodes(), time.monotonic())
         self._engine.record_success()
         self._on_observed(observed)
-        await self._ask(self._planner.see(observed, time.monotonic()))
+        await self._sync_with_router(self._planner.see(observed, time.monotonic()))
 
-    async def _ask(self, commands: Sequence[Command] = ()) -> None:
+    async def _sync_with_router(self, commands: Sequence[Command] = ()) -> None:
         """Send the latest snapshot to the router, and execute the commands that follow."""
         status = await self._report()
         has_jobs_update = status is not None and await self._explain_jobs(status.get("jobs_age_s"))

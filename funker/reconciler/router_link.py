@@ -43,7 +43,7 @@ class Link:
         self._connection.watch(LoopWatcher(self._read))
         self._numbers = itertools.count(1)
         #: The sequence number of the outstanding snapshot, and the future for its reply.
-        self._asked: tuple[int, asyncio.Future[dict[str, Any]]] | None = None
+        self._pending: tuple[int, asyncio.Future[dict[str, Any]]] | None = None
         self._demand: dict[str, dict[str, Any]] = {}
         self._demanded = asyncio.Event()
 
@@ -51,7 +51,7 @@ class Link:
         """Send a snapshot and return the router's status. Raises `RouterSilent`. Not reentrant."""
         number = next(self._numbers)
         reply: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._asked = (number, reply)
+        self._pending = (number, reply)
         self._connection.send(Snapshot(number=number, body=body))
         self._read(self._connection.dealer)
         try:
@@ -65,7 +65,7 @@ class Link:
                 f"no router responds at {self._connection.address}: it is down, or has another key"
             ) from None
         finally:
-            self._asked = None
+            self._pending = None
 
     async def demand(self) -> dict[str, dict[str, Any]]:
         """Wait until the router reports functions that need replicas, and return their status."""
@@ -91,11 +91,11 @@ class Link:
         """Raises `ValueError`, `KeyError` or `TypeError` for a bad status."""
         match message:
             case Reply(number=number, body=body):
-                if self._asked is None or number != self._asked[0] or self._asked[1].done():
+                if self._pending is None or number != self._pending[0] or self._pending[1].done():
                     return  # a late reply to an earlier snapshot
                 status = json.loads(body or b"")
                 if isinstance(status, dict):
-                    self._asked[1].set_result(status)
+                    self._pending[1].set_result(status)
                 else:
                     self._refused("the router's reply isn't a status")
             case Demand(body=body):
@@ -105,8 +105,8 @@ class Link:
                 self._refused(f"the router refuses: {reason}")
 
     def _refused(self, reason: str) -> None:
-        if self._asked is not None and not self._asked[1].done():
-            self._asked[1].set_exception(RouterSilent(reason))
+        if self._pending is not None and not self._pending[1].done():
+            self._pending[1].set_exception(RouterSilent(reason))
 
 
 def open_link(environ: Mapping[str, str] = os.environ) -> Link:

@@ -264,12 +264,12 @@ class RouterServer:
             if isinstance(event.message, Query) and peer[:FINGERPRINT] in self._gateways:
                 self._gateway_at = now
             match event.message:
-                case Query() as query if self._core.long_polls.ask(peer, query, now):
+                case Query() as query if self._core.long_polls.hold(peer, query, now):
                     return
                 case Query(what=what) as query if what in self._log.handovers:
                     if not self._core.access.may_serve(peer, JOBS):
                         raise Unauthorized(f"only the job service may query {what}")
-                    if not self._log.handovers[what].ask(peer, query, now):
+                    if not self._log.handovers[what].hold(peer, query, now):
                         self._public.send(peer, encode(self._outbox_reply(query)))
                     return
                 case (Query() | Snapshot()) as request:

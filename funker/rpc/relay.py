@@ -181,7 +181,7 @@ class Relay:
                 self._spawn(self._probe, message)
             case Query():
                 # A daemon thread, because the query may be a long poll.
-                threading.Thread(target=self._ask, args=[message], daemon=True).start()
+                threading.Thread(target=self._query, args=[message], daemon=True).start()
             case _:
                 raise ProtocolError(f"the relay doesn't accept {message.kind} messages")
 
@@ -273,12 +273,12 @@ class Relay:
                 self._transport = open_transport(os.environ)
             return self._transport
 
-    def _ask(self, query: Query) -> None:
+    def _query(self, query: Query) -> None:
         try:
             transport = self._open()
             if not isinstance(transport, RoutedOrDirect):
                 raise RouterUnavailable("no router is known: the relay has no key")
-            reply = transport.ask(query)
+            reply = transport.send_query(query)
         except (FunkerError, OSError, zmq.ZMQError) as error:
             reply = Reply(number=query.number, error=str(error))
         self._write(reply)

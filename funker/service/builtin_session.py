@@ -160,7 +160,7 @@ class PlatformFunctionSession:
         if self._router.is_silent(now):
             self._router.gave_up()
             actions.append(Redial())
-        elif self._router.is_to_be_asked(now):
+        elif self._router.is_ping_due(now):
             actions.append(self._router.ping(now))
         return actions
 

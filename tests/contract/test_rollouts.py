@@ -159,7 +159,9 @@ class Site:
     def unverifiable(self) -> Iterator[None]:
         """Keep commands from asking replicas: the agent hangs, or the engine starts no relay."""
         if self.backend.name == "local":
-            agent = agent_api.ask(StateDirectory(Path(self.backend.location)), "status")["pid"]
+            agent = agent_api.send_request(StateDirectory(Path(self.backend.location)), "status")[
+                "pid"
+            ]
             os.kill(agent, signal.SIGSTOP)
             try:
                 yield

@@ -25,7 +25,7 @@ from typing import Any
 
 import funker
 from funker.client.events import described
-from funker.client.jobs import FINAL, ask_jobs, decode_job_result
+from funker.client.jobs import FINAL, decode_job_result, send_jobs_request
 
 #: Letters in a call's text, without the key.
 LENGTHS = (10, 100, 2000)
@@ -192,7 +192,7 @@ class Submitters(Callers):
             self._await(self._promised.popleft())
 
     def _ask(self, question: dict[str, Any]) -> Any:
-        return self._patiently(lambda: ask_jobs(question))
+        return self._patiently(lambda: send_jobs_request(question))
 
     def _patiently(self, ask: Callable[[], Any]) -> Any:
         """Ask until the jobs process and its database answer.

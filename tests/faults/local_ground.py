@@ -74,7 +74,7 @@ class LocalGround(Ground):
         until = time.monotonic() + seconds
         names = [module.rpartition(".")[2] for module in modules]
         while time.monotonic() < until:
-            children = agent_api.ask(self.state, "status")["children"]
+            children = agent_api.send_request(self.state, "status")["children"]
             for pid in filter(None, map(children.get, names)):
                 with contextlib.suppress(ProcessLookupError):  # the agent hasn't noticed yet
                     os.kill(pid, signal.SIGKILL)
@@ -82,7 +82,7 @@ class LocalGround(Ground):
 
     def stop_engine(self, seconds: float) -> None:
         """Kill the agent, which also ends idle replicas and the router. Then run `up` again."""
-        pid = int(agent_api.ask(self.state, "status")["pid"])
+        pid = int(agent_api.send_request(self.state, "status")["pid"])
         self.kill(lambda: self.processes()[pid])
         time.sleep(seconds)
         self.backend.up({"FUNKER_HTTP": "off"})

@@ -134,7 +134,7 @@ class Witness:
         if self.holder is None:
             return
         address, session = self.holder
-        asking = self.machine.state is DirectCallState.ASKING
+        asking = self.machine.state is DirectCallState.RECONNECTING
         match event:
             case DisconnectedFrom(address=at) if at == address:
                 self.cut_off = True

@@ -51,7 +51,7 @@ class Traffic:
             self._log.add(call, at=at + second)
         self._log.end_minute(at + MINUTE_S)
         handover = self._log.handovers["minutes"]
-        handover.ask(b"jobs", Query(number=1, what="minutes", seen=self._stored), 0.0)
+        handover.hold(b"jobs", Query(number=1, what="minutes", seen=self._stored), 0.0)
         answer, self._stored = handover.next_batch()
         (minute,) = answer["rows"]  # type: ignore[misc, attr-defined]
         return [minute]

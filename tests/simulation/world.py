@@ -798,7 +798,7 @@ class SimulatedCaller:
         self._deadlines[id] = self.world.now + self.world.deadline
         if self.world.strikes(0.1):
             wait = self.world.some(0, 2)
-            self.world.after(wait, lambda: self.feed(router_session.CancelAsked(id)))
+            self.world.after(wait, lambda: self.feed(router_session.CancelRequested(id)))
         self.feed(router_session.Submitted(call))
 
     def die(self) -> None:

@@ -59,7 +59,7 @@ Request = dict[str, Any]
 Status = dict[str, Any]
 
 
-def ask(state: StateDirectory, do: str, **fields: Any) -> Status:
+def send_request(state: StateDirectory, do: str, **fields: Any) -> Status:
     """Send one request to the agent, and return its status. Raises `NoController`."""
     request = json.dumps({"do": do, **fields}).encode() + b"\n"
     try:
@@ -208,4 +208,4 @@ def next_status(state: StateDirectory, generation: int, *, timeout_s: float = ma
     Raises `NoController`.
     """
     seconds = min(timeout_s, _LONG_POLL_S)
-    return ask(state, "wait", of="generation", since=generation, seconds=seconds)
+    return send_request(state, "wait", of="generation", since=generation, seconds=seconds)

@@ -68,7 +68,7 @@ class Local(StoreBackend):
     # Snapshots, in place of images
 
     def ready(self) -> None:
-        agent_api.ask(self._state, "status")
+        agent_api.send_request(self._state, "status")
 
     def prepare(
         self,
@@ -266,13 +266,13 @@ class Local(StoreBackend):
         """
         if name is not None:
             self._full_name(name)
-        agent_api.ask(self._state, "status")
+        agent_api.send_request(self._state, "status")
         key_file = self._environ.get("FUNKER_KEY_FILE")
         return lifecycle.connected(self._state, keys_in(key_file) if key_file else None)
 
     @contextlib.contextmanager
     def controller(self) -> Iterator[Controller]:
-        agent_api.ask(self._state, "status")
+        agent_api.send_request(self._state, "status")
         with lifecycle.connected(self._state) as controller:
             yield controller
 
@@ -334,7 +334,7 @@ class Local(StoreBackend):
         return []
 
     def client_key(self) -> str:
-        agent_api.ask(self._state, "status")
+        agent_api.send_request(self._state, "status")
         with self._state.errors():
             return self._state.client_key.read_text()
 

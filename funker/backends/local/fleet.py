@@ -37,7 +37,7 @@ class LocalFleet:
         self._keys: dict[str, tuple[tuple[int, int], str]] = {}
 
     def observe(self) -> list[DeployedFunction]:
-        status = agent_api.ask(self._state, "status")
+        status = agent_api.send_request(self._state, "status")
         self._edition = status["edition"]
         stored = self._state.stored()
         previous = self._observed
@@ -87,7 +87,9 @@ class LocalFleet:
     def wait(self, seconds: float) -> None:
         started = time.monotonic()
         try:
-            agent_api.ask(self._state, "wait", of="edition", since=self._edition, seconds=seconds)
+            agent_api.send_request(
+                self._state, "wait", of="edition", since=self._edition, seconds=seconds
+            )
         except NoController:  # the agent is exiting, and this process will follow
             remaining_s = seconds - (time.monotonic() - started)
             time.sleep(min(max(remaining_s, 0.0), _RETRY_S))
@@ -134,7 +136,7 @@ def notify_agent(state: StateDirectory, *, retry: str = "") -> None:
     The agent restarts failed replicas of the function `retry` without delay.
     """
     with contextlib.suppress(NoController):
-        agent_api.ask(state, "look", retry=retry)
+        agent_api.send_request(state, "look", retry=retry)
 
 
 def deployed_functions(state: StateDirectory, status: agent_api.Status) -> list[DeployedFunction]:

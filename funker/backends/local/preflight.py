@@ -37,7 +37,9 @@ def try_out(
     request_fields = {"id": id, "pid": os.getpid(), "variables": dict(variables or {})}
     report_progress(f"{spec.name}: trying the change in a replica that gets no calls")
     try:
-        status = agent_api.ask(state, "try", spec=spec.model_dump(mode="json"), **request_fields)
+        status = agent_api.send_request(
+            state, "try", spec=spec.model_dump(mode="json"), **request_fields
+        )
         _watch(state, spec.name, id, status, stable_s)
     except NoController as error:
         raise Unverified(spec.name, error.message, hint=error.hint) from error
@@ -46,7 +48,7 @@ def try_out(
         raise
     finally:
         with contextlib.suppress(NoController):
-            agent_api.ask(state, "end_trial", id=id)
+            agent_api.send_request(state, "end_trial", id=id)
 
 
 def _watch(

@@ -63,7 +63,7 @@ class LocalRollout:
 
         Raises `NoController`, `ImageMissing`, `StateUnusable` or `Removed`.
         """
-        agent_api.ask(self._state, "status")
+        agent_api.send_request(self._state, "status")
         code_snapshot = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
         is_verified = self._verify_without_replicas()
         before, after = self._put()
@@ -229,7 +229,7 @@ def rotate_key(state: StateDirectory, name: str) -> str:
     Returns the old public key once no replica uses it. Raises the errors of `run_preflight` and
     `wait_for_replicas`. After the latter, both keys stay valid.
     """
-    agent_api.ask(state, "status")
+    agent_api.send_request(state, "status")
     restart = LocalRestart(state, state.existing(name))
     try:
         restarts.verify_all([restart])

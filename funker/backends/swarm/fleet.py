@@ -186,10 +186,10 @@ class SwarmFleet:
     def _why_missing(self, name: str, service: Service) -> str:
         now = time.monotonic()
         missing = self._missing.setdefault(name, _Missing(now + _MISSING_S))
-        if now >= missing.ask_at:
+        if now >= missing.next_poll_at:
             with self._engine.errors():
                 tasks = self._services.tasks(service)
-            missing.ask_at = now + _REASON_S
+            missing.next_poll_at = now + _REASON_S
             missing.reason = why_missing(service["Spec"], tasks)
             missing.ending = why_ending(tasks)
         return missing.reason
@@ -244,7 +244,7 @@ class _Missing:
     """The cached reason why a function has fewer replicas than desired."""
 
     #: The monotonic time at which to fetch the function's tasks again.
-    ask_at: float
+    next_poll_at: float
     reason: str = ""
     #: Why replicas keep exiting before they are ready. Empty unless they are in a crash loop.
     ending: str = ""

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.call_history import DIGITS, asking
+from funker.cli.call_history import DIGITS, open_history
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render, size
 from funker.cli.session import Session
@@ -108,13 +108,13 @@ def calls(
             raise UsageError("the function's name is missing", hint="funker calls NAME --by-minute")
         if failed or sort is not Order.TIME or after:
             raise UsageError("--by-minute counts all calls", hint="Leave out the other options.")
-        with asking(ctx.obj, name, router) as history:
+        with open_history(ctx.obj, name, router) as history:
             minutes = history.rollups(since=start or now - _RECENT_S)[:last]
         if output_format is Format.TABLE:
             minutes = [_rollup_row(rollup) for rollup in minutes]
         output.data(render(minutes, output_format, columns=_ROLLUP_COLUMNS, key="at"))
         return
-    with asking(ctx.obj, name, router) as history:
+    with open_history(ctx.obj, name, router) as history:
         id = after and history.find(after).id
         slowest = sort is Order.DURATION
         history_records = history.calls(
@@ -131,7 +131,7 @@ def calls(
 def _show_tree(
     session: Session, name: str | None, id: str, router: str | None, output_format: Format
 ) -> None:
-    with asking(session, name, router) as history:
+    with open_history(session, name, router) as history:
         call = history.find(id)
         records = history.tree(call.id) or [call]
         payload_sample = history.contents(call.id) if output_format is Format.TABLE else {}

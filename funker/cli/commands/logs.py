@@ -84,7 +84,7 @@ def _show_call(
     record: CallRecord | None = None
     lookup_error: FunkerError | None = None
     try:
-        with call_history.asking(session, name, router) as history:
+        with call_history.open_history(session, name, router) as history:
             record = history.find(id)
     except (NoController, RouterUnavailable, call_history.Forgotten) as error:
         if router_address.address(router):

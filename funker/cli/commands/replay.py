@@ -10,7 +10,7 @@ import typer
 
 from funker.admin import jobs_admin_api
 from funker.cli import foreground, options, output
-from funker.cli.commands.jobs.group import ask
+from funker.cli.commands.jobs.group import send_request
 from funker.cli.output import Format
 from funker.cli.views.results import print_result
 from funker.protocol.errors import FunctionNotFound
@@ -44,7 +44,7 @@ def replay(
     from funker.client.call_encoding import request, result_of
 
     output_format = options.chosen(format, json, default=Format.TABLE)
-    job = ask(ctx, None, jobs_admin_api.replay(id))
+    job = send_request(ctx, None, jobs_admin_api.replay(id))
     backend = ctx.obj.backend()
     config = config_of(backend, job, env or [], timeout or _TIMEOUT)
     with foreground.opened(ctx.obj, [config], [None], join=True) as (function,):

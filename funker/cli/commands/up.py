@@ -104,7 +104,7 @@ def up(
         with output.progress():
             changes = backend.up(variables, reset=reset)
     except JobsOnSeveralNodes as error:
-        node = output.ask("Continue with the jobs of which node", error.nodes)
+        node = output.prompt_choice("Continue with the jobs of which node", error.nodes)
         if not node:
             raise
         with output.progress():

@@ -12,7 +12,13 @@ from typing import Any, Protocol
 
 from funker.client.call_encoding import request, result_of
 from funker.client.transport.pending import PendingCalls
-from funker.client.transport.router_session import Asked, BodyRead, CancelAsked, Event, Submitted
+from funker.client.transport.router_session import (
+    BodyRead,
+    CancelRequested,
+    Event,
+    QuerySubmitted,
+    Submitted,
+)
 from funker.client.transport.stream_reader import SIGNAL_S, Outcome, StreamReader
 from funker.client.transport.upload import BodyPump
 from funker.protocol.errors import ProtocolError, RouterUnavailable
@@ -60,7 +66,7 @@ class Transport(Protocol):
 class RouterQueries:
     """Queries to a router. Subclasses implement `send_query`."""
 
-    def ask(self, query: Query) -> Reply:
+    def send_query(self, query: Query) -> Reply:
         """Send a query and return the router's reply. Raises a `FunkerError` if none arrives."""
         raise NotImplementedError
 
@@ -70,7 +76,7 @@ class RouterQueries:
         Raises like `send_query`, and `RouterUnavailable` if the router replies with an error.
         """
         query = Query(number=0, what=what, function=function, id=id, limit=limit)
-        return json_value(self.ask(query))
+        return json_value(self.send_query(query))
 
     def news(
         self, what: str, *, function: str = "", limit: int = 0, wait_s: float = NEWS_S
@@ -84,7 +90,7 @@ class RouterQueries:
             number=0, what=what, function=function, limit=limit, wait_ms=round(wait_s * 1000)
         )
         while True:
-            reply = self.ask(query)
+            reply = self.send_query(query)
             query = query.replace(seen=reply.version)
             yield json_value(reply)
 
@@ -114,12 +120,12 @@ class BlockingTransport(RouterQueries, Transport):
             pump = BodyPump(
                 body,
                 give=lambda data, last: self._post(BodyRead(id, data, last)),
-                abort=lambda: self._post(CancelAsked(id)),
+                abort=lambda: self._post(CancelRequested(id)),
             )
         try:
             outcome = self._outcome(id, Submitted(call, waits), pump, cancel)
         except KeyboardInterrupt:
-            self._post(CancelAsked(id))
+            self._post(CancelRequested(id))
             raise
         if pump is not None and pump.error is not None:
             raise pump.error
@@ -128,14 +134,14 @@ class BlockingTransport(RouterQueries, Transport):
             return outcome.replace(id=id, function=call.function)
         return outcome
 
-    def ask(self, query: Query) -> Reply:
+    def send_query(self, query: Query) -> Reply:
         """Send a query and return the router's reply, which has the query's original number.
 
         Raises `RouterUnavailable` within seconds if there is no router, and `Unauthorized` if the
         router rejects this process.
         """
         number = next(self._numbers)
-        outcome = self._outcome(number, Asked(query.replace(number=number)))
+        outcome = self._outcome(number, QuerySubmitted(query.replace(number=number)))
         if isinstance(outcome, Error):
             raise outcome.exception()
         assert isinstance(outcome, Reply)
@@ -170,7 +176,7 @@ class BlockingTransport(RouterQueries, Transport):
                 if cancel is not None and cancel.is_set():
                     cancel = None
                     assert isinstance(key, str)
-                    self._post(CancelAsked(key))
+                    self._post(CancelRequested(key))
                     deadline = time.monotonic() + CANCELLED_S
                     timeout_code = "cancelled"
                 if time.monotonic() >= deadline:

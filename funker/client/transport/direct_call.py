@@ -62,7 +62,7 @@ BOOT_PROBE_S = 0.03
 #: Interval between probes of a replica that is busy or has failed.
 BUSY_PROBE_S = 0.25
 #: How long to try to reconnect to the replica that has the call.
-ASK_S = 1.5
+RECONNECT_TIMEOUT_S = 1.5
 #: A replica that sends no message for this long counts as lost.
 SILENCE_S = 8.0
 #: Grace period for the router or replica to end a call after its deadline or cancellation.
@@ -157,7 +157,7 @@ class DirectCallState(Enum):
     SEEKING = "seeking"
     SENT = "sent"
     RUNNING = "running"
-    ASKING = "asking"
+    RECONNECTING = "asking"
     DONE = "done"
 
 
@@ -222,7 +222,9 @@ class DirectCall:
         self._session = ""
         self._accepted = False
         self._last_seen_at = 0.0
-        self._ask_until = NEVER  # NEVER unless a reconnect is waiting for the replica's reply
+        self._reconnect_deadline = (
+            NEVER  # NEVER unless a reconnect is waiting for the replica's reply
+        )
         self._reconnect_at = NEVER
 
     def on(self, event: Event, now: float) -> list[Action]:
@@ -253,8 +255,8 @@ class DirectCall:
             due = min(
                 self._deadline, self._lookup_at, name_deadline, self._own_stack_until, *probes
             )
-        elif self.state is DirectCallState.ASKING:
-            due = min(self._deadline + GRACE_S, self._ask_until, self._reconnect_at)
+        elif self.state is DirectCallState.RECONNECTING:
+            due = min(self._deadline + GRACE_S, self._reconnect_deadline, self._reconnect_at)
         else:
             due = min(self._deadline + GRACE_S, self._last_seen_at + SILENCE_S)
         return min(due, self._cancel_by)
@@ -274,7 +276,7 @@ class DirectCall:
                 self._actions.append(ConnectTo(address))
 
     def _on_connected(self, address: str, now: float) -> None:
-        if self.state is DirectCallState.ASKING and address == self._address:
+        if self.state is DirectCallState.RECONNECTING and address == self._address:
             self._last_seen_at = now
             self.state = DirectCallState.RUNNING if self._accepted else DirectCallState.SENT
             self._send_call(now, resend=True)
@@ -350,7 +352,7 @@ class DirectCall:
                 self._session = pong.session
                 self.function = pong.function
                 self._accepted = False
-                self._ask_until = NEVER
+                self._reconnect_deadline = NEVER
                 self._last_seen_at = now
                 self.state = DirectCallState.SENT
                 self._send_call(now, resend=False)
@@ -384,7 +386,7 @@ class DirectCall:
         is_from_holder = address == self._address and self.state in _WITH_REPLICA
         if is_from_holder:
             self._last_seen_at = now
-            self._ask_until = NEVER
+            self._reconnect_deadline = NEVER
         match message:
             case Pong():
                 self._on_pong(address, message, now)
@@ -424,14 +426,14 @@ class DirectCall:
 
     def _on_disconnected(self, address: str, now: float) -> None:
         if address == self._address and self.state in _WITH_REPLICA:
-            self.state = DirectCallState.ASKING
+            self.state = DirectCallState.RECONNECTING
             self._peers.pop(address, None)
-            if self._ask_until == NEVER:
-                self._ask_until = now + ASK_S
+            if self._reconnect_deadline == NEVER:
+                self._reconnect_deadline = now + RECONNECT_TIMEOUT_S
                 self._reconnect_at = now
             else:  # still no reply: back off, and keep the original reconnect deadline
                 self._reconnect_at = now + RETRY_S
-        elif address == self._address and self.state is DirectCallState.ASKING:
+        elif address == self._address and self.state is DirectCallState.RECONNECTING:
             self._reconnect_at = now + RETRY_S
         elif self._peers.pop(address, None) is not None:
             self._avoid[address] = now + RETRY_S
@@ -485,11 +487,11 @@ class DirectCall:
         elif self.state is DirectCallState.SEEKING:
             self._seek_on(now)
         elif now >= self._deadline + GRACE_S:
-            if self.state is not DirectCallState.ASKING:
+            if self.state is not DirectCallState.RECONNECTING:
                 self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
             self._fail("deadline_exceeded", "the deadline passed while the call was running")
-        elif self.state is DirectCallState.ASKING:
-            if now >= self._ask_until:
+        elif self.state is DirectCallState.RECONNECTING:
+            if now >= self._reconnect_deadline:
                 self._lost(f"{self._address} stopped responding", now)
             elif now >= self._reconnect_at:
                 self._reconnect_at = NEVER

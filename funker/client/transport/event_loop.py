@@ -29,11 +29,11 @@ from funker.client.transport.fallback import call_for_replicas, call_for_router,
 from funker.client.transport.pending import PendingCalls
 from funker.client.transport.router_session import (
     ROUTER_WAIT_S,
-    Asked,
     BodyRead,
-    CancelAsked,
+    CancelRequested,
     Event,
     Left,
+    QuerySubmitted,
     Reported,
     RouterRecorded,
     Settled,
@@ -142,7 +142,7 @@ class LoopTransport:
             pump = _LoopBodyPump(
                 body,
                 give=lambda data, last: self._on(BodyRead(id, data, last)),
-                abort=lambda: self._on(CancelAsked(id)),
+                abort=lambda: self._on(CancelRequested(id)),
             )
         try:
             outcome: Result | Error | AsyncStreamReader
@@ -155,7 +155,7 @@ class LoopTransport:
         return outcome
 
     def cancel(self, id: str) -> None:
-        self._on(CancelAsked(id))
+        self._on(CancelRequested(id))
 
     def report(self, served: Served | Cancel) -> None:
         """Send a lease's request stats, or cancel another process's call. See `Reported`."""
@@ -204,19 +204,19 @@ class LoopTransport:
         query = Query(
             number=0, what=what, function=function, id=id, limit=limit, credential=credential
         )
-        return json_value(await self._ask(query))
+        return json_value(await self._send_query(query))
 
     async def report_facts(self, facts: Iterable[HealthReport]) -> None:
         """Send the job service's health reports to the router. An empty list means healthy."""
         text = json.dumps([report.to_json() for report in facts])
-        await self._ask(Query(number=0, what="controller", facts=text))
+        await self._send_query(Query(number=0, what="controller", facts=text))
 
     async def news(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
         """Long-poll the router: yield the current value and each change, like `RouterQueries`."""
         wait_ms = round(NEWS_S * 1000)
         query = Query(number=0, what=what, function=function, limit=limit, wait_ms=wait_ms)
         while True:
-            reply = await self._ask(query)
+            reply = await self._send_query(query)
             query = query.replace(seen=reply.version)
             yield json_value(reply)
 
@@ -246,9 +246,9 @@ class LoopTransport:
         """Flush and close. Open calls fail with `router_unavailable`."""
         self._end("the connection was closed")
 
-    async def _ask(self, query: Query) -> Reply:
+    async def _send_query(self, query: Query) -> Reply:
         number = next(self._numbers)
-        reply = await self._outcome(number, Asked(query.replace(number=number)))
+        reply = await self._outcome(number, QuerySubmitted(query.replace(number=number)))
         if isinstance(reply, Error):
             raise reply.exception()
         assert isinstance(reply, Reply)

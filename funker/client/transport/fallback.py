@@ -56,8 +56,8 @@ class RoutedOrDirect(RouterQueries, Transport):
             return explained(direct_outcome, outcome)
         return self._routed.begin(retry, cancel=cancel, waits=True)
 
-    def ask(self, query: Query) -> Reply:
-        return self._routed.ask(query)
+    def send_query(self, query: Query) -> Reply:
+        return self._routed.send_query(query)
 
     def close(self) -> None:
         """Flush and close. All calls must have finished."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from funker.client.transport.router_session import CancelAsked, Event, ResultRead
+from funker.client.transport.router_session import CancelRequested, Event, ResultRead
 from funker.client.transport.stream_reader import Outcome, StreamReader
 from funker.protocol.messages import Error, Part
 
@@ -65,10 +65,10 @@ class PendingCalls:
         if (upload := self._uploads.get(id)) is not None:
             upload.admit(window_end)
 
-    def ask_back(self, id: str) -> None:
+    def recall_lease(self, id: str) -> None:
         """Flag that the caller must return this lease soon."""
         if (reader := self._readers.get(id)) is not None:
-            reader.is_asked_back = True
+            reader.is_recalled = True
 
     def deliver(self, part: Part) -> None:
         id = part.id
@@ -97,4 +97,4 @@ class PendingCalls:
 
     def _read_on(self, id: str, window_end: int | None) -> None:
         if self.closed is None:
-            self._post(CancelAsked(id) if window_end is None else ResultRead(id, window_end))
+            self._post(CancelRequested(id) if window_end is None else ResultRead(id, window_end))

@@ -120,7 +120,7 @@ class Unsendable(NamedTuple):
     why: str
 
 
-class CancelAsked(NamedTuple):
+class CancelRequested(NamedTuple):
     id: str
 
 
@@ -169,15 +169,15 @@ class Reported(NamedTuple):
     served: Served | Cancel
 
 
-class Asked(NamedTuple):
+class QuerySubmitted(NamedTuple):
     """A new query. Its number must not have been used before."""
 
     query: Query
 
 
 Event = (
-    Submitted | BodyRead | ResultRead | Settled | RouterRecorded | Left | Asked | MessageReceived
-    | ConnectionChange | Unsendable | CancelAsked | Reported | Tick
+    Submitted | BodyRead | ResultRead | Settled | RouterRecorded | Left | QuerySubmitted | MessageReceived
+    | ConnectionChange | Unsendable | CancelRequested | Reported | Tick
 )  # fmt: skip
 
 
@@ -198,7 +198,7 @@ class AdmitBody(NamedTuple):
     window_end: int
 
 
-class AskBack(NamedTuple):
+class RecallLease(NamedTuple):
     """The caller must return this lease soon."""
 
     id: str
@@ -218,7 +218,7 @@ class Reconnect(NamedTuple):
     """Drop the connection, resolve the router's name again, and reconnect."""
 
 
-Action = SendToRouter | Deliver | AdmitBody | AskBack | EndCall | EndQuery | Reconnect
+Action = SendToRouter | Deliver | AdmitBody | RecallLease | EndCall | EndQuery | Reconnect
 
 
 class _PendingCall:
@@ -295,7 +295,7 @@ class RouterSession:
         self._actions: list[Action] = []
         self._open: dict[str, _PendingCall] = {}
         # Pending queries by number, each with its deadline.
-        self._asked: dict[int, tuple[Query, float]] = {}
+        self._queries: dict[int, tuple[Query, float]] = {}
         self._acked: OrderedDict[str, float] = OrderedDict()
         # Whether the router supports batched ACKs, and streaming. Needed until 0.3, because 0.1.0
         # routers support neither.
@@ -354,15 +354,15 @@ class RouterSession:
 
     @property
     def idle(self) -> bool:
-        return not self._open and not self._asked
+        return not self._open and not self._queries
 
     def on(self, event: Event, now: float) -> list[Action]:
         self._actions = []
         match event:
             case Submitted(call, waits):
                 self._on_submitted(call, waits, now)
-            case Asked(query):
-                self._on_asked(query, now)
+            case QuerySubmitted(query):
+                self._on_query(query, now)
             case MessageReceived(message):
                 self._last_seen_at = now
                 self._on_message(message, now)
@@ -384,16 +384,16 @@ class RouterSession:
                 self._hung_up_at = now
             case Unsendable(Call(id=id, resend=resend), reason) if id in self._open:
                 self._fail(id, "payload_too_large", reason, safe=not resend)
-            case Unsendable(Query(number=number), reason) if number in self._asked:
+            case Unsendable(Query(number=number), reason) if number in self._queries:
                 self._fail_query(number, Error(code="payload_too_large", message=reason))
-            case CancelAsked(id):
+            case CancelRequested(id):
                 self._on_cancel(id, now)
             case BodyRead(id, data, last) if id in self._open:
                 if (body := self._open[id].body) is not None:
                     self._actions.append(SendToRouter(body.add(data, last=last)))
             case ResultRead(id, window_end) if id in self._open:
                 self._open[id].window_end = max(self._open[id].window_end, window_end)
-                self._ask_for_more(self._open[id])
+                self._send_window_update(self._open[id])
             case Settled(id):
                 self._unsettled.discard(id)
                 self._acknowledge(id, now)
@@ -431,7 +431,7 @@ class RouterSession:
             return self._ping_at
         silent_at = self._last_seen_at + self._silence_timeout.seconds
         call_at = self._checks[0][0] if self._checks else float("inf")
-        query_at = min((at for _, at in self._asked.values()), default=float("inf"))
+        query_at = min((at for _, at in self._queries.values()), default=float("inf"))
         acks_by = self._acks_by if self._late_acks else float("inf")
         return min(call_at, query_at, self._ping_at, self._resend_at, silent_at, acks_by)
 
@@ -454,9 +454,9 @@ class RouterSession:
             halfway = now + (pending.deadline - now) / 2
             self._check_at(pending, min(self._router_wait_deadline(now), halfway))
 
-    def _on_asked(self, query: Query, now: float) -> None:
+    def _on_query(self, query: Query, now: float) -> None:
         self._wake_up(now)
-        self._asked[query.number] = (query, self._router_wait_deadline(now))
+        self._queries[query.number] = (query, self._router_wait_deadline(now))
         if self._attached:
             self._send_query(query, now)
 
@@ -475,7 +475,7 @@ class RouterSession:
             self._actions.append(Reconnect())
 
     def _send_query(self, query: Query, now: float) -> None:
-        self._asked[query.number] = (query, now + QUERY_S + query.wait_ms / 1000)
+        self._queries[query.number] = (query, now + QUERY_S + query.wait_ms / 1000)
         self._actions.append(SendToRouter(query))
 
     def _detach(self, since: float) -> None:
@@ -487,9 +487,9 @@ class RouterSession:
                 if pending.is_under_way and not pending.cancelled:
                     self._check_at(pending, since + BROKEN_S)
             # Without a router, a long poll times out as soon as any other query.
-            self._asked = {
+            self._queries = {
                 number: (query, min(at, since + QUERY_S))
-                for number, (query, at) in self._asked.items()
+                for number, (query, at) in self._queries.items()
             }
         self._first_ping = self._last_ping + 1  # a late PONG must not reattach the session
         self._ping_at = self._resend_at = float("inf")
@@ -499,11 +499,11 @@ class RouterSession:
         message = f"{self._router} refuses this process: {reason}"
         for id in [id for id, pending in self._open.items() if not pending.sent]:
             self._fail(id, "unauthorized", message, hint=KEY_HINT, safe=True)
-        for number in list(self._asked):
+        for number in list(self._queries):
             self._fail_query(number, Error(code="unauthorized", message=message, hint=KEY_HINT))
 
     def _fail_query(self, number: int, error: Error) -> None:
-        del self._asked[number]
+        del self._queries[number]
         self._actions.append(EndQuery(number, error))
 
     def _check_at(self, pending: _PendingCall, at: float) -> None:
@@ -530,7 +530,7 @@ class RouterSession:
                 pending.accepted_by = replica
                 pending.missing_since = None
                 if pending.inflow.seen:  # an earlier MORE may have been lost
-                    self._ask_for_more(pending)
+                    self._send_window_update(pending)
             case More(id=id) if id in self._open:
                 self._on_more(self._open[id], message, now)
             case Part(id=id) if id in self._open:
@@ -547,7 +547,7 @@ class RouterSession:
                     self._actions.append(SendToRouter(Cancel(id=id)))
             case Result(id=id, end=end) if id in self._open and end > self._open[id].inflow.seen:
                 if self._supports_streaming:
-                    self._ask_for_lost(self._open[id])
+                    self._request_retransmission(self._open[id])
                 else:
                     reason = f"{self._router} is an earlier release, which can't stream results"
                     self._fail(id, "router_unavailable", reason)
@@ -568,21 +568,21 @@ class RouterSession:
                 if id not in self._unsettled:
                     self._acknowledge(id, now)
             case Cancel(id=id) if id in self._open:
-                self._on_asked_back(id)
-            case Reply(number=number) if number in self._asked:
-                del self._asked[number]
+                self._on_lease_recalled(id)
+            case Reply(number=number) if number in self._queries:
+                del self._queries[number]
                 self._actions.append(EndQuery(number, message))
             case _:
                 pass
 
-    def _on_asked_back(self, id: str) -> None:
+    def _on_lease_recalled(self, id: str) -> None:
         """Handle the recall of a lease whose replica is draining.
 
         A lease that hasn't started, for example because the web server is still starting, fails
         immediately, so that the caller can request another.
         """
         if self._open[id].inflow.seen:
-            self._actions.append(AskBack(id))
+            self._actions.append(RecallLease(id))
             return
         self._actions.append(SendToRouter(Cancel(id=id)))
         self._fail(id, "replica_lost", "the replica shut down before the lease started", safe=True)
@@ -591,7 +591,7 @@ class RouterSession:
         was_streaming = pending.is_under_way
         offset = pending.inflow.seen
         if (new_bytes := pending.inflow.take(part)) is None:
-            self._ask_for_lost(pending)
+            self._request_retransmission(pending)
         elif new_bytes:
             # Only the first chunk names the replica.
             pending.accepted_by = part.replica or pending.accepted_by
@@ -601,7 +601,7 @@ class RouterSession:
             if (
                 pending.inflow.seen >= pending.window_end
             ):  # let the replica discard the delivered chunks
-                self._ask_for_more(pending)
+                self._send_window_update(pending)
 
     def _on_more(self, pending: _PendingCall, more: More, now: float) -> None:
         if pending.body is None:
@@ -622,12 +622,12 @@ class RouterSession:
         if not pending.cancelled:
             self._check_at(pending, pending.deadline if self._attached else now + BROKEN_S)
 
-    def _ask_for_lost(self, pending: _PendingCall) -> None:
+    def _request_retransmission(self, pending: _PendingCall) -> None:
         """Request retransmission from the first missing chunk, once per gap."""
         if pending.inflow.is_new_gap():
-            self._ask_for_more(pending, again=True)
+            self._send_window_update(pending, again=True)
 
-    def _ask_for_more(self, pending: _PendingCall, *, again: bool = False) -> None:
+    def _send_window_update(self, pending: _PendingCall, *, again: bool = False) -> None:
         if self._attached:
             more = More(
                 id=pending.call.id, seen=pending.inflow.seen, room=pending.window_end, again=again
@@ -730,7 +730,7 @@ class RouterSession:
         for pending in list(self._open.values()):
             if not pending.sent:
                 self._send_call(pending, now)
-        for query, _ in list(self._asked.values()):
+        for query, _ in list(self._queries.values()):
             self._send_query(query, now)
 
     def _ping(self, now: float) -> None:
@@ -809,7 +809,7 @@ class RouterSession:
                     self._check_at(pending, now + READING_S)
                 else:
                     self._check(pending, now)
-        for number in [number for number, (_, at) in self._asked.items() if at <= now]:
+        for number in [number for number, (_, at) in self._queries.items() if at <= now]:
             self._fail_query(
                 number, self._no_router(now) if not self._attached else self._query_timeout_error()
             )

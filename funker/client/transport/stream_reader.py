@@ -31,7 +31,7 @@ class StreamReader:
     """
 
     #: Whether the router has recalled the lease (`Call.visit`), so the caller must end it soon.
-    is_asked_back = False
+    is_recalled = False
 
     def __init__(self, first: Part, update_window: UpdateWindow) -> None:
         #: The fields that describe the entire stream: content_type, http, items and replica.

@@ -19,13 +19,13 @@ from funker.client.transport.pending import PendingCalls
 from funker.client.transport.router_session import (
     ROUTER_WAIT_S,
     AdmitBody,
-    AskBack,
-    CancelAsked,
+    CancelRequested,
     Deliver,
     EndCall,
     EndQuery,
     Event,
     MessageReceived,
+    RecallLease,
     Reconnect,
     RouterSession,
     SendToRouter,
@@ -96,8 +96,8 @@ class SessionConnection:
                         self._pending.deliver(part)
                     case AdmitBody(id, window_end):
                         self._pending.admit(id, window_end)
-                    case AskBack(id):
-                        self._pending.ask_back(id)
+                    case RecallLease(id):
+                        self._pending.recall_lease(id)
                     case EndCall(key, outcome) | EndQuery(key, outcome):
                         self._pending.finish(key, outcome)
                     case Reconnect():
@@ -175,7 +175,7 @@ class Routed(BlockingTransport):
     def _post(self, event: Event | Ping) -> None:
         assert not isinstance(event, Ping)  # only replicas are pinged
         self._inbox.append(event)
-        if isinstance(event, CancelAsked) and threading.current_thread() is not self._thread:
+        if isinstance(event, CancelRequested) and threading.current_thread() is not self._thread:
             sent = threading.Event()
             self._inbox.append(sent)
             self._wake_up()

@@ -46,7 +46,7 @@ async def body_of(http: Request) -> bytes:
     return bytes(body)
 
 
-async def ask(http: Request, request: BuiltinRequest[T]) -> T:
+async def call_builtin(http: Request, request: BuiltinRequest[T]) -> T:
     """Send a request with the HTTP client's token, and return the result. Raises `CallError`."""
     call = request.call(
         deadline=_SLOW_REQUESTS.get(request.operation, CALL_TIMEOUT_S),

@@ -22,7 +22,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from funker.client import jobs_api
-from funker.gateway.api.builtin_calls import ask, body_of, refusal_of, status_of
+from funker.gateway.api.builtin_calls import body_of, call_builtin, refusal_of, status_of
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, media_type
 
@@ -89,7 +89,7 @@ async def publish(request: Request) -> Response:
             if event.get("id") is None:  # the id deduplicates retries of the call to `funker.jobs`
                 event["id"] = secrets.token_hex(16)
         environment = request.query_params.get("environment")
-        result = await ask(request, jobs_api.publish(events, environment=environment))
+        result = await call_builtin(request, jobs_api.publish(events, environment=environment))
         return JSONResponse(result, 202)
     except ValueError as error:
         return _refused(400, "bad_event", str(error))

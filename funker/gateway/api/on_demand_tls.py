@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator
 from funker.gateway.request.cache_refresh import FunctionList
 
 #: Timeout for reading Caddy's request.
-_QUESTION_S = 10.0
+_READ_TIMEOUT_S = 10.0
 
 _domain = re.compile(rb"GET /\?domain=([\w.-]{1,253}) ").match
 
@@ -40,7 +40,7 @@ class CertificateNames:
     async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one request, and close the connection."""
         with contextlib.suppress(OSError, EOFError, TimeoutError, asyncio.LimitOverrunError):
-            async with asyncio.timeout(_QUESTION_S):
+            async with asyncio.timeout(_READ_TIMEOUT_S):
                 match = _domain(await reader.readuntil(b"\r\n\r\n"))
             status = await self.status_for(match[1].decode().lower()) if match else 400
             writer.write(b"HTTP/1.1 %d\r\nconnection: close\r\ncontent-length: 0\r\n\r\n" % status)

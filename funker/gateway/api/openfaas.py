@@ -120,9 +120,9 @@ class FleetCaller:
     def __init__(self, request: Request) -> None:
         self._request = request
 
-    async def ask(self, request: BuiltinRequest[T]) -> T:
+    async def send(self, request: BuiltinRequest[T]) -> T:
         """Send a request and return its result. Raises `CallError`."""
-        return await builtin_calls.ask(self._request, request)
+        return await builtin_calls.call_builtin(self._request, request)
 
     async def calls_of(self) -> Mapping[str, int]:
         """Return the number of finished calls for each function."""
@@ -199,21 +199,21 @@ def _resources(amounts: Mapping[str, Any]) -> Resources | None:
 
 async def list_functions(fleet: FleetCaller, _: None, __: Request) -> object:
     """List all functions."""
-    functions, calls = await asyncio.gather(fleet.ask(fleet_api.ls()), fleet.calls_of())
+    functions, calls = await asyncio.gather(fleet.send(fleet_api.ls()), fleet.calls_of())
     return [status_of(function, calls.get(function["name"], 0)) for function in functions]
 
 
 async def describe_function(fleet: FleetCaller, _: None, request: Request) -> object:
     """Describe a function."""
     name = without_namespace(request.path_params["name"])
-    function, calls = await asyncio.gather(fleet.ask(fleet_api.inspect(name)), fleet.calls_of())
+    function, calls = await asyncio.gather(fleet.send(fleet_api.inspect(name)), fleet.calls_of())
     return status_of(function, calls.get(function["name"], 0))
 
 
 async def create_function(fleet: FleetCaller, deployment: FunctionDeployment, _: Request) -> object:
     """Deploy a function. Its replicas start afterwards."""
     public = os.environ.get("FUNKER_OPENFAAS_PRIVATE") != "1"
-    await fleet.ask(fleet_api.deploy({"config": config_of(deployment, public=public)}))
+    await fleet.send(fleet_api.deploy({"config": config_of(deployment, public=public)}))
     return None
 
 
@@ -222,25 +222,25 @@ async def update_function(
 ) -> object:
     """Deploy another version of an existing function."""
     # A 404 makes the client create the function.
-    await fleet.ask(fleet_api.inspect(deployment.service))
+    await fleet.send(fleet_api.inspect(deployment.service))
     return await create_function(fleet, deployment, request)
 
 
 async def delete_function(fleet: FleetCaller, body: FunctionName, _: Request) -> object:
     """Remove a function."""
-    await fleet.ask(fleet_api.remove(without_namespace(body.function_name)))
+    await fleet.send(fleet_api.remove(without_namespace(body.function_name)))
     return None
 
 
 async def scale_function(fleet: FleetCaller, body: ScaleRequest, request: Request) -> object:
     """Change the number of a function's replicas."""
-    await fleet.ask(fleet_api.scale(without_namespace(request.path_params["name"]), body.replicas))
+    await fleet.send(fleet_api.scale(without_namespace(request.path_params["name"]), body.replicas))
     return None
 
 
 async def info(fleet: FleetCaller, _: None, __: Request) -> object:
     """Describe the gateway and the controller."""
-    controller = await fleet.ask(fleet_api.info())
+    controller = await fleet.send(fleet_api.info())
     # A hash of all files, since an installed package has no commit.
     sha = controller.get("program", "")  # missing in older releases
     version = {"sha": sha, "release": controller["version"], "commit_message": ""}
@@ -251,12 +251,12 @@ async def info(fleet: FleetCaller, _: None, __: Request) -> object:
 
 async def list_secrets(fleet: FleetCaller, _: None, __: Request) -> object:
     """List the names of secrets."""
-    return [SecretName(name=name) for name in await fleet.ask(fleet_api.secrets())]
+    return [SecretName(name=name) for name in await fleet.send(fleet_api.secrets())]
 
 
 async def create_secret(fleet: FleetCaller, secret: Secret, _: Request) -> object:
     """Create a secret."""
-    if secret.name in await fleet.ask(fleet_api.secrets()):
+    if secret.name in await fleet.send(fleet_api.secrets()):
         raise _Refused(409, f"the secret {secret.name} already exists")
     await _set_secret(fleet, secret)
     return None
@@ -272,29 +272,29 @@ async def update_secret(fleet: FleetCaller, secret: Secret, _: Request) -> objec
 async def delete_secret(fleet: FleetCaller, secret: SecretName, _: Request) -> object:
     """Remove a secret."""
     await _existing(fleet, secret.name)
-    await fleet.ask(fleet_api.remove_secret(secret.name))
+    await fleet.send(fleet_api.remove_secret(secret.name))
     return None
 
 
 async def _existing(fleet: FleetCaller, name: str) -> None:
-    if name not in await fleet.ask(fleet_api.secrets()):
+    if name not in await fleet.send(fleet_api.secrets()):
         raise _Refused(404, f"the secret {name} does not exist")
 
 
 async def _set_secret(fleet: FleetCaller, secret: Secret) -> None:
     value = secret.raw_value or base64.b64encode(secret.value.encode()).decode()
-    await fleet.ask(fleet_api.set_secret(secret.name, value, replace=True))
+    await fleet.send(fleet_api.set_secret(secret.name, value, replace=True))
 
 
 async def namespaces(fleet: FleetCaller, _: None, __: Request) -> object:
     """List the only namespace."""
-    await fleet.ask(fleet_api.info())  # fails without a valid token
+    await fleet.send(fleet_api.info())  # fails without a valid token
     return [NAMESPACE]
 
 
 async def namespace(fleet: FleetCaller, _: None, request: Request) -> object:
     """Describe a namespace."""
-    await fleet.ask(fleet_api.info())
+    await fleet.send(fleet_api.info())
     if request.path_params["namespace"] != NAMESPACE:
         raise _Refused(404, f"the only namespace is {NAMESPACE}")
     return {"name": NAMESPACE, "annotations": {}, "labels": {}}
@@ -309,7 +309,7 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
     except ValueError:
         raise _Refused(400, "tail: not a number") from None
     instance = query.get("instance", "")
-    first_page = await fleet.ask(
+    first_page = await fleet.send(
         fleet_api.logs(
             name,
             instance=instance,
@@ -327,7 +327,7 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
             if not follows:
                 return
             await asyncio.sleep(FOLLOW_S)
-            page = await fleet.ask(fleet_api.logs(name, instance=instance, since=page["until"]))
+            page = await fleet.send(fleet_api.logs(name, instance=instance, since=page["until"]))
 
     return StreamingResponse(lines(), media_type="application/x-ndjson")
 

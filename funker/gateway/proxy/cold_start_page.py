@@ -23,7 +23,7 @@ from funker.telemetry.proxy_stats import NO_LEASES
 #: pause.
 COLD_START_PAGE_DELAY_S = 1.5
 #: Errors after which the browser reloads. A cold start may outlast the timeout of one request.
-_ASK_AGAIN = (DeadlineExceeded.code, Unauthorized.code, NO_LEASES)
+_RELOAD_CODES = (DeadlineExceeded.code, Unauthorized.code, NO_LEASES)
 
 
 class ColdStartPage(RequestHandler):
@@ -64,7 +64,7 @@ class ColdStartPage(RequestHandler):
     def refuse(self, error: Error) -> None:
         name = self._request.target.function
         error_html = html_pages.error_section(name, error.code, hint_for(error, name))
-        self._end(html_pages.AGAIN if error.code in _ASK_AGAIN else error_html.encode())
+        self._end(html_pages.AGAIN if error.code in _RELOAD_CODES else error_html.encode())
 
     def on_disconnect(self) -> None:
         self.is_waiting = False

@@ -40,7 +40,7 @@ ROUTERLESS_KEPT_S = 30.0
 #: A lease older than this ends after its current request.
 AGE_S = 3.0
 #: Maximum lease requests in flight per pool. Further HTTP requests queue in the gateway.
-ASKED = 256
+MAX_PENDING_LEASES = 256
 #: Maximum request records per lease and report. Further requests are only counted.
 RECEIPTS = 20
 #: Minimum interval between closing keep-alive connections to unblock a single-threaded upstream.
@@ -114,8 +114,8 @@ class Lease:
         self._slowest_ms = 0
 
     @property
-    def is_asked_back(self) -> bool:
-        return self._reader is not None and self._reader.is_asked_back
+    def is_revoked(self) -> bool:
+        return self._reader is not None and self._reader.is_recalled
 
     async def run(self, router: LoopTransport) -> None:
         """Request the lease, and return when it has ended. Raises `CallError`."""
@@ -213,7 +213,7 @@ class LeasePool:
         self._free: list[Lease] = []
         self._waiting: deque[LeaseWaiter] = deque()
         #: Leases that were requested but not yet granted, as an ordered set.
-        self._asked: dict[Lease, None] = {}
+        self._pending: dict[Lease, None] = {}
         self.open: set[Lease] = set()
         self._checking: asyncio.Task[None] | None = None
 
@@ -224,32 +224,32 @@ class LeasePool:
         """
         while self._free:
             lease = self._free.pop()
-            if not (lease.is_over or lease.is_asked_back):
+            if not (lease.is_over or lease.is_revoked):
                 return lease
             lease.end()
         self._waiting.append(waiter)
-        self._ask()
+        self._request_leases()
         return None
 
     def prune_waiters(self) -> None:
         """Remove waiters that have stopped waiting, and cancel surplus lease requests."""
         self._waiting = deque(waiter for waiter in self._waiting if waiter.is_waiting)
-        while len(self._asked) > len(self._waiting):
-            lease, _ = self._asked.popitem()
+        while len(self._pending) > len(self._waiting):
+            lease, _ = self._pending.popitem()
             assert lease.task is not None
             lease.task.cancel()
 
     def give_back(self, lease: Lease, now: float) -> None:
         """Pass a lease on to the next request, or end it if it has expired or been revoked."""
         is_expired = now > lease.begun_at + AGE_S and self.leases.router.is_attached
-        if is_expired or lease.is_over or lease.is_asked_back:
+        if is_expired or lease.is_over or lease.is_revoked:
             lease.end()
-            self._ask()
+            self._request_leases()
         else:
             self._offer(lease, now)
 
     def on_begun(self, lease: Lease) -> None:
-        self._asked.pop(lease, None)
+        self._pending.pop(lease, None)
         self.open.add(lease)
         lease.server = self.leases.server(lease.address)
         self._offer(lease, lease.begun_at)
@@ -263,12 +263,12 @@ class LeasePool:
         lease.unused_since = now
         self._free.append(lease)
 
-    def _ask(self) -> None:
-        while len(self._asked) < min(len(self._waiting), ASKED):
+    def _request_leases(self) -> None:
+        while len(self._pending) < min(len(self._waiting), MAX_PENDING_LEASES):
             call = request(self._name, b"", deadline=self.leases.timeout_s)
             call = call.replace(visit=True, upload=True, stream=WINDOW, credential=self._credential)
             lease = Lease(call, self)
-            self._asked[lease] = None
+            self._pending[lease] = None
             lease.task = asyncio.create_task(self._run(lease))
 
     async def _run(self, lease: Lease) -> None:
@@ -282,8 +282,8 @@ class LeasePool:
         finally:
             lease.is_over = True
             self.open.discard(lease)
-            was_granted = lease not in self._asked
-            self._asked.pop(lease, None)
+            was_granted = lease not in self._pending
+            self._pending.pop(lease, None)
         if error is None:
             return
         if was_granted:
@@ -291,7 +291,7 @@ class LeasePool:
             return
         if error.code in LOST:
             await asyncio.sleep(AGAIN_S)
-            self._ask()
+            self._request_leases()
         else:
             self._refuse(Error(**error.fields()))
 
@@ -301,7 +301,7 @@ class LeasePool:
             if waiter.is_waiting:
                 waiter.refuse(error)
                 break
-        self._ask()
+        self._request_leases()
 
     def on_tick(self, now: float) -> bool:
         """End idle leases that have timed out. Return whether the pool is still in use."""
@@ -320,7 +320,7 @@ class LeasePool:
             and (self._checking is None or self._checking.done())
         ):
             self._checking = asyncio.create_task(self._check_key())
-        return bool(idle_leases or self._waiting or self._asked or self.open)
+        return bool(idle_leases or self._waiting or self._pending or self.open)
 
     async def _check_key(self) -> None:
         """Abort long-running requests, such as WebSockets, if their key has been revoked."""

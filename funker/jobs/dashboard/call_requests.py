@@ -8,7 +8,7 @@ from typing import Any
 
 from pydantic import Field
 
-from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
+from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import (
@@ -34,7 +34,7 @@ class Calls(DashboardRequest):
     after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
     limit: int = Field(default=20, ge=1, le=200)
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         filters = self.model_dump(exclude={"function"})
         history_page = await context.history.find(
             HistoryQuery(**filters), function=self.function, grants=viewer.grants
@@ -71,7 +71,7 @@ class OneCall(DashboardRequest):
     do = "call"
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         deadline = time.monotonic() + STORED_S
         sample = None
         while True:

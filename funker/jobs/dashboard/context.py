@@ -82,7 +82,7 @@ class DashboardContext:
         return result
 
 
-class Asker(NamedTuple):
+class Viewer(NamedTuple):
     """The caller's key: its name, and the patterns of the functions that it may call."""
 
     name: str
@@ -95,6 +95,6 @@ class Asker(NamedTuple):
 
 
 class DashboardRequest(Request):
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError

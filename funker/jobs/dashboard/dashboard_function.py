@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from funker.jobs.api.responses import accepts_gzip, as_result, json_response
 from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
-from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
+from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
 from funker.jobs.dashboard.status_requests import Function, Functions, Me
 from funker.jobs.dashboard.tool_requests import Tools
@@ -30,7 +30,7 @@ async def handle(context: DashboardContext, call: Call) -> object:
     """Handle a call of `funker.page`. Raises `FunkerError`."""
     request_class, fields = read_request(call, REQUESTS)
     grants = await context.history.grants(call.caller)
-    viewer = Asker(call.caller, tuple(grants), accepts_gzip(call))
+    viewer = Viewer(call.caller, tuple(grants), accepts_gzip(call))
     try:
         result = await request_class(**fields).handle(context, viewer)
     except NoSuchCall as error:

@@ -111,7 +111,7 @@ class FunctionStates:
         self._store_works = store_works
         self._baselines = baselines
         self._router = router
-        self._asking = asyncio.Lock()
+        self._refresh_lock = asyncio.Lock()
         self._last = States()
         self._dead: Mapping[str, int] = {}
         self._awaiting: Mapping[str, int] = {}
@@ -123,12 +123,12 @@ class FunctionStates:
 
         Raises a `CallError` if the router is unavailable.
         """
-        async with self._asking:
+        async with self._refresh_lock:
             if is_new or time.time() >= self._last.at + FRESH_S:
-                self._last = await self._ask(is_whole=is_new)
+                self._last = await self._build_snapshot(is_whole=is_new)
             return self._last
 
-    async def _ask(self, *, is_whole: bool) -> States:
+    async def _build_snapshot(self, *, is_whole: bool) -> States:
         """Build a snapshot. `compare_all` lifts the time budget, so no slow function is missed."""
         now = time.time()
         status = RouterStatus.from_json(await self._router.query("status"))

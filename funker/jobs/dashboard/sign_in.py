@@ -6,7 +6,7 @@ from pydantic import Field
 
 from funker.jobs.api.responses import json_response
 from funker.jobs.dashboard import sign_in_codes
-from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
+from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.protocol.errors import (
     Unauthorized,
 )
@@ -29,7 +29,7 @@ class Invite(DashboardRequest):
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if self.token.startswith(FOR_APP):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         code = await context.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
@@ -45,7 +45,7 @@ class InviteToApp(DashboardRequest):
     #: The code's lifetime in seconds.
     lasts: float = Field(gt=0, le=30 * 86_400)
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if viewer.name not in ("", CONTROL):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         secret = FOR_APP + self.credential

@@ -10,7 +10,7 @@ from pydantic import Field
 
 from funker.admin import fleet_api
 from funker.jobs.api.responses import as_result
-from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
+from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.dashboard.overview import FRESH_S, Sees
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.errors import (
@@ -33,7 +33,7 @@ class Me(DashboardRequest):
 
     do = "me"
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         is_admin = viewer.sees(FLEET)
         info = await context.fleet(fleet_api.info())
         return {
@@ -55,7 +55,7 @@ class Functions(DashboardRequest):
     #: Bypass the cached snapshot, which can be 2 seconds old. Dashboards don't need this.
     new: bool = False
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         snapshot = await context.states.read(is_new=self.new)
         can_see = viewer.sees
         key = (snapshot.at, viewer.grants, viewer.gzip)
@@ -86,7 +86,7 @@ class Function(DashboardRequest):
     name: str
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         snapshot = await context.states.read()
         can_see = viewer.sees
         name = self.name
@@ -129,7 +129,7 @@ class Function(DashboardRequest):
             details["settings"] = _settings(info) if info else None
         return details
 
-    async def _first(self, context: DashboardContext, viewer: Asker, **filters: Any) -> str | None:
+    async def _first(self, context: DashboardContext, viewer: Viewer, **filters: Any) -> str | None:
         query = HistoryQuery(limit=1, **filters)
         history_page = await context.history.find(query, function=self.name, grants=viewer.grants)
         return history_page["calls"][0]["id"] if history_page["calls"] else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.admin import fleet_api
-from funker.jobs.dashboard.context import Asker, DashboardContext, DashboardRequest
+from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.protocol.errors import (
     RouterUnavailable,
 )
@@ -19,7 +19,7 @@ class Tools(DashboardRequest):
     do = "tools"
     new: bool = False
 
-    async def handle(self, context: DashboardContext, viewer: Asker) -> object:
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if (functions := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."

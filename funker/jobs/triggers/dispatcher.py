@@ -57,7 +57,7 @@ class TriggeredJobs:
         #: The environments, which give their functions environment-specific names.
         self.environments = Environments()
         # When the last status query to the router started, and the task that runs it.
-        self._asked_at = -math.inf
+        self._queried_at = -math.inf
         self._query_task: asyncio.Task[None]
         self._has_functions = asyncio.Event()
         self._changed = asyncio.Event()
@@ -169,13 +169,13 @@ class TriggeredJobs:
 
     async def _refresh(self) -> None:
         """Query the router for new functions, because the long poll's updates are rate-limited."""
-        if time.monotonic() >= self._asked_at + FRESH_S:
-            self._asked_at = time.monotonic()
-            self._query_task = asyncio.create_task(self._ask())
+        if time.monotonic() >= self._queried_at + FRESH_S:
+            self._queried_at = time.monotonic()
+            self._query_task = asyncio.create_task(self._query_status())
         await asyncio.shield(self._query_task)
         await self._has_functions.wait()
 
-    async def _ask(self) -> None:
+    async def _query_status(self) -> None:
         with contextlib.suppress(CallError):  # without a router, keep using the last status
             await self._update(RouterStatus.from_json(await self._router.query("status")))
 

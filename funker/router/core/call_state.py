@@ -98,7 +98,7 @@ KEPT_BODY = 4096
 
 #: The allowed transitions, as in the module docstring.
 NEXT: Mapping[Phase, frozenset[Phase]] = {
-    Phase.RECOVERING: frozenset({Phase.QUEUED, Phase.ASKED, Phase.RUNNING, Phase.RETRYING}),
+    Phase.RECOVERING: frozenset({Phase.QUEUED, Phase.QUERIED, Phase.RUNNING, Phase.RETRYING}),
     Phase.QUEUED: frozenset({Phase.SENT, Phase.RETRYING, Phase.RECOVERING, Phase.RUNNING}),
     Phase.RETRYING: frozenset({Phase.QUEUED, Phase.RECOVERING, Phase.RUNNING}),
     Phase.SENT: frozenset(
@@ -107,11 +107,11 @@ NEXT: Mapping[Phase, frozenset[Phase]] = {
             Phase.COMPLETED,
             Phase.QUEUED,
             Phase.RETRYING,
-            Phase.ASKED,
+            Phase.QUERIED,
             Phase.RECOVERING,
         }
     ),
-    Phase.ASKED: frozenset(
+    Phase.QUERIED: frozenset(
         {Phase.RUNNING, Phase.COMPLETED, Phase.QUEUED, Phase.RETRYING, Phase.RECOVERING}
     ),
     Phase.RUNNING: frozenset({Phase.COMPLETED, Phase.RETRYING}),
@@ -206,7 +206,7 @@ class CallStates:
         elif holder is not None and self._may_have(call, holder):
             self._add(call)
             self._claim(call, holder)
-            self._ask_for_outcome(call, now)
+            self._query_outcome(call, now)
         else:
             self._locate(call, message, now)
 
@@ -227,8 +227,8 @@ class CallStates:
             self.actions.append(Send(peer, _replica_lost(call, "the result is lost")))
         elif call.replica is not None:
             if resend.routers.keys() - {self._epoch}:
-                call.asked_elsewhere = resend
-            self._ask_for_outcome(call, now)
+                call.deferred_resend = resend
+            self._query_outcome(call, now)
         elif resend.resend:
             # Another router may have dispatched the call in the meantime.
             self._locate(call, resend, now)
@@ -408,8 +408,8 @@ class CallStates:
         If another router may have dispatched the call in the meantime, start recovery instead.
         """
         self.actions.append(LogDispatch(call.id, NOT_DISPATCHED.peer))
-        resend = call.asked_elsewhere
-        call.asked_elsewhere = None
+        resend = call.deferred_resend
+        call.deferred_resend = None
         if (
             resend is not None
             and self._recovery.find_dispatch(call.id, resend, now) != NOT_DISPATCHED
@@ -493,7 +493,7 @@ class CallStates:
         if call.replica != peer:
             self._count_unauthorized(peer, call)
             return
-        if call.phase in (Phase.SENT, Phase.ASKED):
+        if call.phase in (Phase.SENT, Phase.QUERIED):
             enter(call, Phase.RUNNING)
             call.started_at = now
         if call.size > KEPT_BODY and not self._replicas.may_run_twice(call.message, call.function):
@@ -537,9 +537,9 @@ class CallStates:
         replica = self._replicas.get(peer)
         # A replica responds to the dispatch before it responds to any query about the call.
         is_refused = call is not None and call.replica == peer and call.phase is Phase.SENT
-        if call is not None and peer in call.questions and not is_refused:
-            pending, queried_at = call.questions[peer]
-            call.questions = {**call.questions, peer: (pending - 1, queried_at)}
+        if call is not None and peer in call.pending_queries and not is_refused:
+            pending, queried_at = call.pending_queries[peer]
+            call.pending_queries = {**call.pending_queries, peer: (pending - 1, queried_at)}
         if call is None or call.replica != peer:
             if replica is not None:
                 # The router has already finished the call and freed the slot.
@@ -673,7 +673,7 @@ class CallStates:
             self._requeue(call, now)
 
     def on_not_taken(self, call: OpenCall, now: float) -> None:
-        if call.phase in (Phase.SENT, Phase.ASKED):
+        if call.phase in (Phase.SENT, Phase.QUERIED):
             self._requeue(call, now)
         else:
             self.on_replica_lost(call, now)
@@ -749,10 +749,10 @@ class CallStates:
 
     def _adopt(self, call: OpenCall, replica: Replica, now: float) -> None:
         """Treat the call as dispatched to this replica, and query its outcome."""
-        enter(call, Phase.ASKED if self._recovery.is_proof(call, now) else Phase.RUNNING)
+        enter(call, Phase.QUERIED if self._recovery.is_proof(call, now) else Phase.RUNNING)
         self._assign(call, replica)
         self._replicas.run_in_slot(replica, call.id)
-        self._ask_for_outcome(call, now)
+        self._query_outcome(call, now)
 
     def _claim_from_other_router(self, call: OpenCall, replica: Replica) -> None:
         """Assign the call to this replica if another router may have dispatched it there."""
@@ -784,12 +784,12 @@ class CallStates:
         call.sent_at = call.started_at = None
         self._deadlines.set(call.id, call.deadline)
 
-    def _ask_for_outcome(self, call: OpenCall, now: float) -> None:
+    def _query_outcome(self, call: OpenCall, now: float) -> None:
         """Query the replica for the outcome. It responds with BUSY if it doesn't hold the call."""
         assert call.replica is not None
         replica = self._replicas.row(call.replica)
-        pending, _ = call.questions.get(call.replica, (0, now))
-        call.questions = {**call.questions, call.replica: (pending + 1, now)}
+        pending, _ = call.pending_queries.get(call.replica, (0, now))
+        call.pending_queries = {**call.pending_queries, call.replica: (pending + 1, now)}
         query = call.message.replace(
             function=replica.function,
             session=replica.ready.session,
@@ -840,12 +840,12 @@ class CallStates:
                 replica.calls[id] = call
             else:
                 self._claim(call, replica)
-            self._ask_for_outcome(call, now)
+            self._query_outcome(call, now)
         elif call.replica == replica.peer:
             replica.calls[id] = call
             if call.phase is not Phase.COMPLETED:
                 self._replicas.add_running(replica, id)
-            self._ask_for_outcome(call, now)
+            self._query_outcome(call, now)
 
     def _on_not_held(
         self, call: OpenCall, replica: Replica, now: float, *, reconnected: bool
@@ -858,22 +858,24 @@ class CallStates:
             call.replica = None
             self._report_stream_lost(call)
             return
-        if call.phase is Phase.ASKED and call.sent_at is None:
+        if call.phase is Phase.QUERIED and call.sent_at is None:
             # Another router dispatched the call, and may have made the replica discard it.
             # `on_joined` reads the dispatch log again.
             self._begin_recovery(call, now)
             self._recovery.wait_for(replica.peer, call.id)
             return
         if call.phase is Phase.SENT:
-            enter(call, Phase.ASKED)
+            enter(call, Phase.QUERIED)
         replica.calls[call.id] = call
         self._replicas.run_in_slot(replica, call.id)
         if reconnected:
             others = {
-                peer: pending for peer, pending in call.questions.items() if peer != replica.peer
+                peer: pending
+                for peer, pending in call.pending_queries.items()
+                if peer != replica.peer
             }
-            call.questions = others
-        self._ask_for_outcome(call, now)
+            call.pending_queries = others
+        self._query_outcome(call, now)
 
     def _keep_orphan(self, id: str, replica: Replica, now: float) -> None:
         """Track a call that only the replica has reported, until its caller resends it."""
@@ -952,7 +954,7 @@ class CallStates:
             replica.calls.pop(call.id, None)
             if replica.running:
                 self._replicas.remove_running(replica, call.id)
-            if call.phase is Phase.ASKED:
+            if call.phase is Phase.QUERIED:
                 self._replicas.free_slot(replica)  # the call may never have arrived
             if replica.draining and not replica.calls:
                 self._replicas.forget(call.replica)

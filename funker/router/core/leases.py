@@ -82,7 +82,7 @@ class Leases:
         )  # fmt: skip
 
 
-def ask_back(replica: Replica) -> Iterator[Action]:
+def recall_leases(replica: Replica) -> Iterator[Action]:
     """Request that gateways release their leases on a draining replica."""
     for call in replica.calls.values():
         if call.message.visit:

@@ -27,10 +27,10 @@ WAIT_S = 60.0
 #: How long a topic without pending queries is kept.
 FORGET_S = 10.0
 #: Maximum number of pending long polls. Further queries get an immediate reply.
-QUESTIONS = 10_000
+MAX_PENDING_POLLS = 10_000
 
 
-class Question(NamedTuple):
+class PendingQuery(NamedTuple):
     peer: bytes
     query: Query
     #: When to reply even if nothing has changed.
@@ -38,19 +38,19 @@ class Question(NamedTuple):
 
 
 class _Topic:
-    __slots__ = ("questions", "replied_at", "version")
+    __slots__ = ("pending", "replied_at", "version")
 
     def __init__(self, version: int) -> None:
         self.version = version
         self.replied_at = float("-inf")
-        self.questions: list[Question] = []
+        self.pending: list[PendingQuery] = []
 
     def due_at(self) -> float:
-        if not self.questions:
+        if not self.pending:
             return self.replied_at + FORGET_S
-        if any(poll.query.seen != self.version for poll in self.questions):
+        if any(poll.query.seen != self.version for poll in self.pending):
             return self.replied_at + PAUSE_S
-        return min(poll.until for poll in self.questions)
+        return min(poll.until for poll in self.pending)
 
 
 class LongPolls:
@@ -64,15 +64,15 @@ class LongPolls:
         #: When to call `pop_ready` next.
         self.due_at = float("inf")
 
-    def ask(self, peer: bytes, query: Query, now: float) -> bool:
+    def hold(self, peer: bytes, query: Query, now: float) -> bool:
         """Hold the query for `pop_ready`. Return False if it needs an immediate reply instead."""
-        if not query.wait_ms or query.what not in TOPICS or self._waiting >= QUESTIONS:
+        if not query.wait_ms or query.what not in TOPICS or self._waiting >= MAX_PENDING_POLLS:
             return False
         key = (query.what, query.function)
         if (topic := self._topics.get(key)) is None:
             topic = self._topics[key] = _Topic(next(self._versions))
         deadline = now + min(query.wait_ms / 1000, WAIT_S)
-        topic.questions.append(Question(peer, query, deadline))
+        topic.pending.append(PendingQuery(peer, query, deadline))
         self._waiting += 1
         self.due_at = min(self.due_at, topic.due_at())
         return True
@@ -86,20 +86,20 @@ class LongPolls:
                 topic.version = next(self._versions)
                 self.due_at = min(self.due_at, topic.due_at())
 
-    def pop_ready(self, now: float) -> list[tuple[Question, int]]:
+    def pop_ready(self, now: float) -> list[tuple[PendingQuery, int]]:
         """Remove and return the queries that are due for a reply, each with the reply's version."""
         ready = []
         for key, topic in list(self._topics.items()):
             may_reply = now >= topic.replied_at + PAUSE_S
             waiting = []
-            for poll in topic.questions:
+            for poll in topic.pending:
                 has_changed = poll.query.seen != topic.version
                 if poll.until <= now or (has_changed and may_reply):
                     ready.append((poll, topic.version))
                 else:
                     waiting.append(poll)
-            if len(waiting) < len(topic.questions):
-                topic.questions = waiting
+            if len(waiting) < len(topic.pending):
+                topic.pending = waiting
                 topic.replied_at = now
             elif not waiting and now >= topic.replied_at + FORGET_S:
                 del self._topics[key]

@@ -38,7 +38,7 @@ from funker.router.core.fast_codec import json_text, pong
 from funker.router.core.functions.access import Access
 from funker.router.core.functions.catalogue import Catalogue, Names
 from funker.router.core.functions.function_lookup import FunctionLookup
-from funker.router.core.leases import Leases, ask_back
+from funker.router.core.leases import Leases, recall_leases
 from funker.router.core.long_polls import LongPolls
 from funker.router.core.recovery import Recovery
 from funker.router.core.scheduling.scheduler import Scheduler
@@ -210,7 +210,7 @@ class Router:
         call = self._open.get(id)
         if call is None:
             return None
-        phase = Phase.SENT if call.phase is Phase.ASKED else call.phase
+        phase = Phase.SENT if call.phase is Phase.QUERIED else call.phase
         return CallRecord(id, call.function, phase.value)
 
     # Messages
@@ -322,7 +322,7 @@ class Router:
                 del replica.calls[id]
                 self._replicas.remove_running(replica, id)
                 self._calls.on_not_taken(call, now)
-        self._calls.actions += ask_back(replica)
+        self._calls.actions += recall_leases(replica)
         if not bye.held:
             self._replicas.forget(peer)
 
@@ -419,7 +419,7 @@ class Router:
                 self._on_lost(replica.peer, now, kept=set())
                 self._calls.fail_unloadable(replica.pool, now)
                 continue
-            if replica.is_to_be_asked(now):
+            if replica.is_ping_due(now):
                 self._say(replica.peer, Ping(number=0))
             if not replica.is_suspect(now) and self._replicas.make_available(replica):
                 self._calls.hand_out(replica.pool, now)
@@ -439,7 +439,7 @@ class Router:
                     holder = self._replicas.get(call.replica) if call.replica else None
                     if holder is not None and holder.is_suspect(now):
                         self._calls.abandon(call, now)
-            elif caller.calls and caller.is_to_be_asked(now):
+            elif caller.calls and caller.is_ping_due(now):
                 self._say(caller.peer, Ping(number=0))
         self._calls.end_hopeless(now)
         if self._names.is_overdue(now):

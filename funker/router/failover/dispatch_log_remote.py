@@ -69,7 +69,7 @@ class RemoteLogFetcher:
                 self._wanted = set()
             for epoch in epochs:
                 try:
-                    remote_log = self._ask(context, epoch)
+                    remote_log = self._fetch_log(context, epoch)
                 except (zmq.ZMQError, struct.error) as error:  # out of descriptors, for example
                     log.error("can't fetch the dispatch log of router %s: %s", epoch, error)
                     continue
@@ -81,7 +81,7 @@ class RemoteLogFetcher:
                             del self._logs[next(iter(self._logs))]
             time.sleep(PAUSE_S)
 
-    def _ask(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteLog | None:
+    def _fetch_log(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteLog | None:
         """Fetch a router's log. Return None if no reachable anchor has it."""
         requested_at = time.monotonic()
         query = Query(number=0, what=DISPATCH_LOG_QUERY, id=epoch)

@@ -106,7 +106,7 @@ class OtherRouters:
                 continue
             if address not in self._links:
                 self._links[address] = _ControlLink(self._context, address, self._keys)
-            body = self._links[address].ask(STANDING)
+            body = self._links[address].query(STANDING)
             ports[address] = ControlPort.LISTENS if body is None else ControlPort.RESPONDING
             if body is not None:
                 active_routers.append(_serving_router(**json.loads(body)))
@@ -114,7 +114,7 @@ class OtherRouters:
 
     def catalogue(self, address: str) -> bytes:
         """Request the router's last catalogue. Return the reply to an earlier request, if any."""
-        return self._links[address].ask(CATALOGUE) or b""
+        return self._links[address].query(CATALOGUE) or b""
 
 
 class _ControlLink:
@@ -127,22 +127,22 @@ class _ControlLink:
         self, context: zmq.Context[zmq.Socket[bytes]], address: str, keys: RouterKeys | None
     ) -> None:
         # When each pending query was sent.
-        self._asked_at: dict[str, float] = {}
+        self._sent_at: dict[str, float] = {}
         self._replies: dict[str, bytes] = {}
         self._socket = context.socket(zmq.DEALER)
         secure(self._socket, keys.as_client if keys else None)
         self._socket.connect(f"tcp://{address}:{CONTROL_PORT}")
 
-    def ask(self, what: str) -> bytes | None:
+    def query(self, what: str) -> bytes | None:
         """Send the query unless it is pending. Return a reply that has arrived since, if any."""
         for message in incoming(self._socket):
-            if isinstance(message, Reply) and message.number < len(_QUESTIONS):
-                self._asked_at.pop(_QUESTIONS[message.number], None)
-                self._replies[_QUESTIONS[message.number]] = message.body or b""
+            if isinstance(message, Reply) and message.number < len(_QUERIES):
+                self._sent_at.pop(_QUERIES[message.number], None)
+                self._replies[_QUERIES[message.number]] = message.body or b""
         now = time.monotonic()
-        if now >= self._asked_at.get(what, float("-inf")) + _REPEAT_S:
-            self._asked_at[what] = now
-            self._socket.send_multipart(encode(Query(number=_QUESTIONS.index(what), what=what)))
+        if now >= self._sent_at.get(what, float("-inf")) + _REPEAT_S:
+            self._sent_at[what] = now
+            self._socket.send_multipart(encode(Query(number=_QUERIES.index(what), what=what)))
         return self._replies.pop(what, None)
 
     def close(self) -> None:
@@ -150,7 +150,7 @@ class _ControlLink:
 
 
 #: The supported queries. A query's index is its `number` on the wire.
-_QUESTIONS = (STANDING, CATALOGUE)
+_QUERIES = (STANDING, CATALOGUE)
 
 
 def _serving_router(epoch: str, told_s: float | None) -> ServingRouter:

@@ -332,7 +332,7 @@ class Replica:
             if run.outcome is None and run.started_at is not None:
                 self._send(peer, self._identity.accept(run.call.id))
                 if run.body is not None and not run.body.is_whole:
-                    self._ask_for_body(run, again=True)
+                    self._request_body(run, again=True)
             self._repeat_messages(run)
             return
         verdict = self._ledger.judge(
@@ -399,7 +399,7 @@ class Replica:
             run.body = Inflow()
             run.window_end = WINDOW
             run.record_chunk(now)
-            self._ask_for_body(run)
+            self._request_body(run)
         self._schedule(run)
 
     def _on_loaded(self, slot: Slot, loaded: Loaded, now: float) -> None:
@@ -464,7 +464,7 @@ class Replica:
             return  # beyond the flow control window
         if (data := run.body.take(chunk)) is None:
             if run.body.is_new_gap():
-                self._ask_for_body(run, again=True)
+                self._request_body(run, again=True)
         elif data or chunk.last:
             run.record_chunk(now)
             self._actions.append(GiveBody(data, chunk.last, run.slot.number))
@@ -477,10 +477,10 @@ class Replica:
 
         if size + WINDOW // 2 > run.window_end:
             run.window_end = size + WINDOW
-            self._ask_for_body(run)
+            self._request_body(run)
         run.record_chunk(now)
 
-    def _ask_for_body(self, run: Run, *, again: bool = False) -> None:
+    def _request_body(self, run: Run, *, again: bool = False) -> None:
         assert run.body is not None
         more = More(id=run.call.id, seen=run.body.seen, room=run.window_end, again=again)
         self._send(run.caller, more)
@@ -700,7 +700,7 @@ class Replica:
         if self._router.is_silent(now):
             self._router.gave_up()
             self._actions.append(Reconnect())
-        elif self._router.is_to_be_asked(now):
+        elif self._router.is_ping_due(now):
             self._send(ROUTER, self._router.ping(now))
 
     def _on_time_of(self, run: Run, now: float) -> None:
@@ -720,7 +720,7 @@ class Replica:
             self._send(ROUTER, self._identity.accept(run.call.id))
         if run.is_undecided and now >= run.remind_at:
             run.remind_at = now + HOLD_S
-            self._ask_for_body(run, again=True)
+            self._request_body(run, again=True)
         if run.verdict is not None and run.outcome is None and now >= run.verdict_by:
             self._finish(run, run.verdict, now)
         if run.outcome is not None and (gone or now >= run.hold_until):

@@ -16,7 +16,7 @@ import pytest
 
 import funker
 from funker.backends.local.control_plane.controller_process import controller_processes
-from funker.client.jobs import ask_jobs
+from funker.client.jobs import send_jobs_request
 from funker.jobs.queue.store import NewJob, Store
 from tests.integration.jobs.test_jobs import PATIENCE, kill_jobs, place, runs
 from tests.integration.local.conftest import Machine
@@ -115,7 +115,7 @@ def test_submitting_waits_while_the_database_is_read_only(up: Machine, place: Pa
     with read_only(up.state.jobs):
         kill_jobs(up)
         with pytest.raises(funker.CallError) as refused:
-            ask_jobs({"do": "submit", "function": "note", "value": {"n": 2}}, deadline=3)
+            send_jobs_request({"do": "submit", "function": "note", "value": {"n": 2}}, deadline=3)
         assert refused.value.code in ("deadline_exceeded", "router_unavailable", "queue_full")
         assert up.call("note", place=str(place), n=4) == 4
 

@@ -124,7 +124,7 @@ class Machine:
         until(is_free, "a free replica")
 
     def status(self) -> dict[str, Any]:
-        return agent_api.ask(self.state, "status")
+        return agent_api.send_request(self.state, "status")
 
     def replicas(self, name: str = "add") -> list[dict[str, Any]]:
         replicas: list[dict[str, Any]] = self.status()["functions"][name]["replicas"]

@@ -11,7 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from funker.client.call_encoding import decode_result
-from funker.client.jobs import question
+from funker.client.jobs import build_jobs_call
 from funker.jobs.queue.runner import MAX_BYTES
 from funker.spec import Triggers
 from tests.integration.jobs.test_store_faults import full_disk
@@ -97,8 +97,8 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
     with machine.backend.transport() as transport:
         for name in shut:
             fields = {"do": "submit", "function": name, "value": {"data": "x" * LARGE}}
-            decode_result(transport.run(question(fields)))
-        decode_result(transport.run(question({"do": "submit", "function": "add"})))
+            decode_result(transport.run(build_jobs_call(fields)))
+        decode_result(transport.run(build_jobs_call({"do": "submit", "function": "add"})))
     words = "Due jobs don't start, as 8 others run or wait"
     until(lambda: told.ls().count(words) == 2, "the words")
     assert f'function="add",kind="due",says="{words}"' in told.metrics()

@@ -23,10 +23,10 @@ def requests(monkeypatch):
         sent.append(json.loads(json.dumps(arguments[-1])))
         return {"id": JOB, "is_new": True, "kind": "wait", "job_state": "waiting"}
 
-    monkeypatch.setattr(group, "ask", ask)
-    monkeypatch.setattr(steps, "ask", ask)
+    monkeypatch.setattr(group, "send_request", ask)
+    monkeypatch.setattr(steps, "send_request", ask)
     monkeypatch.setattr(group, "_full_name", lambda _ctx, name, _router: name)
-    monkeypatch.setattr(jobs_client, "ask_jobs", ask)
+    monkeypatch.setattr(jobs_client, "send_jobs_request", ask)
     return sent
 
 

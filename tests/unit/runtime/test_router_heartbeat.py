@@ -8,7 +8,7 @@ import pytest
 
 from funker.protocol.call_ledger import Identity
 from funker.protocol.flow_control import WINDOW
-from funker.protocol.heartbeat import ACCEPT_S, ASKED_S, BYE_S, HOLD_S, SILENCE_S
+from funker.protocol.heartbeat import ACCEPT_S, BYE_S, HOLD_S, RESEND_WINDOW_S, SILENCE_S
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -446,9 +446,9 @@ def test_new_routers_learn_which_calls_a_leaving_replica_doesnt_have() -> None:
     life.hears(Pong(number=0, epoch="one", stamp=1))
     assert Exit(0) not in life.hears(Ack(id=SESSION))
     assert life.hears(Pong(number=0, epoch="one", stamp=2, known=False)) == [], "it has said BYE"
-    assert life.lives(ASKED_S / 2) == []
+    assert life.lives(RESEND_WINDOW_S / 2) == []
     life.sees(PeerDisconnected(ROUTER))
-    assert Exit(0) not in life.waits(2 * ASKED_S), "that router has died too soon"
+    assert Exit(0) not in life.waits(2 * RESEND_WINDOW_S), "that router has died too soon"
     life.sees(RouterConnected())
     leaving = ready(link=3).message.replace(free=0)
     assert Send(ROUTER, leaving) in life.hears(Pong(number=0, epoch="two", stamp=1))
@@ -462,7 +462,7 @@ def test_a_new_router_keeps_a_replica_from_leaving_for_a_few_seconds() -> None:
     life.sees(Terminate())
     life.sees(Died("was killed by SIGKILL", ""))
     assert Exit(0) not in life.hears(Ack(id=SESSION))
-    assert life.lives(ASKED_S) == [Exit(0)]
+    assert life.lives(RESEND_WINDOW_S) == [Exit(0)]
 
 
 @pytest.mark.parametrize(

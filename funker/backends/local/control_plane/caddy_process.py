@@ -26,13 +26,13 @@ class CaddyProcess(ServingProcess):
     """Caddy, which runs only while the gateway has an address."""
 
     def __init__(
-        self, state: StateDirectory, environment: Mapping[str, str], questions: str
+        self, state: StateDirectory, environment: Mapping[str, str], query_address: str
     ) -> None:
         """`query_address` is where the gateway serves Caddy's on-demand TLS queries."""
         data_directory = str(state.root / "caddy")
         variables = {
             "FUNKER_CADDY_KEY_FILE": str(state.caddy_key),
-            "FUNKER_CADDY_QUESTIONS": questions,
+            "FUNKER_CADDY_QUESTIONS": query_address,
             "XDG_CONFIG_HOME": data_directory,
             "XDG_DATA_HOME": data_directory,
         }

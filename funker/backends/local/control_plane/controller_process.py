@@ -198,11 +198,11 @@ class GatewayProcess(ServingProcess):
         #: Why the last `listen` failed.
         self.refused = ""
         self._socket: socket.socket | None = None
-        self._questions: socket.socket | None = None
+        self._caddy_query_socket: socket.socket | None = None
 
     def open_caddy_query_socket(self) -> str:
         """Open the socket for Caddy's on-demand TLS queries to the gateway. Return its address."""
-        listener = self._questions = socket.create_server(("127.0.0.1", 0))
+        listener = self._caddy_query_socket = socket.create_server(("127.0.0.1", 0))
         variables = {
             "FUNKER_CADDY_KEY_FILE": str(self._state.caddy_key),
             "FUNKER_CADDY_QUESTIONS": f"fd:{listener.fileno()}",
@@ -236,7 +236,7 @@ class GatewayProcess(ServingProcess):
         if listener is not None:
             self.address = address
             self._socket = listener
-            sockets = filter(None, (listener, self._questions))
+            sockets = filter(None, (listener, self._caddy_query_socket))
             self._given = tuple(sock.fileno() for sock in sockets)
             self._environment = {**self._environment, "FUNKER_HTTP": f"fd:{listener.fileno()}"}
             self.due = 0.0

@@ -90,7 +90,7 @@ def up(
         if any(state.run.glob(f"{GATEWAY}*")):
             port_timeout_s = _PORT_S
         _start(state, new_options.environment(environ), parent)
-        status = agent_api.ask(state, "status")
+        status = agent_api.send_request(state, "status")
         changes.append(f"started the local controller (process {status['pid']}) for {state.root}")
     wait_for_router(state, timeout_s=_ROUTER_S)
     if options is None:
@@ -107,7 +107,7 @@ def up(
 def running(state: StateDirectory) -> agent_api.Status | None:
     """Return the agent's status, or None if no agent runs."""
     try:
-        return agent_api.ask(state, "status")
+        return agent_api.send_request(state, "status")
     except NoController:
         return None
 
@@ -126,7 +126,7 @@ def _end_agent(state: StateDirectory, pid: int, signum: signal.Signals) -> str:
 def require_current(function: str, environ: Mapping[str, str]) -> None:
     """Raise `ControllerFailed` if the controller's runtime is from another release."""
     with contextlib.suppress(NoController):  # the next controller has the current runtime
-        status = agent_api.ask(StateDirectory.of(environ), "status")
+        status = agent_api.send_request(StateDirectory.of(environ), "status")
         if status["version"] != current_version():
             raise ControllerFailed(
                 f"{function} uses the local controller's runtime, which is from another release",
@@ -142,9 +142,9 @@ def _listen(
     Raises `ControllerFailed` if the address was given explicitly and is in use. Functions then keep
     their URLs.
     """
-    previous_address = agent_api.ask(state, "status")["http"]["address"]
+    previous_address = agent_api.send_request(state, "status")["http"]["address"]
     address = options.address
-    problem = _ask_to_listen(state, address, timeout_s=timeout_s)
+    problem = _request_listen(state, address, timeout_s=timeout_s)
     if not problem:
         saved_settings.write(state, replace(options, http=address or OFF))
         if address == previous_address:
@@ -154,8 +154,8 @@ def _listen(
         return [f"functions have URLs: http://{address}/function/NAME"]
     saved_settings.write(state, replace(options, http=old_options.http))
     if not previous_address and old_options.http and old_options.address != address:
-        _ask_to_listen(state, old_options.address, timeout_s=timeout_s)
-    current_address = agent_api.ask(state, "status")["http"]["address"]
+        _request_listen(state, old_options.address, timeout_s=timeout_s)
+    current_address = agent_api.send_request(state, "status")["http"]["address"]
     url_status = (
         f"functions stay at http://{current_address}"
         if current_address
@@ -167,13 +167,13 @@ def _listen(
     raise ControllerFailed(f"{url_status}: {address}: {problem}", hint=f"{suggestion}.")
 
 
-def _ask_to_listen(state: StateDirectory, address: str, *, timeout_s: float) -> str:
+def _request_listen(state: StateDirectory, address: str, *, timeout_s: float) -> str:
     """Tell the gateway to listen at `address`. Return the error, or an empty string on success.
 
     Retries for `timeout_s`, because the previous controller's gateway may still hold the port.
     """
     deadline = time.monotonic() + timeout_s
-    while problem := agent_api.ask(state, "http", address=address)["http"]["refused"]:
+    while problem := agent_api.send_request(state, "http", address=address)["http"]["refused"]:
         if time.monotonic() > deadline:
             return str(problem)
         time.sleep(_POLL_S)
@@ -184,7 +184,7 @@ def _wait_for_https(state: StateDirectory) -> int:
     """Wait until Caddy accepts connections, and return its port. Raises `ControllerFailed`."""
     deadline = time.monotonic() + _CADDY_S
     while True:
-        status = agent_api.ask(state, "status")
+        status = agent_api.send_request(state, "status")
         port = status["https"]["port"]
         if not status["http"]["address"]:
             raise ControllerFailed(
@@ -238,9 +238,9 @@ def down(state: StateDirectory) -> list[str]:
 def hurry(state: StateDirectory) -> None:
     """Start the agent's shutdown, so that a following `down` kills the replicas immediately."""
     with contextlib.suppress(NoController, ProcessLookupError):
-        status = agent_api.ask(state, "status")
+        status = agent_api.send_request(state, "status")
         os.kill(status["pid"], signal.SIGTERM)
-        while not agent_api.ask(state, "status")["leaving"]:
+        while not agent_api.send_request(state, "status")["leaving"]:
             time.sleep(_POLL_S)
 
 
@@ -293,7 +293,7 @@ def _other_is_up(state: StateDirectory) -> bool:
     """Whether a concurrent `up` has started an agent. Waits for that agent's first response."""
     while True:
         with contextlib.suppress(NoController):
-            agent_api.ask(state, "status")
+            agent_api.send_request(state, "status")
             return True
         try:
             state.hold().close()

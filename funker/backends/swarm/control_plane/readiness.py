@@ -17,7 +17,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted, variables_of
 from funker.backends.swarm.services.tasks import POLL, Task, TaskWatch, error_of, state_of
-from funker.client.jobs import question
+from funker.client.jobs import build_jobs_call
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import ROUTER_PORT
@@ -29,7 +29,7 @@ from funker.protocol.status import RouterStatus
 _READY_TIMEOUT_S = 60.0
 #: Status queries sent through one relay. Starting a relay for each would take CPU time from the
 #: components that are starting.
-_QUESTIONS = 10
+_QUERIES_PER_RELAY = 10
 #: Number of failed tasks of one component at which the controller has failed.
 MAX_ENDS = 3
 #: Log lines of a component that are included in an error.
@@ -106,10 +106,10 @@ def works(engine: Engine, service: Service, *, since: float) -> bool:
     """Whether a component is functional. `since` is when its new replicas were up (monotonic)."""
     match components.component_of(service):
         case "router":
-            return _router_status(engine, questions=1) is not None
+            return _router_status(engine, max_queries=1) is not None
         case "reconciler":
             elapsed = time.monotonic() - since
-            status = _router_status(engine, questions=1)
+            status = _router_status(engine, max_queries=1)
             age = status.snapshot_age_s if status else None
             return age is not None and age < elapsed
         case "jobs":
@@ -151,7 +151,7 @@ def job_service_responds(engine: Engine, timeout_s: float) -> bool:
             contextlib.suppress(FunkerError),
             contextlib.closing(open_controller(engine)) as controller,
         ):
-            request = question(jobs_admin_api.ls(limit=1), deadline=remaining)
+            request = build_jobs_call(jobs_admin_api.ls(limit=1), deadline=remaining)
             if isinstance(controller.run(request), Result):
                 return True
         time.sleep(POLL)
@@ -165,11 +165,11 @@ def silent_jobs(engine: Engine) -> ControllerFailed:
     )
 
 
-def _router_status(engine: Engine, *, questions: int = _QUESTIONS) -> RouterStatus | None:
+def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> RouterStatus | None:
     """Return the router's status, preferably once the reconciler has reported. None if down."""
     try:
         with contextlib.closing(open_controller(engine)) as controller:
-            for _ in range(questions):
+            for _ in range(max_queries):
                 status = RouterStatus.from_json(controller.query("status"))
                 if status.snapshot_age_s is not None:
                     break

@@ -19,10 +19,10 @@ from funker.backends.errors import NoController
 from funker.client.transport.base import BlockingTransport
 from funker.client.transport.direct_call import time_budget_s
 from funker.client.transport.router_session import (
-    Asked,
     BodyRead,
-    CancelAsked,
+    CancelRequested,
     Event,
+    QuerySubmitted,
     ResultRead,
     Submitted,
 )
@@ -88,13 +88,13 @@ class RelayClient(BlockingTransport):
         assert isinstance(outcome, Pong)
         return outcome
 
-    def ask(self, query: Query) -> Reply:
+    def send_query(self, query: Query) -> Reply:
         """Send a query to the router, and return its reply.
 
         Raises `NoController` if the relay can't reach a router, or `RouterUnavailable` if the relay
         itself is lost.
         """
-        reply = super().ask(query)
+        reply = super().send_query(query)
         if reply.error:
             hint = "`funker up` starts the controller."
             raise NoController(f"no router responds: {reply.error}", hint=hint)
@@ -115,7 +115,7 @@ class RelayClient(BlockingTransport):
         match event:
             case Submitted(call) if not call.upload or call.firm:
                 return time_budget_s(call) + _OUTCOME_GRACE_S
-            case Asked(query):
+            case QuerySubmitted(query):
                 return _REPLY_TIMEOUT_S + query.wait_ms / 1000
             case Ping():
                 return _REPLY_TIMEOUT_S
@@ -125,13 +125,13 @@ class RelayClient(BlockingTransport):
         match event:
             case Submitted(call):
                 self._send(call.id, call)
-            case CancelAsked(id):
+            case CancelRequested(id):
                 self._send(id, Cancel(id=id))
             case BodyRead(id, data, last):
                 self._send(id, Part(id=id, last=last, body=data))
             case ResultRead(id, window):
                 self._send(id, More(id=id, room=window))
-            case Asked(query):
+            case QuerySubmitted(query):
                 self._send(query.number, query)
             case Ping(number=number):
                 self._send(number, event)

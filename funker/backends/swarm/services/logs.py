@@ -107,19 +107,19 @@ class _TaskNames:
 
     def replica(self, task: str) -> str:
         if task and task not in self._cache:
-            slot = self._ask(lambda: str(self._engine.api.inspect_task(task).get("Slot") or ""))
+            slot = self._look_up(lambda: str(self._engine.api.inspect_task(task).get("Slot") or ""))
             self._cache[task] = f"{self._name}.{slot}" if slot else self._name
         return self._cache.get(task, self._name)
 
     def node(self, node: str) -> str:
         if node and node not in self._cache:
-            hostname = self._ask(
+            hostname = self._look_up(
                 lambda: str(self._engine.api.inspect_node(node)["Description"]["Hostname"]),
             )
             self._cache[node] = hostname or node
         return self._cache.get(node, "")
 
-    def _ask(self, request: Callable[[], str]) -> str:
+    def _look_up(self, request: Callable[[], str]) -> str:
         try:
             return request()
         except docker.errors.NotFound:

@@ -150,7 +150,7 @@ def submit(
         at_once=concurrency_limit,
         debounce=debounce,
     )
-    output.data(render_one(ask(ctx, router, request), output_format, key="id"))
+    output.data(render_one(send_request(ctx, router, request), output_format, key="id"))
 
 
 def publish(
@@ -178,7 +178,7 @@ def publish(
     output_format = options.chosen(format, json, default=Format.TABLE)
     request_body = payload(arguments or [], data, content_type).at_once()
     event = described(type, request_body.body, {"datacontenttype": request_body.content_type})
-    (published,) = ask(ctx, router, jobs_api.publish([event], environment=environment))
+    (published,) = send_request(ctx, router, jobs_api.publish([event], environment=environment))
     created_jobs = [{"function": name, "id": id} for name, id in published["jobs"].items()]
     if not created_jobs:
         output.warn(f"no function subscribes to {type}")
@@ -220,9 +220,9 @@ def list_jobs(
 
     def fetch(function: str) -> Sequence[Mapping[str, Any]]:
         if schedules:
-            return ask(ctx, router, jobs_admin_api.schedules(function=function))
+            return send_request(ctx, router, jobs_admin_api.schedules(function=function))
         request = jobs_admin_api.ls(function=function, state=state, search=search, limit=limit)
-        return ask(ctx, router, request)
+        return send_request(ctx, router, request)
 
     rows = _of_function(ctx, router, name or "", fetch)
     columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
@@ -247,7 +247,7 @@ def run(
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
     output_format = options.chosen(format, json, default=Format.NAME)
     request = jobs_api.submit(_full_name(ctx, name, router), NOTHING.body, NOTHING.content_type)
-    output.data(render_one(ask(ctx, router, request), output_format, key="id"))
+    output.data(render_one(send_request(ctx, router, request), output_format, key="id"))
 
 
 @app.command()
@@ -260,7 +260,7 @@ def inspect(
 ) -> None:
     """Show all details of a job."""
     output_format = options.chosen(format, json, default=Format.JSON)
-    job = ask(ctx, router, jobs_admin_api.inspect(whole_id(ctx, router, id)))
+    job = send_request(ctx, router, jobs_admin_api.inspect(whole_id(ctx, router, id)))
     output.data(as_yaml(job) if output_format is Format.YAML else as_json(job))
 
 
@@ -282,7 +282,7 @@ def result(
 
     output_format = options.chosen(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
-    job = Job(whole_id(ctx, router, id), ask=lambda request: ask(ctx, router, request))
+    job = Job(whole_id(ctx, router, id), ask=lambda request: send_request(ctx, router, request))
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
@@ -299,7 +299,7 @@ def cancel(
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
     output_format = options.chosen(format, json, default=Format.NAME)
-    job = ask(ctx, router, jobs_api.cancel(whole_id(ctx, router, id)))
+    job = send_request(ctx, router, jobs_api.cancel(whole_id(ctx, router, id)))
     output.data(render_one(job, output_format, key="state"))
 
 
@@ -313,7 +313,7 @@ def retry(
     """
 
     def retry_jobs(job_ids: list[str], function: str) -> int:
-        result = ask(ctx, router, jobs_admin_api.retry(job_ids, function=function))
+        result = send_request(ctx, router, jobs_admin_api.retry(job_ids, function=function))
         if taken_over := result.get("taken_over"):
             output.note(
                 f"Jobs whose key no longer exists now run with your permissions: {taken_over}."
@@ -340,7 +340,7 @@ def transfer(
         raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
     job_ids = [whole_id(ctx, router, id) for id in ids or []]
     request = jobs_admin_api.transfer(job_ids, from_key=from_key, to_key=to_key)
-    count = ask(ctx, router, request)["transferred"]
+    count = send_request(ctx, router, request)["transferred"]
     if from_key and not count:
         output.warn(f"the key {from_key} has no jobs to transfer")
     output.data(f"{count}\n")
@@ -353,7 +353,9 @@ def remove(
     """Delete finished jobs and print their number."""
 
     def remove_jobs(job_ids: list[str], function: str) -> int:
-        return ask(ctx, router, jobs_admin_api.remove(job_ids, function=function))["removed"]
+        return send_request(ctx, router, jobs_admin_api.remove(job_ids, function=function))[
+            "removed"
+        ]
 
     _change(ctx, router, ids or [], function, remove_jobs)
 
@@ -395,7 +397,7 @@ def whole_id(ctx: typer.Context, router: str | None, id: str) -> str:
     """
     if len(id) >= DIGITS:
         return id
-    latest = ask(ctx, router, jobs_admin_api.ls(limit=1000))
+    latest = send_request(ctx, router, jobs_admin_api.ls(limit=1000))
     matches = [job["id"] for job in latest if job["id"].startswith(id.lower())]
     if matches and (job_with_key := _job_with_key(ctx, router, id)):
         if job_with_key["caller"] != ANYBODY:
@@ -410,7 +412,7 @@ def whole_id(ctx: typer.Context, router: str | None, id: str) -> str:
 def _job_with_key(ctx: typer.Context, router: str | None, key: str) -> jobs_api.JobStatus | None:
     """Return the job with this idempotency key, or None. Raises `UsageError` if several have it."""
     try:
-        return ask(ctx, router, jobs_api.status(key))
+        return send_request(ctx, router, jobs_api.status(key))
     except UsageError as error:
         if error.message.startswith("there is no job"):
             return None
@@ -457,15 +459,15 @@ def _expect_process(backend: Backend) -> None:
         raise problem
 
 
-def ask(ctx: typer.Context, router: str | None, request: BuiltinRequest[T]) -> T:
+def send_request(ctx: typer.Context, router: str | None, request: BuiltinRequest[T]) -> T:
     """Send a request to `funker.jobs` and return the result. Raises `CallError` or `UsageError`."""
-    from funker.client.jobs import question
+    from funker.client.jobs import build_jobs_call
 
     if not router_address.address(router):
         _expect_process(ctx.obj.backend())
     with transport(ctx.obj, JOBS, None, router) as (connection, _):
         try:
-            return request.result(connection.run(question(request)))
+            return request.result(connection.run(build_jobs_call(request)))
         except FunctionError as error:
             if error.traceback:
                 raise

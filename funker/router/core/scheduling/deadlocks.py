@@ -38,7 +38,7 @@ AGAIN_S = 2 * SWEEP_S
 #: How long slots stay reserved for the oldest chain after a deadlock was last broken.
 KEPT_S = 600.0
 
-_IN_SLOT = frozenset({Phase.SENT, Phase.ASKED, Phase.RUNNING})
+_IN_SLOT = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
 
 class Chains(NamedTuple):

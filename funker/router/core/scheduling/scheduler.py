@@ -64,19 +64,21 @@ class Scheduler:
             if not call.caller.is_attached(now):
                 call.caller.stalled[call.id] = call
                 continue
-            if call.questions:
-                return call, self._replica_without_question(call, pool, now)
+            if call.pending_queries:
+                return call, self._replica_without_pending_query(call, pool, now)
             return call, replica
         return None
 
     @staticmethod
-    def _replica_without_question(call: OpenCall, pool: FunctionPool, now: float) -> Replica | None:
+    def _replica_without_pending_query(
+        call: OpenCall, pool: FunctionPool, now: float
+    ) -> Replica | None:
         """Return a free replica with no pending outcome query for the call, or None.
 
         A late BUSY for such a query would be mistaken for a rejection of the call while it runs.
         """
         for replica in pool.free.values():
-            pending, queried_at = call.questions.get(replica.peer, (0, now))
+            pending, queried_at = call.pending_queries.get(replica.peer, (0, now))
             if not replica.is_suspect(now) and (pending <= 0 or now > queried_at + LOST_S):
                 return replica
         return None

@@ -62,7 +62,7 @@ class Peer:
             return now - self.gone_at > self.return_s
         return now - self.last_seen > LOST_S
 
-    def is_to_be_asked(self, now: float) -> bool:
+    def is_ping_due(self, now: float) -> bool:
         """Return True once per `PROBE_INTERVAL_S` of silence, if called on every sweep."""
         silent = now - self.last_seen
         return self.gone_at is None and silent // PROBE_S > max(0, silent - SWEEP_S) // PROBE_S

@@ -32,7 +32,7 @@ class Phase(Enum):
     QUEUED = "queued"
     RETRYING = "retrying"
     SENT = "sent"
-    ASKED = "asked"
+    QUERIED = "asked"
     RUNNING = "running"
     COMPLETED = "answered"
 
@@ -41,12 +41,11 @@ class Phase(Enum):
 
 _NO_PEERS: frozenset[bytes] = frozenset()
 _NO_OTHERS: Mapping[str, int] = {}
-_NO_QUESTIONS: Mapping[bytes, tuple[int, float]] = {}
+_NO_QUERIES: Mapping[bytes, tuple[int, float]] = {}
 
 
 class OpenCall:
     __slots__ = (
-        "asked_elsewhere",
         "attempt",
         "awaited_since",
         "beginning",
@@ -55,6 +54,7 @@ class OpenCall:
         "caller_name",
         "cancelled",
         "deadline",
+        "deferred_resend",
         "error",
         "failed_by",
         "failure",
@@ -68,8 +68,8 @@ class OpenCall:
         "missing_s",
         "others",
         "parent",
+        "pending_queries",
         "phase",
-        "questions",
         "queued_at",
         "replica",
         "resent_at",
@@ -116,10 +116,10 @@ class OpenCall:
         #: The replicas whose errors led to a retry.
         self.failed_by = _NO_PEERS
         #: By replica: the number of pending outcome queries, and when the last one was sent.
-        self.questions: Mapping[bytes, tuple[int, float]] = _NO_QUESTIONS
+        self.pending_queries: Mapping[bytes, tuple[int, float]] = _NO_QUERIES
         #: The resend of a caller that returned from another router while a replica appeared to hold
         #: the call. That router may have dispatched the call to a different replica.
-        self.asked_elsewhere: Call | None = None
+        self.deferred_resend: Call | None = None
         self.cancelled = False
         #: When the router ends the call even if the replica hasn't reported an outcome.
         self.hard_deadline = self.deadline + GRACE_S

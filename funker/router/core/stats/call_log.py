@@ -35,7 +35,7 @@ BYTES = 64 << 20
 _LAST = 20
 _NO_STATS: Mapping[str, int] = {}
 #: Phases in which a call has been dispatched to a replica.
-_GIVEN = frozenset({Phase.SENT, Phase.ASKED, Phase.RUNNING})
+_GIVEN = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
 
 def record(

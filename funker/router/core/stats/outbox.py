@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from funker.protocol.messages import Query
-from funker.router.core.long_polls import WAIT_S, Question
+from funker.router.core.long_polls import WAIT_S, PendingQuery
 
 #: Approximate limit on the total size of the buffered rows.
 BYTES = 32 << 20
@@ -24,7 +24,7 @@ MAX_REPLY_ROWS = 256
 #: New rows are held back for one to two of these intervals, so that a call's output can arrive.
 SETTLE_S = 0.5
 #: Maximum number of pending long polls. Further queries get an immediate reply.
-QUESTIONS = 64
+MAX_PENDING_QUERIES = 64
 
 
 class Row:
@@ -63,7 +63,7 @@ class Handover:
         # Rows before `_settled` may be sent. Rows before `_settling` follow after the next
         # interval.
         self._settled = self._settling = first
-        self._questions: list[Question] = []
+        self._pending: list[PendingQuery] = []
         #: Number of rows that were dropped because the buffer was full.
         self.dropped = 0
         #: The timestamp of the last dropped row.
@@ -80,29 +80,33 @@ class Handover:
             self.dropped_at = self._rows[0].at
             self._let_go()
 
-    def ask(self, peer: bytes, query: Query, now: float) -> bool:
+    def hold(self, peer: bytes, query: Query, now: float) -> bool:
         """Drop acknowledged rows and hold the query. Return False to reply immediately instead."""
         while self._first <= query.seen < self._settled:
             self._let_go()
         if not query.wait_ms:  # a job service that is shutting down fetches everything
             self._settled = self._settling = self._first + len(self._rows)
-        if self._settled > self._first or not query.wait_ms or len(self._questions) >= QUESTIONS:
+        if (
+            self._settled > self._first
+            or not query.wait_ms
+            or len(self._pending) >= MAX_PENDING_QUERIES
+        ):
             return False
         deadline = now + min(query.wait_ms / 1000, WAIT_S)
-        self._questions.append(Question(peer, query, deadline))
+        self._pending.append(PendingQuery(peer, query, deadline))
         return True
 
-    def pop_ready(self, now: float) -> list[Question]:
+    def pop_ready(self, now: float) -> list[PendingQuery]:
         """Remove and return the queries due for a reply. Call this every `SETTLE_INTERVAL_S`."""
         end = self._first + len(self._rows)
         self._settled = end if self.is_ending else self._settling
         self._settling = end
         if self._settled > self._first or self.is_ending:
-            ready = self._questions
-            self._questions = []
+            ready = self._pending
+            self._pending = []
             return ready
-        ready = [poll for poll in self._questions if poll.until <= now]
-        self._questions = [poll for poll in self._questions if poll.until > now]
+        ready = [poll for poll in self._pending if poll.until <= now]
+        self._pending = [poll for poll in self._pending if poll.until > now]
         return ready
 
     def next_batch(self, *, at_once: bool = False) -> tuple[dict[str, object], int]:

@@ -17,7 +17,7 @@ from funker_runtime.sandbox.seccomp import PROCESS_SECOND
 
 #: struct seccomp_notif: id, thread and flags, then the system call's number, architecture, address
 #: and six arguments.
-_QUESTION = struct.Struct("=QII iIQ6Q")
+_NOTIFICATION = struct.Struct("=QII iIQ6Q")
 #: struct seccomp_notif_resp: the notification's id, the return value, the error and flags.
 _RESPONSE = struct.Struct("=QqiI")
 _RECEIVE = 0xC0502100
@@ -28,10 +28,10 @@ _CONTINUE = 1
 
 def judge(listener: int) -> None:
     """Allow or deny one system call that is pending on the descriptor from `seccomp.install`."""
-    notification = bytearray(_QUESTION.size)
+    notification = bytearray(_NOTIFICATION.size)
     try:
         fcntl.ioctl(listener, _RECEIVE, notification)
-        id, caller_pid, _, number, _, _, *arguments = _QUESTION.unpack(notification)
+        id, caller_pid, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
         pid_index = 1 if number in PROCESS_SECOND else 0
         process = arguments[pid_index] & 0xFFFFFFFF
         error = 0 if _same_session(caller_pid, process) else -errno.EPERM

@@ -41,7 +41,7 @@ _ARGUMENTS = 16
 # Return values: SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO and SECCOMP_RET_USER_NOTIF.
 _ALLOW = 0x7FFF0000
 _ERRNO = 0x00050000
-_ASK = 0x7FC00000
+_USER_NOTIF = 0x7FC00000
 
 #: The system call number of seccomp(2).
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
@@ -105,13 +105,13 @@ def install() -> int:
     """
     machine = platform.machine()
     libc = ctypes.CDLL(None, use_errno=True)
-    code = program(machine, asks=True)
+    code = program(machine, notify=True)
     filter_ref = ctypes.byref(_Program(len(code) // 8, code))
     number = ctypes.c_long(_SECCOMP[machine])
     flags = _NEW_LISTENER | _RECENT
     if (listener := libc.syscall(number, _SET_MODE_FILTER, flags, filter_ref)) >= 0:
         return int(listener)
-    _set_filter(libc, program(machine, asks=False))
+    _set_filter(libc, program(machine, notify=False))
     return -1
 
 
@@ -121,12 +121,12 @@ def _set_filter(libc: ctypes.CDLL, code: bytes) -> None:
         raise OSError(ctypes.get_errno(), "can't filter system calls")
 
 
-def program(machine: str, *, asks: bool) -> bytes:
+def program(machine: str, *, notify: bool) -> bytes:
     """Assemble the filter, 8 bytes per instruction. With `notify`, the main process checks pids."""
     # Without notifications, scheduling calls are allowed. If they failed, the C library would abort
     # the thread's creation, and ZeroMQ the whole process.
-    scheduling = _step(_RET, _ASK if asks else _ALLOW)
-    on_other_process = _step(_RET, _ASK) if asks else _refuse(errno.EPERM)
+    scheduling = _step(_RET, _USER_NOTIF if notify else _ALLOW)
+    on_other_process = _step(_RET, _USER_NOTIF) if notify else _refuse(errno.EPERM)
     code = _beginning(machine)
     for error, numbers in _REFUSED[machine].items():
         for number in numbers:

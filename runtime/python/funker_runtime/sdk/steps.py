@@ -160,13 +160,13 @@ def progress(fraction: float, text: str = "") -> None:
     if (run := _run()) and (time.monotonic() > run.progress_sent_at + PROGRESS_S or fraction >= 1):
         run.progress_sent_at = time.monotonic()
         with contextlib.suppress(CallError):
-            ask(
+            send_request(
                 jobs_api.progress(run.call["job"], min(max(fraction, 0), 1), text[:200]), deadline=1
             )
 
 
 #: `funker.testing.job` replaces this.
-ask = jobs.ask_jobs
+send_request = jobs.send_jobs_request
 
 
 def _run() -> _Run | None:
@@ -256,7 +256,7 @@ def _take(run: _Run, name: str, fields: Fields) -> Flow:
 
 def _anew(run: _Run, name: str, fields: Fields) -> Flow:
     job_id = run.call["job"]
-    record = yield from _asked(
+    record = yield from _request_with_retries(
         jobs_api.begin_step(
             job_id, name, run=run.token, with_finished=run.finished_steps is None, **fields
         )
@@ -269,8 +269,12 @@ def _anew(run: _Run, name: str, fields: Fields) -> Flow:
     outcome = yield from _outcome(name)
     run.taken += 1
     if "failure" in outcome:
-        return (yield from _asked(jobs_api.fail_step(job_id, name, run=run.token, **outcome)))
-    return (yield from _asked(jobs_api.complete_step(job_id, name, **outcome)))
+        return (
+            yield from _request_with_retries(
+                jobs_api.fail_step(job_id, name, run=run.token, **outcome)
+            )
+        )
+    return (yield from _request_with_retries(jobs_api.complete_step(job_id, name, **outcome)))
 
 
 def _outcome(name: str) -> Flow:
@@ -288,7 +292,7 @@ def _outcome(name: str) -> Flow:
     return {"content_type": content_type, "body": body}
 
 
-def _asked(request: BuiltinRequest[Any]) -> Flow:
+def _request_with_retries(request: BuiltinRequest[Any]) -> Flow:
     """Retry a request until the job service responds, so that a step that ran is never lost."""
     while True:
         try:
@@ -382,7 +386,9 @@ def _follow(flow: Flow, function: Callable[[], Any] = dict) -> Any:
                     if isinstance(effect, float):
                         time.sleep(effect)
                     value = (
-                        ask(effect) if isinstance(effect, BuiltinRequest) else effect or function()
+                        send_request(effect)
+                        if isinstance(effect, BuiltinRequest)
+                        else effect or function()
                     )
                 except Exception as error:  # noqa: BLE001 - the flow decides
                     effect = flow.throw(error)
@@ -401,7 +407,7 @@ async def _follow_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
             while True:
                 try:
                     if isinstance(effect, BuiltinRequest):
-                        value = await asyncio.to_thread(ask, effect)
+                        value = await asyncio.to_thread(send_request, effect)
                     else:
                         value = await (asyncio.sleep(effect) if effect else function())
                 except Exception as error:  # noqa: BLE001 - the flow decides

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from funker.client.transport.direct_call import (
-    ASK_S,
     BOOT_PROBE_S,
     BUSY_PROBE_S,
     CONNECT_S,
@@ -17,6 +16,7 @@ from funker.client.transport.direct_call import (
     MAX_LOOKUP_INTERVAL_S,
     NAME_S,
     OWN_STACK_WAIT_S,
+    RECONNECT_TIMEOUT_S,
     RETRY_S,
     SILENCE_S,
     STRANGER_S,
@@ -151,7 +151,7 @@ def asking(*, accepted: bool, **fields: Any) -> Calling:
     """A's connection breaks, and another one opens."""
     calling = running(**fields) if accepted else sent(**fields)
     assert calling.sees(DisconnectedFrom(A)) == [DisconnectFrom(A), ConnectTo(A)]
-    assert calling.state is DirectCallState.ASKING
+    assert calling.state is DirectCallState.RECONNECTING
     return calling
 
 
@@ -684,14 +684,14 @@ def test_a_refusing_replica_is_asked_again_for_a_while() -> None:
             attempts += 1
             calling.sees(DisconnectedFrom(A))
         actions = calling.waits(0.01)
-    assert calling.now - started == pytest.approx(ASK_S, abs=0.02)
+    assert calling.now - started == pytest.approx(RECONNECT_TIMEOUT_S, abs=0.02)
     assert 20 < attempts < 60
     assert failure(actions) == ("replica_lost", False)
 
 
 def test_a_silent_replica_is_given_up_in_time() -> None:
     calling = asking(accepted=True)
-    assert calling.waits(ASK_S - JUST) == []
+    assert calling.waits(RECONNECT_TIMEOUT_S - JUST) == []
     assert failure(calling.waits(2 * JUST)) == ("replica_lost", False)
 
 
@@ -700,7 +700,7 @@ def test_a_replica_that_keeps_breaking_connections_is_given_up() -> None:
     calling = sent("idle")
     started, sent_again, actions = calling.now, 0, []
     while calling.state is not DirectCallState.DONE:
-        assert calling.now - started < ASK_S + 0.1
+        assert calling.now - started < RECONNECT_TIMEOUT_S + 0.1
         actions = calling.sees(DisconnectedFrom(A)) + calling.waits(RETRY_S)
         if ConnectTo(A) in actions:
             sent_again += len(calls_in(calling.sees(ConnectedTo(A))))
@@ -712,7 +712,7 @@ def test_a_message_between_two_broken_connections_restarts_the_time_limit() -> N
     calling = running()
     for _ in range(5):
         calling.sees(DisconnectedFrom(A))
-        calling.waits(ASK_S * 0.9)
+        calling.waits(RECONNECT_TIMEOUT_S * 0.9)
         calling.sees(ConnectedTo(A))
         calling.hears(Accept(id=ID))
     assert calling.state is DirectCallState.RUNNING
@@ -734,7 +734,7 @@ def test_a_call_that_never_arrived_goes_to_another_replica() -> None:
 def test_only_idempotent_calls_go_to_another_replica_after_a_loss() -> None:
     calling = sent("idle")
     calling.sees(DisconnectedFrom(A))
-    assert calls_in(calling.waits(ASK_S)) == []
+    assert calls_in(calling.waits(RECONNECT_TIMEOUT_S)) == []
     assert calling.state is DirectCallState.DONE
 
 
@@ -753,7 +753,7 @@ def test_an_idempotent_call_goes_on_with_another_replica_after_a_loss(how: str) 
     actions: list[Action] = []
     if how == "cut off":
         calling.sees(DisconnectedFrom(A))
-        actions = calling.waits(ASK_S)
+        actions = calling.waits(RECONNECT_TIMEOUT_S)
     elif how == "silent":
         actions = calling.waits(SILENCE_S)
     elif how == "replaced":
@@ -770,7 +770,7 @@ def test_an_idempotent_call_goes_on_with_another_replica_after_a_loss(how: str) 
 def test_after_a_loss_no_error_claims_that_the_call_never_started() -> None:
     calling = running(idempotent=True)
     calling.sees(DisconnectedFrom(A))
-    calling.waits(ASK_S)
+    calling.waits(RECONNECT_TIMEOUT_S)
     assert calling.state is DirectCallState.SEEKING
     assert failure(calling.waits(DEADLINE_S)) == ("deadline_exceeded", False)
 

@@ -6,7 +6,7 @@ from funker.client.transport.router_session import (
     BROKEN_S,
     ELSEWHERE_S,
     Action,
-    CancelAsked,
+    CancelRequested,
     EndCall,
 )
 from funker.protocol.call_ledger import HOLD_S
@@ -82,7 +82,7 @@ def test_a_replica_that_continues_an_abandoned_call_gets_another_cancel() -> Non
     caller.submits(stream=100)
     caller.hears(PART)
     caller.sees(Disconnected())
-    caller.sees(CancelAsked(ID))  # this message is lost
+    caller.sees(CancelRequested(ID))  # this message is lost
     assert _ends(caller.waits(1)) == ["cancelled"]
     caller.connects()
     caller.pong()

@@ -22,13 +22,13 @@ from funker.client.transport.router_session import (
     STALE_S,
     TOGETHER_S,
     Action,
-    AskBack,
-    Asked,
-    CancelAsked,
+    CancelRequested,
     EndCall,
     EndQuery,
     Event,
     MessageReceived,
+    QuerySubmitted,
+    RecallLease,
     Reconnect,
     RouterRecorded,
     RouterSession,
@@ -408,7 +408,7 @@ def test_recent_acknowledgements_are_repeated_on_a_new_connection() -> None:
 
 def test_a_cancelled_call_is_cancelled_again_and_never_sent_again() -> None:
     caller = running()
-    caller.sees(CancelAsked(ID))
+    caller.sees(CancelRequested(ID))
     caller.connects()
     assert sent(caller.pong()) == [Cancel(id=ID), Ping(number=4, echo=102)]
 
@@ -558,32 +558,32 @@ def test_a_visit_that_has_begun_is_asked_back() -> None:
     caller = Caller()
     caller.submits(visit=True, stream=100)
     caller.hears(Part(id=ID, body=b"address"))
-    assert caller.hears(Cancel(id=ID)) == [AskBack(ID)]
+    assert caller.hears(Cancel(id=ID)) == [RecallLease(ID)]
 
 
 def test_an_unsent_call_is_cancelled_at_once() -> None:
     caller = Caller(attached=False)
     caller.submits()
-    assert failure(caller.sees(CancelAsked(ID))) == ("cancelled", True)
+    assert failure(caller.sees(CancelRequested(ID))) == ("cancelled", True)
 
 
 def test_a_call_that_was_sent_is_cancelled_by_the_routers_word() -> None:
     caller = running()
-    assert caller.sees(CancelAsked(ID)) == [SendToRouter(Cancel(id=ID))]
-    assert caller.sees(CancelAsked(ID)) == []
+    assert caller.sees(CancelRequested(ID)) == [SendToRouter(Cancel(id=ID))]
+    assert caller.sees(CancelRequested(ID)) == []
     outcome = Error(id=ID, code="cancelled", message="the caller cancelled it")
     assert caller.hears(outcome)[0] == EndCall(ID, outcome)
 
 
 def test_an_answer_may_overtake_a_cancellation() -> None:
     caller = running()
-    caller.sees(CancelAsked(ID))
+    caller.sees(CancelRequested(ID))
     assert caller.hears(Result(id=ID))[0] == EndCall(ID, Result(id=ID))
 
 
 def test_without_the_routers_word_a_call_is_cancelled_after_the_grace() -> None:
     caller = running()
-    caller.sees(CancelAsked(ID))
+    caller.sees(CancelRequested(ID))
     assert not [a for a in caller.waits(GRACE_S - JUST) if isinstance(a, EndCall)]
     assert failure(caller.waits(JUST)) == ("cancelled", False)
 
@@ -592,7 +592,7 @@ def test_without_the_routers_word_a_call_is_cancelled_after_the_grace() -> None:
 def test_cancelling_an_ended_or_unknown_call_does_nothing(id: str) -> None:
     caller = running()
     caller.hears(Result(id=ID))
-    assert caller.sees(CancelAsked(id)) == []
+    assert caller.sees(CancelRequested(id)) == []
 
 
 # Deadlines
@@ -804,7 +804,7 @@ def answers(actions: list[Action]) -> list[EndQuery]:
 def test_a_question_is_sent_and_answered_by_number() -> None:
     caller = Caller()
     query = Query(number=7, what="status")
-    assert SendToRouter(query) in caller.sees(Asked(query))
+    assert SendToRouter(query) in caller.sees(QuerySubmitted(query))
     assert caller.hears(Reply(number=8)) == []
     reply = Reply(number=7, body=b"{}")
     assert caller.hears(reply) == [EndQuery(7, reply)]
@@ -815,7 +815,7 @@ def test_a_question_is_sent_and_answered_by_number() -> None:
 def test_a_question_waits_for_a_router_and_is_repeated_on_each_connection() -> None:
     caller = Caller(attached=False)
     query = Query(number=7, what="status")
-    assert caller.sees(Asked(query)) == []
+    assert caller.sees(QuerySubmitted(query)) == []
     for _ in range(2):
         caller.connects()
         assert SendToRouter(query) in caller.pong()
@@ -823,7 +823,7 @@ def test_a_question_waits_for_a_router_and_is_repeated_on_each_connection() -> N
 
 def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
     caller = Caller()
-    caller.sees(Asked(Query(number=7, what="status")))
+    caller.sees(QuerySubmitted(Query(number=7, what="status")))
     assert answers(caller.lives(QUERY_S - 0.1)) == []
     (answer,) = answers(caller.lives(0.2))
     assert isinstance(answer.outcome, Error)
@@ -835,10 +835,10 @@ def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
 def test_a_question_may_wait_for_news_until_its_router_leaves() -> None:
     caller = Caller()
     query = Query(number=7, what="status", seen=1, wait_ms=60_000)
-    caller.sees(Asked(query))
+    caller.sees(QuerySubmitted(query))
     assert answers(caller.lives(60 + QUERY_S - 0.1)) == []
     assert len(answers(caller.lives(0.2))) == 1
-    caller.sees(Asked(query))
+    caller.sees(QuerySubmitted(query))
     caller.sees(Disconnected())
     assert answers(caller.waits(QUERY_S - JUST)) == []
     (answer,) = answers(caller.waits(JUST))
@@ -848,12 +848,12 @@ def test_a_question_may_wait_for_news_until_its_router_leaves() -> None:
 
 def test_a_question_without_a_router_ends_like_a_call() -> None:
     caller = Caller(attached=False)
-    caller.sees(Asked(Query(number=7, what="status")))
+    caller.sees(QuerySubmitted(Query(number=7, what="status")))
     (answer,) = answers(caller.waits(ROUTER_WAIT_S))
     assert isinstance(answer.outcome, Error)
     assert answer.outcome.code == "router_unavailable"
     caller.sees(Refused("no"))
-    assert caller.sees(Asked(Query(number=8, what="status"))) == [Reconnect()]
+    assert caller.sees(QuerySubmitted(Query(number=8, what="status"))) == [Reconnect()]
     (answer,) = answers(caller.sees(Refused("no")))
     assert isinstance(answer.outcome, Error)
     assert (answer.number, answer.outcome.code) == (8, "unauthorized")

@@ -11,7 +11,7 @@ from funker.client.transport.router_session import (
     ELSEWHERE_S,
     AdmitBody,
     BodyRead,
-    CancelAsked,
+    CancelRequested,
     Deliver,
     EndCall,
     MessageReceived,
@@ -137,7 +137,7 @@ def test_an_error_after_a_part_is_never_safe_to_retry() -> None:
 
 def test_a_cancelled_stream_ends_soon() -> None:
     caller = begun()
-    assert sent(caller.sees(CancelAsked(ID))) == [Cancel(id=ID)]
+    assert sent(caller.sees(CancelRequested(ID))) == [Cancel(id=ID)]
     assert failure(caller.lives(1)) == ("cancelled", False)
 
 

@@ -99,7 +99,7 @@ async def test_simultaneous_events_reach_a_function_deployed_just_before(
     router.functions.set_result({})
     triggers = TriggeredJobs(store_thread, Runner(store_thread, router), router)  # type: ignore[arg-type]
     await triggers.publish([{"type": "orders.created"}], Call(id="before", function=JOBS))
-    triggers._asked_at -= 1  # a second ago
+    triggers._queried_at -= 1  # a second ago
     router.functions, router.asked = asyncio.Future(), asyncio.Event()
 
     events = [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.protocol.messages import Query
-from funker.router.core.long_polls import FORGET_S, PAUSE_S, QUESTIONS, WAIT_S, LongPolls
+from funker.router.core.long_polls import FORGET_S, MAX_PENDING_POLLS, PAUSE_S, WAIT_S, LongPolls
 
 ANN, BOB = b"ann", b"bob"
 FIRST = 1000
@@ -19,7 +19,7 @@ class Desk:
     def ask(self, peer: bytes = ANN, seen: int = 0, wait_s: float = 30.0, **fields: object) -> bool:
         values = {"number": 1, "what": "calls", "function": "add", **fields}
         query = Query(seen=seen, wait_ms=round(wait_s * 1000), **values)
-        return self.long_polls.ask(peer, query, self.now)
+        return self.long_polls.hold(peer, query, self.now)
 
     def answers(self) -> list[tuple[bytes, int]]:
         return [
@@ -119,7 +119,7 @@ def test_nothing_grows_without_bounds() -> None:
     assert desk.answers() == []
     assert desk.long_polls.due_at == float("inf")
     assert desk.seen() != version
-    assert all(desk.ask(function=str(n)) for n in range(QUESTIONS))
+    assert all(desk.ask(function=str(n)) for n in range(MAX_PENDING_POLLS))
     assert not desk.ask()
-    assert len(desk.answers()) == QUESTIONS
+    assert len(desk.answers()) == MAX_PENDING_POLLS
     assert desk.ask()

@@ -1809,7 +1809,7 @@ def test_long_polls_hear_when_nothing_is_left_of_a_removed_function() -> None:
     assert "add" in desk.dispatch.status(desk.now)
     long_polls, version = desk.dispatch.long_polls, -1
     for _ in range(2):  # the second time it waits
-        long_polls.ask(ANN, Query(number=1, what="status", seen=version, wait_ms=60_000), desk.now)
+        long_polls.hold(ANN, Query(number=1, what="status", seen=version, wait_ms=60_000), desk.now)
         version = next((each for _, each in long_polls.pop_ready(desk.now)), version)
     desk.now += 1
     assert list(long_polls.pop_ready(desk.now)) == []

@@ -23,7 +23,7 @@ def outcome(
     words = [*arguments, 0, 0, 0, 0, 0, 0][:6]
     architecture = architecture or ARCHITECTURES[machine]
     data = struct.pack("=iIQ6Q", number, architecture, 0, *words)
-    code = list(struct.iter_unpack("=HBBI", seccomp.program(machine, asks=asks)))
+    code = list(struct.iter_unpack("=HBBI", seccomp.program(machine, notify=asks)))
     at, accumulator = 0, 0
     while True:
         operation, then, otherwise, value = code[at]

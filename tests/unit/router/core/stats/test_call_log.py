@@ -229,7 +229,7 @@ def test_each_version_answers_for_its_own_calls() -> None:
     assert (status.calls, status.errors) == (14, 6)
     log.end_minute(60.0)
     minutes = log.handovers["minutes"]
-    minutes.ask(b"jobs", Query(number=1, what="minutes"), 0.0)
+    minutes.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
     answer, _ = minutes.next_batch()
     rows = {each.version: (each.calls, each.errors) for each in answer["rows"]}
     assert rows == {1: (3, 0), 2: (6, 6), 3: (5, 0)}
@@ -243,7 +243,7 @@ def test_two_functions_of_one_name_count_apart_in_the_same_minute() -> None:
             log.add(a_record(id), at=created + 1)
     log.end_minute(120.0)
     minutes = log.handovers["minutes"]
-    minutes.ask(b"jobs", Query(number=1, what="minutes"), 0.0)
+    minutes.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
     answer, _ = minutes.next_batch()
     assert [(each.at, each.calls) for each in answer["rows"]] == [(62, 3), (90, 1)]
 

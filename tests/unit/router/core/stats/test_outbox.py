@@ -35,7 +35,7 @@ def told(receipts: Handover) -> list[object]:
 
 def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
     log, receipts = a_log()
-    assert receipts.ask(b"jobs", WAITING, 99.0)
+    assert receipts.hold(b"jobs", WAITING, 99.0)
     assert settle(receipts) == 0
     log.add(a_record("a"), at=1.0)
     assert receipts.pop_ready(101.0) == []
@@ -46,9 +46,9 @@ def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
     assert told(receipts) == ["a"]
     assert "late" in answer["calls"][0]  # type: ignore[index]
     # Without storing them, the jobs process gets the same calls again.
-    assert not receipts.ask(b"jobs", WAITING, 102.0)
+    assert not receipts.hold(b"jobs", WAITING, 102.0)
     assert told(receipts) == ["a"]
-    assert receipts.ask(b"jobs", WAITING.replace(seen=last), 102.0)
+    assert receipts.hold(b"jobs", WAITING.replace(seen=last), 102.0)
     assert settle(receipts, 102.0) == 1
     assert told(receipts) == ["b"]
 
@@ -58,12 +58,12 @@ def test_a_call_with_late_output_is_sent_again() -> None:
     settle(receipts)
     _, last = receipts.next_batch()
     log.printed("a", "late")
-    receipts.ask(b"jobs", WAITING.replace(seen=last), 102.0)
+    receipts.hold(b"jobs", WAITING.replace(seen=last), 102.0)
     settle(receipts, 102.0)
     answer, last = receipts.next_batch()
     assert told(receipts) == ["a"]
     assert "late" in answer["calls"][0]  # type: ignore[index]
-    receipts.ask(b"jobs", WAITING.replace(seen=last), 103.0)
+    receipts.hold(b"jobs", WAITING.replace(seen=last), 103.0)
     assert (told(receipts), receipts.size) == ([], 0)
 
 
@@ -71,13 +71,13 @@ def test_another_routers_number_lets_go_of_nothing() -> None:
     _, receipts = a_log("a")
     settle(receipts)
     for seen in (1, FIRST + 1, FIRST + 77):
-        receipts.ask(b"jobs", WAITING.replace(seen=seen), 102.0)
+        receipts.hold(b"jobs", WAITING.replace(seen=seen), 102.0)
         assert told(receipts) == ["a"]
 
 
 def test_a_question_is_answered_when_its_time_is_over() -> None:
     _, receipts = a_log()
-    receipts.ask(b"jobs", WAITING.replace(wait_ms=10**9), 100.0)
+    receipts.hold(b"jobs", WAITING.replace(wait_ms=10**9), 100.0)
     assert receipts.pop_ready(99.9 + WAIT_S) == []
     assert len(receipts.pop_ready(100.0 + WAIT_S)) == 1
 
@@ -90,7 +90,7 @@ def test_dropped_receipts_are_counted() -> None:
     log.printed("9", "")
     settle(receipts)
     assert told(receipts) == ["5", "6", "7", "8", "9"]
-    receipts.ask(b"jobs", WAITING.replace(seen=receipts.next_batch()[1]), 100.0)
+    receipts.hold(b"jobs", WAITING.replace(seen=receipts.next_batch()[1]), 100.0)
     assert receipts.size == 0
 
 
@@ -102,14 +102,14 @@ def test_an_answer_has_a_limited_number_of_calls() -> None:
 
 def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
     _, receipts = a_log()
-    receipts.ask(b"jobs", WAITING, 100.0)
+    receipts.hold(b"jobs", WAITING, 100.0)
     log, receipts = a_log("a")
-    receipts.ask(b"jobs", WAITING, 100.0)
+    receipts.hold(b"jobs", WAITING, 100.0)
     receipts.is_ending = True
     assert len(receipts.pop_ready(100.0)) == 1
     answer, last = receipts.next_batch()
     assert (told(receipts), answer["complete"]) == (["a"], True)
-    receipts.ask(b"jobs", WAITING.replace(seen=last), 100.0)
+    receipts.hold(b"jobs", WAITING.replace(seen=last), 100.0)
     log.add(a_record("b"), at=1.0)
     receipts.pop_ready(100.0)
     assert told(receipts) == ["b"]
