@@ -34,7 +34,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.reserved_names import check_function_name
 from funker.spec.signature import LABEL as SIGNATURE
-from funker.spec.versions import NO_DEPLOY_INFO, About, find_given_up, is_same
+from funker.spec.versions import NO_DEPLOY_INFO, About, find_rolled_back, is_same
 
 F = TypeVar("F", Secret, Config)
 
@@ -361,7 +361,7 @@ class Deployer:
     def _check(self, spec: FunctionSpec, expected: Seen) -> None:
         if self.is_named or expected.spec is None or is_same(expected.spec, spec):
             return
-        if version := find_given_up(self.backend.versions(spec.name), spec):
+        if version := find_rolled_back(self.backend.versions(spec.name), spec):
             reason = f"this is its version {version.number}, which was rolled back"
             hint = f"Change it, or deploy it by name: `{command_by_name(spec)}`."
             raise TakenBack(f"{spec.name} was not changed: {reason}", hint=hint)

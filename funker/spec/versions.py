@@ -227,7 +227,7 @@ def next_version(
     )
 
 
-def given_up(versions: Sequence[Version]) -> set[int]:
+def rolled_back_numbers(versions: Sequence[Version]) -> set[int]:
     """Return the numbers of all rolled-back versions, and of the versions that those restored."""
     rolled_back = {version.gives_up for version in versions}
     return (
@@ -266,7 +266,7 @@ def _before(versions: Sequence[Version]) -> Version | None:
     if not versions:
         return None
     current = versions[0]
-    rolled_back = given_up(versions)
+    rolled_back = rolled_back_numbers(versions)
     current_number = current.repeats or current.number
     stored = {version.number: version for version in versions}
     for version in versions[1:]:
@@ -277,7 +277,7 @@ def _before(versions: Sequence[Version]) -> Version | None:
     return None
 
 
-def find_given_up(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
+def find_rolled_back(versions: Sequence[Version], spec: FunctionSpec) -> Version | None:
     """Return the version equal to `spec`, if it was rolled back since the last deploy."""
     rolled_back: set[int] = set()
     for version in versions:

@@ -34,7 +34,7 @@ from funker.reconciler.planner import Planner
 from funker.router.core import events
 from funker.router.core.functions.catalogue import Catalogue, Reports
 from funker.router.core.router import Router
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch
+from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import LATE_S
 from funker.router.core.state.open_calls import Phase
 from funker.spec import CallPolicy, ScalePolicy
@@ -164,8 +164,8 @@ class SimulatedHandouts:
 
     def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:
         found = [self._find(epoch, id, after) for epoch in routers]
-        if GIVEN_UP in found:
-            return GIVEN_UP
+        if ABANDONED in found:
+            return ABANDONED
         known = [given for given in found if given is not None]
         if len(known) < len(found):
             return None
@@ -446,7 +446,7 @@ class SimulatedRouter:
         outbox, self._outbox = self._outbox, []
         for note in self._notes:
             given = Dispatch(note.peer, self.world.now, note.completed)
-            self._noted[note.id] = GIVEN_UP if note.peer == GIVEN_UP.peer else given
+            self._noted[note.id] = ABANDONED if note.peer == ABANDONED.peer else given
         self._notes = []
         late = self.world.now > self._decided_at + LATE_S
         self._pause()

@@ -74,7 +74,7 @@ class Pool:
     target: str = ""
     wanted: int = 0
     #: The revision that was rolled back.
-    given_up: str = ""
+    rolled_back: str = ""
     #: The last revision that had a ready replica.
     proven: str = ""
     #: Slots in which the target has been ready.
@@ -83,13 +83,13 @@ class Pool:
     replicas: dict[str, Replica] = field(default_factory=dict)
     _slots: dict[int, _Slot] = field(default_factory=dict)
     #: IDs of failed replicas to replace now, instead of waiting for their next attempt.
-    _given_up: set[str] = field(default_factory=set)
+    _retry_now: set[str] = field(default_factory=set)
     #: IDs of replicas with outdated environment variables.
     _outdated: set[str] = field(default_factory=set)
 
-    def want(self, revision: str, replicas: int, given_up: str = "") -> None:
-        self.given_up = given_up
-        if self.proven == given_up:
+    def want(self, revision: str, replicas: int, rolled_back: str = "") -> None:
+        self.rolled_back = rolled_back
+        if self.proven == rolled_back:
             self.proven = ""
         if revision != self.target:
             self.target = revision
@@ -105,7 +105,7 @@ class Pool:
         """Replace failed replicas without delay."""
         self.failure = None
         self._slots.clear()
-        self._given_up = {
+        self._retry_now = {
             replica.id for replica in self.replicas.values() if replica.state == "failed"
         }
 
@@ -117,11 +117,11 @@ class Pool:
         """Return the next actions. The caller reports each with `started` or `stopping`."""
         plan: list[Start | Stop] = []
         for replica in self.replicas.values():
-            is_replaceable = replica.revision != self.target or replica.id in self._given_up
+            is_replaceable = replica.revision != self.target or replica.id in self._retry_now
             is_stale = replica.state == "failed" and is_replaceable
             if replica.state == "stopping":
                 continue
-            if replica.revision == self.given_up != self.target:
+            if replica.revision == self.rolled_back != self.target:
                 plan.append(Stop(replica.id, "its version was rolled back"))
             elif replica.slot > self.wanted:
                 plan.append(Stop(replica.id, f"scaled down to {self.wanted}"))
@@ -129,7 +129,7 @@ class Pool:
                 plan.append(Stop(replica.id, "it can't load its handler and is replaced"))
         by_slot: dict[int, list[Replica]] = {}
         for replica in self.replicas.values():
-            if replica.state != "stopping" and replica.revision != self.given_up:
+            if replica.state != "stopping" and replica.revision != self.rolled_back:
                 by_slot.setdefault(replica.slot, []).append(replica)
         for slot in range(1, self.wanted + 1):
             plan += self._plan_slot(slot, by_slot.get(slot, []), now)
@@ -184,7 +184,7 @@ class Pool:
     def exited(self, id: str, how: str, now: float) -> None:
         """Record a replica's exit. `reason` is empty unless the replica crashed."""
         replica = self.replicas.pop(id)
-        self._given_up.discard(id)
+        self._retry_now.discard(id)
         if replica.state == "stopping" or replica.revision != self.target:
             return
         if replica.ready_at is not None and (not how or now - replica.ready_at >= STEADY_S):

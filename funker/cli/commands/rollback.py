@@ -36,13 +36,14 @@ def versions(
     """
     output_format = options.chosen(format, json, default=Format.TABLE)
     history = backend_of(ctx).versions(name)
-    from funker.spec.versions import given_up
+    from funker.spec.versions import rolled_back_numbers
 
-    rolled_back = given_up(history)
+    rolled_back = rolled_back_numbers(history)
     now = time.time()
     if output_format is Format.TABLE:
         rows = [
-            _row(version, now=now, is_given_up=version.number in rolled_back) for version in history
+            _row(version, now=now, is_rolled_back=version.number in rolled_back)
+            for version in history
         ]
         output.data(render(rows, output_format, columns=_COLUMNS, width=_WIDTH))
         return
@@ -126,11 +127,11 @@ def _abort_canaries(backend: Backend, name: str, message: str | None) -> list[st
     return canaries
 
 
-def _row(version: Version, *, now: float, is_given_up: bool) -> dict[str, Any]:
+def _row(version: Version, *, now: float, is_rolled_back: bool) -> dict[str, Any]:
     notes = [version.about.message]
     if version.repeats:
         notes.insert(0, f"back to {version.repeats}")
-    if is_given_up:
+    if is_rolled_back:
         notes.insert(0, "rolled back")
     spec = version.spec
     return {

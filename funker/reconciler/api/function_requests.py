@@ -25,7 +25,7 @@ from funker.reconciler.api.background_deploys import (
 from funker.reconciler.api.context import FleetContext, FleetRequest
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.parse.values import rfc3339
-from funker.spec.versions import MAX_MESSAGE, About, Version, given_up, rollback_target
+from funker.spec.versions import MAX_MESSAGE, About, Version, rollback_target, rolled_back_numbers
 
 #: Maximum number of log lines in one response.
 MAX_LINES = 1000
@@ -142,9 +142,9 @@ class Versions(_OfOne):
 
     def handle(self, fleet: FleetContext) -> object:
         versions = fleet.backend.versions(fleet.find(self.name).name)
-        rolled_back = given_up(versions)
+        rolled_back = rolled_back_numbers(versions)
         return [
-            _version(version, is_given_up=version.number in rolled_back) for version in versions
+            _version(version, is_rolled_back=version.number in rolled_back) for version in versions
         ]
 
 
@@ -216,7 +216,7 @@ def described(
     }
 
 
-def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
+def _version(version: Version, *, is_rolled_back: bool) -> dict[str, Any]:
     metadata = version.about
     spec = version.spec
     return {
@@ -226,7 +226,7 @@ def _version(version: Version, *, is_given_up: bool) -> dict[str, Any]:
         "message": metadata.message,
         "commit": metadata.commit,
         "repeats": version.repeats,
-        "given_up": is_given_up,
+        "given_up": is_rolled_back,
         "image": (spec.image_name or spec.image) if spec else "",
         # Call records refer to the image by this digest.
         "digest": spec.image if spec else "",

@@ -73,7 +73,7 @@ from funker.router.core.scheduling.deadlocks import DeadlockDetector
 from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED
+from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
 from funker.router.core.state.liveness import SWEEP_S
 from funker.router.core.state.open_calls import (
     GRACE_S,
@@ -314,7 +314,7 @@ class CallStates:
         if call.replica is not None:
             message = Ack(id=call.id) if is_completed else Cancel(id=call.id)
             self.actions.append(Send(call.replica, message))
-        self.actions.append(LogDispatch(call.id, GIVEN_UP.peer))
+        self.actions.append(LogDispatch(call.id, ABANDONED.peer))
         reason = "the caller was unreachable for too long, so the router abandoned the call"
         error = Error(id=call.id, code="replica_lost", message=reason)
         may_run_again = self._replicas.may_run_twice(call.message, call.function)
@@ -964,7 +964,7 @@ class CallStates:
 
         From then on, a BUSY from the replica no longer proves that the call hasn't run.
         """
-        self.actions += [LogDispatch(id, GIVEN_UP.peer), Send(peer, Ack(id=id))]
+        self.actions += [LogDispatch(id, ABANDONED.peer), Send(peer, Ack(id=id))]
 
     def _send_cancel(self, call: OpenCall) -> None:
         assert call.replica is not None

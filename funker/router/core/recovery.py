@@ -20,7 +20,7 @@ from typing import NamedTuple
 from funker.protocol.call_ledger import HOLD_S
 from funker.protocol.messages import Call, Error
 from funker.router.core.functions.function_lookup import FunctionLookup
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch, DispatchLog
+from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch, DispatchLog
 from funker.router.core.state.liveness import KEEP_MAX_S, LOST_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica, Replicas
@@ -112,7 +112,7 @@ class Recovery:
         if dispatch == NOT_DISPATCHED:
             is_query = call.message.body is None
             return Lost("no replica knows the call") if is_query else NextStep.SAFE_TO_QUEUE
-        if dispatch == GIVEN_UP and not self._may_run_twice(call, now):
+        if dispatch == ABANDONED and not self._may_run_twice(call, now):
             return Lost("the caller was unreachable for too long, so a router abandoned the call")
         if (replica := self._replicas.get(dispatch.peer)) is not None:
             return replica

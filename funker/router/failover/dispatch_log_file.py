@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch
+from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
 
 #: A log entry: call id, replica routing id, time, router stamp, and whether the outcome was
 #: forwarded. A longer routing id is truncated and then matches no replica, which is safe.
@@ -86,8 +86,8 @@ class DispatchLogFile:
         entries = [
             log.find(id, stamp) if log else None for log, stamp in zip(logs, stamps, strict=True)
         ]
-        if GIVEN_UP in entries:
-            return GIVEN_UP
+        if ABANDONED in entries:
+            return ABANDONED
         available = [entry for entry in entries if entry is not None]
         dispatched = [entry for entry in available if entry != NOT_DISPATCHED]
         # Clocks on different nodes are too imprecise to order two dispatches.
@@ -179,7 +179,7 @@ class _LogReader:
             )
         self._seen = count
         if (dispatch := self._given.get(id.encode())) is not None:
-            return GIVEN_UP if dispatch.peer == GIVEN_UP.peer else dispatch
+            return ABANDONED if dispatch.peer == ABANDONED.peer else dispatch
         # A missing entry is conclusive only if all overwritten entries predate this stamp.
         is_complete = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
         return NOT_DISPATCHED if is_complete else None

@@ -12,12 +12,12 @@ from funker.spec.versions import (
     About,
     NoVersion,
     Version,
-    find_given_up,
-    given_up,
+    find_rolled_back,
     is_same,
     next_version,
     numbered,
     rollback_target,
+    rolled_back_numbers,
     with_running,
 )
 
@@ -100,12 +100,12 @@ def test_a_version_is_found_by_its_number() -> None:
 
 def test_a_version_given_up_is_found_until_the_next_deploy() -> None:
     versions = history(1, 2, 3, "back", "back")
-    assert given_up(versions) == {2, 3, 4}
+    assert rolled_back_numbers(versions) == {2, 3, 4}
     for bad in (2, 3):
-        assert find_given_up(versions, spec(bad)) is not None
-        assert find_given_up(versions, spec(bad, timeout=1)) is None
-    assert find_given_up(versions, spec(1)) is None
-    assert find_given_up(history(1, 2, "back", 2), spec(2)) is None
+        assert find_rolled_back(versions, spec(bad)) is not None
+        assert find_rolled_back(versions, spec(bad, timeout=1)) is None
+    assert find_rolled_back(versions, spec(1)) is None
+    assert find_rolled_back(history(1, 2, "back", 2), spec(2)) is None
 
 
 def test_versions_are_the_same_if_the_users_settings_are() -> None:

@@ -25,7 +25,7 @@ class Dispatch(NamedTuple):
 #: No replica holds the call.
 NOT_DISPATCHED = Dispatch(b"", 0.0)
 #: The caller appeared to be gone, so the router made the replica discard the call.
-GIVEN_UP = Dispatch(b"-", float("inf"))
+ABANDONED = Dispatch(b"-", float("inf"))
 
 
 class DispatchLog(Protocol):

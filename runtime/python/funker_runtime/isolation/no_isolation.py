@@ -153,7 +153,7 @@ class NoIsolation:
         if self._slots == 1:
             process.output.begin(call.id)  # all output belongs to this call
         if slot in self._last:
-            self._last[slot].is_given_up = True  # ignore late messages from the previous call
+            self._last[slot].is_abandoned = True  # ignore late messages from the previous call
         self._last[slot] = process.calls[slot] = RunningCall(call.id, time.monotonic())
         process.count += 1
         process.send({"slot": slot, "call": worker_link.call_header(call)}, body)
@@ -170,7 +170,7 @@ class NoIsolation:
             running = process.calls.get(slot)
             if not self._slots:
                 process.signal(signal.SIGKILL)
-            elif running is not None and not running.is_given_up:
+            elif running is not None and not running.is_abandoned:
                 running.stopped_at = now
                 running.stop_by = now + STOP_S
                 self._due = min(self._due, running.stop_by)
@@ -233,12 +233,12 @@ class NoIsolation:
         if "begun" in message:
             started = event_from(message, body, slot, self._log.message)
             assert type(started) is ResultStreamStarted
-            if running.is_given_up:
+            if running.is_abandoned:
                 os.close(started.source)
             else:
                 events.append(started)
             return
-        if not running.is_given_up and "stopped" not in message:
+        if not running.is_abandoned and "stopped" not in message:
             after = process.output if self._slots == 1 else None
             log_message = functools.partial(self._log.message, call=running.id, after=after)
             event = event_from(message, body, slot, log_message)
@@ -279,7 +279,7 @@ class NoIsolation:
         tail = self._tail(process, running)
         if self._slots == 1:
             process.output.clear()
-        if not running.is_given_up:
+        if not running.is_abandoned:
             if tail or not running.has_result or running.stopped_at < NEVER:
                 events.append(Died("was stopped", tail, slot))
             self._fill(slot, events)
@@ -331,7 +331,7 @@ class NoIsolation:
             for process in self._processes.values():
                 process.signal(signal.SIGKILL)
                 for slot, running in process.calls.items():
-                    if not running.is_given_up:
+                    if not running.is_abandoned:
                         events.append(Died("was killed", self._tail(process, running), slot))
             is_idle = not any(process.calls for process in self._processes.values())
             tail = self._starter_output.tail()
@@ -447,7 +447,7 @@ class NoIsolation:
                 count = self._crashes.on_crash(now, has_calls=bool(process.calls) or is_finished)
                 events.append(SharedProcessCrashed(how, now - process.loaded_at, count))
         for slot, running in process.calls.items():
-            if not running.is_given_up:
+            if not running.is_abandoned:
                 output_tail = text_of_end(running.tail) + tail
                 exit_fields = {"exit": exit_status(status)}
                 events.append(Died(how, output_tail, slot, was_killed(status), exit_fields))
@@ -470,7 +470,7 @@ class NoIsolation:
             for slot, running in process.calls.items():
                 if now >= running.stop_by:
                     running.stop_by = NEVER
-                    running.is_given_up = True
+                    running.is_abandoned = True
                     if not running.is_stop_acknowledged:
                         process.is_hung = True
                     if process is self._current and not process.takes_calls:

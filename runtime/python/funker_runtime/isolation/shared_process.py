@@ -22,7 +22,7 @@ class RunningCall:
     __slots__ = (
         "has_result",
         "id",
-        "is_given_up",
+        "is_abandoned",
         "is_stop_acknowledged",
         "output",
         "started_at",
@@ -43,7 +43,7 @@ class RunningCall:
         self.stop_by = NEVER
         self.is_stop_acknowledged = False
         #: Whether the call has ended for its caller, although the handler may still be running.
-        self.is_given_up = False
+        self.is_abandoned = False
         self.has_result = False
 
 
@@ -107,17 +107,17 @@ class SharedProcess:
         if self.is_hung or self.is_gone:
             return False
         # An HTTP server with a stopped call counts as blocked until it responds to another request.
-        return not (self.is_alone and any(run.is_given_up for run in self.calls.values()))
+        return not (self.is_alone and any(run.is_abandoned for run in self.calls.values()))
 
     @property
     def is_done(self) -> bool:
         """Whether no caller is waiting for a call in this process."""
-        return all(running.is_given_up for running in self.calls.values())
+        return all(running.is_abandoned for running in self.calls.values())
 
     @property
     def stopped_at(self) -> float:
         """When the oldest abandoned call that still runs was stopped, or infinity."""
-        stopped = (run.stopped_at for run in self.calls.values() if run.is_given_up)
+        stopped = (run.stopped_at for run in self.calls.values() if run.is_abandoned)
         return min(stopped, default=NEVER)
 
     def due(self) -> float:

@@ -44,7 +44,7 @@ from funker.router.core.recovery import (
     REPLACED_S,
 )
 from funker.router.core.router import Router
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED, Dispatch
+from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import (
     DISPATCH_S,
     LOST_S,
@@ -722,7 +722,7 @@ def test_a_caller_that_asks_again_and_again_waits_no_longer_for_a_replica_that_i
 
 def test_a_call_that_was_given_up_is_lost_at_once() -> None:
     desk = Desk(old=False)
-    desk.given[ID] = GIVEN_UP
+    desk.given[ID] = ABANDONED
     desk.attach()
     desk.joins()
     assert errors(desk.called(resend=True, routers=BEFORE)) == [(ANN, "replica_lost", False)]
@@ -916,11 +916,11 @@ def test_the_router_notes_calls_that_a_replica_is_to_forget() -> None:
     desk = running()
     assert errors(desk.lives(LOST_S + SWEEP_S, ANN)) == [(ANN, "replica_lost", False)]
     actions = desk.dispatch.on(read_event(ONE, encode(Result(id=ID))), desk.now)
-    assert actions == [LogDispatch(ID, GIVEN_UP.peer), Send(ONE, Ack(id=ID))]
+    assert actions == [LogDispatch(ID, ABANDONED.peer), Send(ONE, Ack(id=ID))]
     actions = desk.dispatch.on(read_event(ONE, encode(a_ready(held=(ID,)))), desk.now)
     assert actions == [
         Send(ONE, Cancel(id=ID)),
-        LogDispatch(ID, GIVEN_UP.peer),
+        LogDispatch(ID, ABANDONED.peer),
         Send(ONE, Ack(id=ID)),
     ]
 
@@ -952,7 +952,7 @@ def test_a_replica_may_have_forgotten_a_call_for_another_router() -> None:
     desk.joins()
     desk.given[ID] = Dispatch(ONE, desk.now)
     assert asked(desk.called(resend=True, routers=BEFORE)) == [(ONE, ID)]
-    desk.given[ID] = GIVEN_UP
+    desk.given[ID] = ABANDONED
     assert errors(desk.joins()) == [(ANN, "replica_lost", False)]
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.router.core.state.dispatch_log import GIVEN_UP, NOT_DISPATCHED
+from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
 from funker.router.failover import dispatch_log_file
 from funker.router.failover.dispatch_log_file import KEPT, DispatchLogFile, _LogReader, written
 
@@ -50,9 +50,9 @@ def test_notes_written_later_are_found_too(tmp_path: Path) -> None:
     first, second = DispatchLogFile(tmp_path, FIRST), DispatchLogFile(tmp_path, SECOND)
     assert second.find({FIRST: 1}, ID, 0.0) == NOT_DISPATCHED
     first.append(ID, ONE, 1)
-    first.append(OTHER_ID, GIVEN_UP.peer, 1)
+    first.append(OTHER_ID, ABANDONED.peer, 1)
     assert second.find({FIRST: 1}, ID, 0.0) != NOT_DISPATCHED
-    assert second.find({FIRST: 1, SECOND: 1}, OTHER_ID, 0.0) == GIVEN_UP
+    assert second.find({FIRST: 1, SECOND: 1}, OTHER_ID, 0.0) == ABANDONED
 
 
 def test_the_next_router_knows_which_answers_were_passed_on(tmp_path: Path) -> None:
