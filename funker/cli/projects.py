@@ -66,11 +66,11 @@ def reject_environment_as_variable(bare_variables: Sequence[str], file: Path | N
             )
 
 
-def whole_name(environment: str, file: Path | None) -> str:
+def full_environment_name(environment: str, file: Path | None) -> str:
     """Return an environment's full name, such as `shop/preview/42`, or "" for a plain one."""
     from funker.project import reader
 
-    return reader.whole_name(environment, file or reader.find(Path()))
+    return reader.full_environment_name(environment, file or reader.find(Path()))
 
 
 def deployed_in(
@@ -83,7 +83,7 @@ def deployed_in(
     from funker.deploy.deployed_environment import functions_of
     from funker.spec.environments import read
 
-    if qualified_name := whole_name(environment, file):
+    if qualified_name := full_environment_name(environment, file):
         deployed = functions_of(qualified_name, session.backend().deployed())
         suffix, *other_suffixes = sorted(
             {label.suffix for spec in deployed.values() if (label := read(spec.labels))} or {""}

@@ -104,9 +104,9 @@ def expired(functions: Iterable[tuple[str, Mapping[str, str]]], now: float) -> l
     by_environment: dict[tuple[str, str], dict[str, int]] = {}
     for name, labels in functions:
         if environment := read(labels):
-            by_environment.setdefault((environment.whole_name, environment.suffix), {})[name] = (
-                environment.expires
-            )
+            by_environment.setdefault((environment.qualified_name, environment.suffix), {})[
+                name
+            ] = environment.expires
     return [
         [*expiries]
         for expiries in by_environment.values()

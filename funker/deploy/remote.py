@@ -128,9 +128,9 @@ class KeyDeployer:
         result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 
-    def remove_preview(self, whole_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
+    def remove_preview(self, full_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
         """Remove a preview through the controller's `RmPreview`. Raises `FunkerError`."""
-        return self._send(fleet_api.remove_preview(whole_name, keep=keep))
+        return self._send(fleet_api.remove_preview(full_name, keep=keep))
 
     def _send(self, request: BuiltinRequest[T]) -> T:
         call = request.call(timeout=_DEPLOY_TIMEOUT_S)

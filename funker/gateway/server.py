@@ -114,7 +114,7 @@ async def serve(
             host, port = listener.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
         refresh_task = asyncio.create_task(refresher.follow())
-        while not (should_exit.is_set() or refresh_task.done()) and workers.is_whole():
+        while not (should_exit.is_set() or refresh_task.done()) and workers.are_all_running():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(should_exit.wait(), TICK_INTERVAL_S)
             http.on_tick()

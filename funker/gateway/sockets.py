@@ -18,7 +18,7 @@ _TCP_NOTSENT_LOWAT = 25  # the `socket` module defines this only since Python 3.
 #: drop an idle WebSocket after a few minutes.
 SILENT_S = 60
 #: Maximum concurrent connections per process. Further connections are closed immediately.
-MOST = 20_000
+MAX_CONNECTIONS = 20_000
 #: File descriptors that aren't available for client connections.
 RESERVED_DESCRIPTORS = 100
 
@@ -29,7 +29,11 @@ def max_connections() -> int:
     with contextlib.suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         soft = hard
-    return MOST if soft == resource.RLIM_INFINITY else min(MOST, soft - RESERVED_DESCRIPTORS)
+    return (
+        MAX_CONNECTIONS
+        if soft == resource.RLIM_INFINITY
+        else min(MAX_CONNECTIONS, soft - RESERVED_DESCRIPTORS)
+    )
 
 
 def open_listener(address: str, field: str = "FUNKER_HTTP") -> socket.socket:

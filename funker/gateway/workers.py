@@ -9,7 +9,7 @@ import signal
 from collections.abc import Callable, Mapping
 
 #: Upper bound of the default process count, which leaves the remaining CPUs to functions.
-MOST_PROCESSES = 4
+MAX_DEFAULT_PROCESSES = 4
 
 
 class Workers:
@@ -47,7 +47,7 @@ class Workers:
         if not self.is_first:
             asyncio.get_running_loop().add_reader(self._lifeline, callback)
 
-    def is_whole(self) -> bool:
+    def are_all_running(self) -> bool:
         """Whether all children are still running. Always true in a child."""
         for pid in self._others:
             exited_pid, status = os.waitpid(pid, os.WNOHANG)
@@ -82,4 +82,4 @@ def worker_count(environ: Mapping[str, str]) -> int:
     text = environ.get("FUNKER_GATEWAY_PROCESSES", "")
     if text.isdecimal():
         return max(1, int(text))
-    return min(len(os.sched_getaffinity(0)), MOST_PROCESSES)
+    return min(len(os.sched_getaffinity(0)), MAX_DEFAULT_PROCESSES)

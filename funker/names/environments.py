@@ -27,7 +27,7 @@ class Environment(NamedTuple):
     expires: int = 0
 
     @property
-    def whole_name(self) -> str:
+    def qualified_name(self) -> str:
         return f"{self.project}/{self.name}"
 
     @classmethod
@@ -90,7 +90,7 @@ class Environments:
         return [
             environment
             for environment in self._all
-            if name in (environment.name, environment.whole_name)
+            if name in (environment.name, environment.qualified_name)
         ]
 
     def reached_from(self, *callers: str) -> list[Environment]:

@@ -12,7 +12,7 @@ from funker.spec.export import settled
 from funker.spec.parse.values import parse_patterns
 
 #: Default replica limit of a function in a preview. Many previews share production's nodes.
-MOST = 5
+MAX_PREVIEW_REPLICAS = 5
 #: Settings that expose production data. A preview gets them only if the file sets them explicitly.
 PRODUCTIONS = ("secrets", "mounts")
 #: Matches the names of environment variables that may give access to production data.
@@ -28,7 +28,12 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     allowed = parse_patterns(settled(production).get("may_call", ALL), field="may-call")
     return {name: value for name, value in production.items() if name != "replicas"} | {
         "scale": inherited_scale
-        | {"min": 0, "max": min(int(max_replicas), MOST) if max_replicas.isdecimal() else MOST},
+        | {
+            "min": 0,
+            "max": min(int(max_replicas), MAX_PREVIEW_REPLICAS)
+            if max_replicas.isdecimal()
+            else MAX_PREVIEW_REPLICAS,
+        },
         "triggers": {"subscribe": triggers.get("subscribe")},
         "may_call": [name for name in (*sorted(names), JOBS) if covers(allowed, name)],
     }

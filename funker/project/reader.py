@@ -75,7 +75,7 @@ _SECTIONS: dict[str, type[Value]] = {
 
 
 def _life(text: str) -> float:
-    return 0.0 if text == "never" else parse_duration(text, field="expires", most=MAX_LIFE_S)
+    return 0.0 if text == "never" else parse_duration(text, field="expires", max_s=MAX_LIFE_S)
 
 
 class _Environment(Value):
@@ -344,7 +344,7 @@ def read_project(
     )
 
 
-def whole_name(environment: str, path: Path | None) -> str:
+def full_environment_name(environment: str, path: Path | None) -> str:
     """Return a name like `shop/preview/42`, or "" for a plain environment of the file.
 
     The branch and its file may no longer exist, so at most the project's name is read. Raises

@@ -62,7 +62,7 @@ class Inflow:
         #: Number of contiguous bytes received.
         self.seen = 0
         #: Whether the last PART has arrived.
-        self.is_whole = False
+        self.is_complete = False
         # The offset of the last detected gap.
         self._gap_at = -1
 
@@ -79,5 +79,5 @@ class Inflow:
             return None
         new = body[overlap:] if overlap else body
         self.seen += len(new)
-        self.is_whole = self.is_whole or part.last
+        self.is_complete = self.is_complete or part.last
         return new

@@ -647,7 +647,7 @@ def clip(text: str, limit: int) -> str:
     return text
 
 
-def whole_characters(data: bytes) -> bytes:
+def strip_partial_utf8(data: bytes) -> bytes:
     """Strip an incomplete UTF-8 sequence from the end of `data`, if there is one."""
     for length in range(1, min(len(data), 3) + 1):
         byte = data[-length]

@@ -19,7 +19,7 @@ from funker.protocol.key_files import CONTROL_PORT
 #: Timeout for probing a router's port. The address of a dead node never responds.
 _PROBE_TIMEOUT_S = 0.2
 #: Number of router addresses that a client remembers. Each router restart adds one.
-_MOST = 8
+_MAX_REMEMBERED_ADDRESSES = 8
 
 
 def chosen(host: str, port: int, seen: list[str]) -> str:
@@ -35,7 +35,9 @@ def chosen(host: str, port: int, seen: list[str]) -> str:
     """
     resolved = dns.addresses(host)
     if len(resolved) > 1:
-        seen[:] = [*(address for address in seen if address not in resolved), *resolved][-_MOST:]
+        seen[:] = [*(address for address in seen if address not in resolved), *resolved][
+            -_MAX_REMEMBERED_ADDRESSES:
+        ]
     # Only the active router listens on the control port.
     active = first_listening({*resolved, *seen}, CONTROL_PORT) if seen else ""
     if active or len(resolved) < 2:

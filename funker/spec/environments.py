@@ -40,7 +40,7 @@ class EnvironmentLabel(NamedTuple):
     cleanup: str = ""
 
     @property
-    def whole_name(self) -> str:
+    def qualified_name(self) -> str:
         """The project and environment name, such as `shop/preview/42`."""
         return f"{self.project}/{self.environment}".lstrip("/")
 

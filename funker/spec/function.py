@@ -69,7 +69,7 @@ def parse_watch(value: str | float) -> float:
     """Parse a watch period into seconds. `off` is 0. Raises `SpecError`."""
     if str(value).lower() in ("off", "false"):  # YAML 1.1 reads `off` as false
         return 0.0
-    return parse_duration(value, field="watch", most=MAX_WAIT_S)
+    return parse_duration(value, field="watch", max_s=MAX_WAIT_S)
 
 
 def _bytes(value: str | int | None, field: ValidationInfo) -> int | None:

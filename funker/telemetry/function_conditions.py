@@ -12,7 +12,14 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 
 from funker.protocol.status import NO_START, FunctionStatus, HealthReport
-from funker.telemetry.latency_regression import FEWEST, QUEUE, UNKNOWN, Latency, is_failing, is_over
+from funker.telemetry.latency_regression import (
+    MIN_SAMPLES,
+    QUEUE,
+    UNKNOWN,
+    Latency,
+    is_failing,
+    is_over,
+)
 from funker.telemetry.rollups import START
 
 #: Severities, worst first. `bad`: calls fail. `slow`: latency is high. `note`: informational.
@@ -166,7 +173,7 @@ def _about_errors(
     reason = f": {error}" if error else ""
     if name not in failing:
         total = f"{calls} call{'' if calls == 1 else 's'}"
-        if calls < FEWEST:  # too few calls to diagnose, so only report the counts
+        if calls < MIN_SAMPLES:  # too few calls to diagnose, so only report the counts
             yield Condition("note", "errors", f"{errors} of {total} failed{reason}")
         elif is_failing(errors, calls):
             last = f"none of the last {state.recent.good}"

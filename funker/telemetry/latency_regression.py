@@ -15,7 +15,7 @@ from typing import NamedTuple, Self
 from funker.telemetry.rollups import START, Rollup, milliseconds, quantile_ms
 
 #: Minimum number of calls for a comparison.
-FEWEST = 20
+MIN_SAMPLES = 20
 #: A function is slow if its p50 latency significantly exceeds the baseline times this factor.
 TIMES = 1.6
 #: The p50 latency must also exceed the baseline by at least this much.
@@ -144,20 +144,20 @@ def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
 
 def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:
     """Whether a version's error rate is significantly more than twice that of its predecessor."""
-    if calls_before < FEWEST:
+    if calls_before < MIN_SAMPLES:
         return False
     return is_failing(errors, calls, 2 * errors_before / calls_before)
 
 
 def is_over(errors: int, calls: int, good: int) -> bool:
     """Whether a function has stopped failing, given that its last `good` calls all succeeded."""
-    return good >= FEWEST and (1 - errors / calls) ** good < NEVER
+    return good >= MIN_SAMPLES and (1 - errors / calls) ** good < NEVER
 
 
 def _is_slower(now: Counts, before: Counts, margin_factor: float) -> bool | None:
     calls = sum(now.took.values())
     baseline_ms = quantile_ms(before.took, 0.5)
-    if baseline_ms is None or calls < FEWEST or sum(before.took.values()) < FEWEST:
+    if baseline_ms is None or calls < MIN_SAMPLES or sum(before.took.values()) < MIN_SAMPLES:
         return None
     threshold_ms = baseline_ms + max(baseline_ms * (TIMES - 1), MORE_MS) * margin_factor
     slow_calls = sum(

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple, Self
 
-from funker.protocol.messages import whole_characters
+from funker.protocol.messages import strip_partial_utf8
 
 #: Size limit of a sampled input or result. Tracebacks are limited to as many characters.
 BEGINNING = 4096
@@ -38,7 +38,7 @@ class CallContents(NamedTuple):
 
 def beginning(body: bytes) -> str | None:
     """Return the first `MAX_SAMPLE_BYTES` as text, or None if they aren't valid UTF-8."""
-    prefix = body if len(body) <= BEGINNING else whole_characters(body[:BEGINNING])
+    prefix = body if len(body) <= BEGINNING else strip_partial_utf8(body[:BEGINNING])
     try:
         return prefix.decode()
     except UnicodeDecodeError:

@@ -18,7 +18,7 @@ from typing import IO, Literal
 from funker.backends.log_lines import unwrapped
 from funker.backends.models import LogLine
 from funker.protocol.defaults import LOG_LINE
-from funker.protocol.messages import whole_characters
+from funker.protocol.messages import strip_partial_utf8
 from funker.spec.parse.values import rfc3339
 
 #: The size at which a log file is rotated. A function has at most two files.
@@ -52,7 +52,7 @@ def _pieces(line: bytes) -> list[bytes]:
     """Split a line into chunks that fit the line length limit, at UTF-8 character boundaries."""
     chunks = []
     while len(line) > LOG_LINE:
-        chunks.append(whole_characters(line[:LOG_LINE]))
+        chunks.append(strip_partial_utf8(line[:LOG_LINE]))
         line = line[len(chunks[-1]) :]
     return [*chunks, line]
 

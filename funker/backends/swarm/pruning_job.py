@@ -38,7 +38,7 @@ NAME = "funker-prune"
 #: Where the config with the list of images in use is mounted in the container.
 _NEEDED = "/needed"
 #: Docker's size limit for configs. Swarms with more than 35,000 images exceed it and aren't pruned.
-_MOST = 500_000
+_MAX_CONFIG_BYTES = 500_000
 _SOCKET = "/var/run/docker.sock"
 
 
@@ -47,7 +47,7 @@ def start(engine: Engine) -> bool:
     with engine.errors():
         reconciler = components.services_by_component(engine).get("reconciler")
         needed = "\n".join(sorted(_needed(engine)))
-        if reconciler is None or len(needed) > _MOST:
+        if reconciler is None or len(needed) > _MAX_CONFIG_BYTES:
             return False
         labels = {STACK_LABEL: stack_of(reconciler)}
         config = SwarmStore(engine).put("config", NAME, needed.encode(), labels)

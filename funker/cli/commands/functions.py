@@ -16,7 +16,7 @@ from funker.cli.canary_watch import canaries_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render
 from funker.cli.parallel import side_by_side
-from funker.cli.projects import deployed_in, whole_name
+from funker.cli.projects import deployed_in, full_environment_name
 from funker.cli.session import Session, backend_of
 from funker.cli.views import function_status, preview_rows
 from funker.cli.views.function_status import Live
@@ -167,7 +167,9 @@ def remove(
 
     session: Session = ctx.obj
     if key:
-        _remove_by_key(key, "" if names else whole_name(environment or "", file), session)
+        _remove_by_key(
+            key, "" if names else full_environment_name(environment or "", file), session
+        )
         return
     environment_functions = {}
     is_entire_environment = not names

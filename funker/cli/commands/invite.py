@@ -54,7 +54,7 @@ def invite(
     from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
 
     output_format = options.chosen(format, json, default=Format.TABLE)
-    lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S)
+    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_LIFE_S)
     backend = backend_of(ctx)
     existing_keys = backend.keys()
     key = next((existing for existing in existing_keys if existing.name == name), None)

@@ -11,7 +11,7 @@ from funker.cli import options, output
 from funker.cli.commands.up import print_changes
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_data, columns_of, render
-from funker.cli.projects import whole_name
+from funker.cli.projects import full_environment_name
 from funker.cli.session import Session, backend_of
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import PREVIEW
@@ -105,7 +105,7 @@ def create(
     from funker.deploy.keys import create_key, replace_key
     from funker.spec.parse.values import MAX_LIFE_S, parse_duration
 
-    lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S) if expires else None
+    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_LIFE_S) if expires else None
     backend = backend_of(ctx)
     call = call and _for_this_project(call)
 
@@ -163,7 +163,7 @@ def _for_this_project(call: list[str]) -> list[str]:
     if PREVIEW not in (patterns := parse_patterns(call, field="call")):
         return call
     try:
-        project = whole_name("preview/any", None).partition("/")[0]
+        project = full_environment_name("preview/any", None).partition("/")[0]
     except FileError:
         output.warn(f"the key is for the previews of all projects. For one: {PREVIEW}:shop")
         return call

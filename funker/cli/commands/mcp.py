@@ -82,7 +82,7 @@ def mcp(
         output.warn(f"no tools: {', '.join(non_tools)}. They need `--description` or `--parameter`")
     # Some clients resolve `localhost` only to ::1.
     url = f"{dashboard_url(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
-    lifetime_s = parse_duration(expires, field="expires", most=MAX_LIFE_S)
+    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_LIFE_S)
     created = new_key(backend, "model-", call, lifetime_s)
     name = created.key.name
     configs = _lines(url, created.token)

@@ -34,7 +34,7 @@ def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
             if environment.expires:
                 notes.append(f"expires in {age(max(environment.expires - now, 0))}")
             row: dict[str, object] = dict.fromkeys(("median", "p95", "image", "age"), "-")
-            row |= {"name": environment.whole_name, "replicas": f"{running}/{desired}"}
+            row |= {"name": environment.qualified_name, "replicas": f"{running}/{desired}"}
             calls = sum(state.recent.calls for state in states)
             table_rows.append(row | {"calls": calls, "status": "; ".join(notes)})
     return table_rows
@@ -42,7 +42,7 @@ def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
 
 def warnings(states: Sequence[Live], now: float) -> list[str]:
     return [
-        f"{environment.whole_name} expires in {age(environment.expires - now)} "
+        f"{environment.qualified_name} expires in {age(environment.expires - now)} "
         "unless it is redeployed"
         for environment, _ in _environments(states)
         if now < environment.expires < now + SOON_S
@@ -54,7 +54,7 @@ def _environments(states: Sequence[Live]) -> list[tuple[EnvironmentLabel, list[L
     groups: dict[tuple[str, str], list[tuple[EnvironmentLabel, Live]]] = {}
     for state in states:
         if label := read(state.function.labels):
-            groups.setdefault((label.whole_name, label.suffix), []).append((label, state))
+            groups.setdefault((label.qualified_name, label.suffix), []).append((label, state))
     return [
         (
             max((label for label, _ in pairs), key=lambda label: label.end),

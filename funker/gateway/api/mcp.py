@@ -146,7 +146,7 @@ class _Running:
         try:
             outcome = await router.begin_routed(call)
             if isinstance(outcome, AsyncStreamReader):
-                outcome = await self._whole(outcome)
+                outcome = await self._collect(outcome)
         except CallError as error:
             outcome = Error(**error.fields())
         finally:
@@ -157,7 +157,7 @@ class _Running:
         await self._cycle.end(_event(self._message.result(result)))
         return None
 
-    async def _whole(self, reader: AsyncStreamReader) -> Result:
+    async def _collect(self, reader: AsyncStreamReader) -> Result:
         """Collect a streamed result into one `Result`, reporting each chunk as progress."""
         chunk_reader = ChunkReader()
         chunks = []

@@ -14,7 +14,7 @@ from funker.spec import signature as parameters
 #: How long a token's tool list is reused.
 KEPT_S = 5.0
 #: Maximum number of cached tool lists. The cache is cleared when it is full.
-MOST = 256
+MAX_CACHE_ENTRIES = 256
 
 
 class Tool(NamedTuple):
@@ -39,7 +39,7 @@ class ToolList:
                 _tool(**fields) for fields in request.result(await self._router.run_routed(call))
             ]
             tools = {tool.described["name"]: tool for tool in listed}
-            if len(self._kept) >= MOST:
+            if len(self._kept) >= MAX_CACHE_ENTRIES:
                 self._kept = {}
             self._kept[credential] = time.monotonic(), tools
         return tools

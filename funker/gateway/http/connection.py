@@ -99,8 +99,8 @@ class IncomingRequest:
         "framing",
         "head",
         "held",
+        "is_body_complete",
         "is_response_complete",
-        "is_whole",
         "size",
     )
 
@@ -108,7 +108,7 @@ class IncomingRequest:
         self.head = head
         self.connection = connection
         self.framing = ResponseSerializer(head)
-        self.is_whole = False
+        self.is_body_complete = False
         self.is_response_complete = False
         #: Body bytes received so far.
         self.size = 0
@@ -136,7 +136,7 @@ class IncomingRequest:
         server = self.connection.server
         # A client that waits for `100 Continue` may or may not send its body after the response, so
         # the connection can't be reused.
-        is_body_uncertain = not self.is_whole and not self.size and self.awaits_continue
+        is_body_uncertain = not self.is_body_complete and not self.size and self.awaits_continue
         if server.is_draining or is_body_uncertain:
             self.framing.keeps_alive = False
         return self.framing.begin(status, headers, date=server.date, reason=reason)
@@ -209,7 +209,7 @@ class ClientConnection(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection open if its complete requests still await responses."""
-        is_waiting = self._latest is not None and self._latest.is_whole and self._requests
+        is_waiting = self._latest is not None and self._latest.is_body_complete and self._requests
         if not is_waiting or self._lingers_until != math.inf or self._requests[0].head.upgrade:
             return False
         self._is_half_closed = True
@@ -254,10 +254,10 @@ class ClientConnection(asyncio.Protocol):
             request.add(data)
             self._on_more(request)
 
-    def on_whole(self) -> None:
+    def on_complete(self) -> None:
         request = self._latest
         assert request is not None
-        request.is_whole = True
+        request.is_body_complete = True
         if not request.is_response_complete:
             self._on_more(request)
 
@@ -316,7 +316,7 @@ class ClientConnection(asyncio.Protocol):
         """Reject a malformed or stalled request, after responding to all earlier requests."""
         self._refusal = error
         latest = self._latest
-        if latest is not None and not latest.is_whole:  # the error is in its body
+        if latest is not None and not latest.is_body_complete:  # the error is in its body
             if latest.is_response_complete:
                 self.transport.close()
                 return

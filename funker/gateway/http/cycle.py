@@ -86,12 +86,12 @@ class RequestCycle(RequestHandler):
     async def read(self) -> tuple[bytes, bool]:
         """Wait for the next chunk of the body. Return it, and whether more follows."""
         incoming = self._incoming
-        if not (incoming.size or incoming.is_whole) and incoming.awaits_continue:
+        if not (incoming.size or incoming.is_body_complete) and incoming.awaits_continue:
             self._incoming.write(self._framing.interim(100, b"Continue", []))
-        while not (incoming.held or incoming.is_whole):
+        while not (incoming.held or incoming.is_body_complete):
             self._news.clear()
             await self._news.wait()
-        return incoming.take(), not incoming.is_whole
+        return incoming.take(), not incoming.is_body_complete
 
     async def respond(self, status: int, headers: Sequence[Header], body: bytes) -> None:
         """Send a complete response."""

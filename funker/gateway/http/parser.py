@@ -60,7 +60,7 @@ class ParserCallbacks(Protocol):
     def on_body(self, data: bytes) -> None:
         """Called with a chunk of the body, or with raw bytes that follow an upgrade request."""
 
-    def on_whole(self) -> None: ...
+    def on_complete(self) -> None: ...
 
 
 class RequestReader:
@@ -245,7 +245,7 @@ class RequestReader:
         self._due = math.inf
         self._has_begun = False
         self.is_over = not self._keeps_alive
-        self._callbacks.on_whole()
+        self._callbacks.on_complete()
 
     def _check(self, version: str) -> None:
         """Raise `Refusal` for an unsupported version, or an ambiguous host or message length."""

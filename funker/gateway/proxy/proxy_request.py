@@ -203,7 +203,7 @@ class ProxyRequest(RequestHandler):
         data = incoming.take()
         if self._is_chunked and data:
             data = b"%x\r\n%b\r\n" % (len(data), data)
-        if incoming.is_whole and not self._is_sent:
+        if incoming.is_body_complete and not self._is_sent:
             self._is_sent = True
             if self._is_chunked:
                 data += b"0\r\n\r\n"
@@ -263,7 +263,7 @@ class ProxyRequest(RequestHandler):
         if not self._is_over:
             self.on_body()
 
-    def on_lost(self, *, is_whole: bool, parse_error: str) -> None:
+    def on_lost(self, *, is_complete: bool, parse_error: str) -> None:
         """Handle a closed upstream connection. `parse_error` is set for a malformed response."""
         if self.is_tunnel:
             self._finish()
@@ -272,7 +272,7 @@ class ProxyRequest(RequestHandler):
             if parse_error:
                 reason = f"the server's response is not valid HTTP: {parse_error}"
             self._fail(ReplicaLost.code, f"{reason}; the request may have run")
-        elif is_whole:
+        elif is_complete:
             self.on_end()
         else:
             self._break_off(ReplicaLost.code, parse_error or "the server's response is incomplete")

@@ -34,7 +34,7 @@ class UpstreamCallbacks(Protocol):
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None: ...
     def on_chunk(self, data: bytes) -> None: ...
     def on_end(self) -> None: ...
-    def on_lost(self, *, is_whole: bool, parse_error: str) -> None: ...
+    def on_lost(self, *, is_complete: bool, parse_error: str) -> None: ...
     def on_body(self) -> None: ...
     def flush(self) -> None: ...
 
@@ -63,7 +63,7 @@ class ServerConnection(asyncio.Protocol):
         self._headers: list[Header] = []
         self._reason = b""
         # Whether the response is complete.
-        self._is_whole = False
+        self._is_response_complete = False
         # Whether the upstream has sent data beyond the end of the response.
         self._has_more = False
         self._may_switch = False
@@ -79,7 +79,7 @@ class ServerConnection(asyncio.Protocol):
     def begin(self, owner: UpstreamCallbacks, data: bytes, *, may_switch: bool) -> None:
         """Send a request, or its first bytes. `may_switch` is true for a WebSocket handshake."""
         self.owner = owner
-        self._is_whole = False
+        self._is_response_complete = False
         self._may_switch = may_switch
         self.transport.write(data)
 
@@ -122,7 +122,7 @@ class ServerConnection(asyncio.Protocol):
                 self._parse_error = str(error.__context__ or error)
                 self.transport.abort()
                 return
-        if self._is_whole:
+        if self._is_response_complete:
             owner.on_end()  # may immediately send the next request on this connection
         else:
             owner.flush()
@@ -135,7 +135,7 @@ class ServerConnection(asyncio.Protocol):
             names = {name for name, _ in self._headers}
             is_close_delimited = names.isdisjoint((b"content-length", b"transfer-encoding"))
             is_complete = is_close_delimited and error is None and not self._parse_error
-            self.owner.on_lost(is_whole=is_complete, parse_error=self._parse_error)
+            self.owner.on_lost(is_complete=is_complete, parse_error=self._parse_error)
 
     def pause_writing(self) -> None:
         self.is_slow = True
@@ -148,7 +148,7 @@ class ServerConnection(asyncio.Protocol):
     # httptools callbacks
 
     def on_message_begin(self) -> None:
-        self._has_more = self._has_more or self._is_whole
+        self._has_more = self._has_more or self._is_response_complete
         self._headers = []
         self._reason = b""
 
@@ -173,7 +173,7 @@ class ServerConnection(asyncio.Protocol):
             self.owner.on_chunk(body)
 
     def on_message_complete(self) -> None:
-        self._is_whole = self._parser.get_status_code() >= 200
+        self._is_response_complete = self._parser.get_status_code() >= 200
         self._keeps_alive = self._parser.should_keep_alive()
 
 

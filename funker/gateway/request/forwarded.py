@@ -35,7 +35,7 @@ _READ = frozenset((_FOR, _HOST, _PORT, _PREFIX, _PROTO, _REAL_IP, _STANDARD))
 _RELEVANT = _READ | {b"host", SECRET_HEADER}
 
 #: Addresses read from `X-Forwarded-For`, counting from the right. Clients can spoof the rest.
-_MOST = 32
+_MAX_HOPS = 32
 #: Maximum number of untrusted proxies to warn about. Each new function container has a new address.
 _WARNED = 10
 #: Enough characters for a bracketed IPv6 address with a zone and a port.
@@ -187,7 +187,7 @@ def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], di
         for name, value in _read_standard(text):
             values.setdefault(b"x-forwarded-" + name.lower(), []).append(value)
     addresses = values[_FOR] or values[_REAL_IP]
-    return addresses[-_MOST:], {name: items[-1] for name, items in values.items() if items}
+    return addresses[-_MAX_HOPS:], {name: items[-1] for name, items in values.items() if items}
 
 
 def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:

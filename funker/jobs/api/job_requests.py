@@ -23,7 +23,7 @@ from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
 from funker.jobs.queue.callback_allowlist import MAX_URL
-from funker.jobs.queue.concurrency_keys import AT_ONCE, MOST_AT_ONCE
+from funker.jobs.queue.concurrency_keys import AT_ONCE, MAX_CONCURRENCY_LIMIT
 from funker.jobs.queue.store import FINAL, Ended, Job, NewJob, State, Store
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANYBODY, CALLBACK, CONTROL, FLEET, covers
@@ -48,7 +48,7 @@ MAX_DEPENDENTS = 20
 
 def _seconds(field: str, max_s: float = MAX_LIFE_S) -> BeforeValidator:
     return BeforeValidator(
-        lambda value: None if value is None else parse_duration(value, field=field, most=max_s)
+        lambda value: None if value is None else parse_duration(value, field=field, max_s=max_s)
     )
 
 
@@ -82,7 +82,7 @@ class Submit(JobsRequest):
     idempotent: bool = False
     #: The concurrency key and limit: at most `at_once` of a function's jobs run per key.
     share: str = Field(default="", max_length=255)
-    at_once: int | None = Field(default=None, ge=1, le=MOST_AT_ONCE)
+    at_once: int | None = Field(default=None, ge=1, le=MAX_CONCURRENCY_LIMIT)
     #: The debounce key. Cancels the caller's jobs with the same key that haven't started.
     debounce: str = Field(default="", max_length=255)
 

@@ -13,7 +13,13 @@ from typing import Any, NamedTuple
 
 from funker.jobs.history.rollup_store import RollupStore
 from funker.telemetry.function_conditions import QUIET_S
-from funker.telemetry.latency_regression import FEWEST, UNKNOWN, Counts, Latency, compare_latency
+from funker.telemetry.latency_regression import (
+    MIN_SAMPLES,
+    UNKNOWN,
+    Counts,
+    Latency,
+    compare_latency,
+)
 from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, Rollup
 
 #: Time span of the sparkline in the function list, in minutes.
@@ -56,7 +62,7 @@ class Baselines:
         self._cache_key: tuple[tuple[float, int], Mapping[str, Present]] = ((-1, 0), {})
         self._pasts: dict[str, _Past] = {}
         #: Whether the last refresh compared all functions within its time budget.
-        self.is_whole = True
+        self.is_complete = True
         #: The rollups of the last `SPARKLINE_MINUTES`, by function.
         self.rollups: Mapping[str, list[Rollup]] = {}
         self.latencies: dict[str, Latency] = {}
@@ -73,7 +79,7 @@ class Baselines:
         newest = self._store.newest()
         # Even without new rollups, old ones must age out of the window.
         cache_key = max(newest, (_minutes_ago(2, now), 0)), functions
-        if cache_key == self._cache_key and self.is_whole:
+        if cache_key == self._cache_key and self.is_complete:
             return
         self._cache_key = cache_key
         by_function: dict[str, list[Rollup]] = defaultdict(list)
@@ -85,7 +91,7 @@ class Baselines:
         self._pasts = {
             name: baseline for name, baseline in self._pasts.items() if name in by_function
         }
-        self.is_whole = True
+        self.is_complete = True
         deadline = math.inf if compares_all else time.monotonic() + BUDGET_S
         has_loaded_one = False
         since = _minutes_ago(RECENT_MIN, now)
@@ -104,16 +110,18 @@ class Baselines:
             previous = previous_latencies.get(name)
             if baseline is not None and baseline.present != current:
                 baseline = previous = None
-            if counts.calls >= FEWEST and (baseline is None or now >= baseline.read_at + PAST_S):
+            if counts.calls >= MIN_SAMPLES and (
+                baseline is None or now >= baseline.read_at + PAST_S
+            ):
                 if not has_loaded_one or time.monotonic() < deadline:
                     has_loaded_one = True
                     baseline = self._past(name, current, now)
                     self._pasts[name] = baseline
                 else:
-                    self.is_whole = False
+                    self.is_complete = False
             baseline = baseline or _Past(current, now)
             earlier = baseline.earlier
-            if earlier.calls < FEWEST:  # the version was new when its baseline was loaded
+            if earlier.calls < MIN_SAMPLES:  # the version was new when its baseline was loaded
                 earlier = Counts.of(rollup for rollup in version_rollups if rollup.at < since)
             recent_all_versions = [rollup for rollup in since_created if rollup.at >= since]
             recovery = self._mended(
@@ -135,7 +143,7 @@ class Baselines:
         counts = Counts.of(
             rollup for rollup in old_rollups if rollup.version == old_rollups[-1].version
         )
-        if counts.calls < FEWEST:
+        if counts.calls < MIN_SAMPLES:
             return {}
         version = old_rollups[-1].version
         new_rollups = (rollup for rollup in recent if rollup.version == current.version)
@@ -172,7 +180,7 @@ class Baselines:
             if previous_version is None:
                 break
             rollups = self._store.sample(function, previous_version, created, began + MINUTE_S)
-            if (before := Counts.of(rollups)).calls >= FEWEST:
+            if (before := Counts.of(rollups)).calls >= MIN_SAMPLES:
                 break
             since = previous_version
         earlier = Counts.of(rollup for rollup in current_rollups if rollup.at < until)

@@ -55,7 +55,7 @@ class States(NamedTuple):
         recent = status.recent
         environment = self.environments.of(name)
         preview = (
-            {"preview": environment.whole_name, "expires": environment.expires}
+            {"preview": environment.qualified_name, "expires": environment.expires}
             if environment and environment.is_preview
             else {}
         )
@@ -125,10 +125,10 @@ class FunctionStates:
         """
         async with self._refresh_lock:
             if is_new or time.time() >= self._last.at + FRESH_S:
-                self._last = await self._build_snapshot(is_whole=is_new)
+                self._last = await self._build_snapshot(compare_all=is_new)
             return self._last
 
-    async def _build_snapshot(self, *, is_whole: bool) -> States:
+    async def _build_snapshot(self, *, compare_all: bool) -> States:
         """Build a snapshot. `compare_all` lifts the time budget, so no slow function is missed."""
         now = time.time()
         status = RouterStatus.from_json(await self._router.query("status"))
@@ -143,7 +143,7 @@ class FunctionStates:
         }
         if self._store_works():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
-                await self._read_store(now, current_versions, is_whole=is_whole)
+                await self._read_store(now, current_versions, compare_all=compare_all)
         latencies = self._baselines.latencies
         functions = {
             name: _with_stored_metrics(function, latencies.get(name, UNKNOWN))
@@ -165,10 +165,12 @@ class FunctionStates:
         )
 
     async def _read_store(
-        self, now: float, current_versions: Mapping[str, Present], *, is_whole: bool
+        self, now: float, current_versions: Mapping[str, Present], *, compare_all: bool
     ) -> None:
         """Refresh the baselines and job counts. Raises store errors."""
-        await asyncio.to_thread(self._baselines.read, now, current_versions, compares_all=is_whole)
+        await asyncio.to_thread(
+            self._baselines.read, now, current_versions, compares_all=compare_all
+        )
         if now >= self._dead_at + JOBS_S:
             created = {name: current.created for name, current in current_versions.items()}
             self._dead, self._awaiting = await self._store_thread.run(

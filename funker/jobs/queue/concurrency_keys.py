@@ -14,7 +14,7 @@ from funker.jobs.db.schema import HAS_TURN, IS_HELD, jobs
 #: How many jobs per concurrency key may be due or running, unless the job sets a limit.
 AT_ONCE = 2
 #: The highest limit that a job may set.
-MOST_AT_ONCE = 64
+MAX_CONCURRENCY_LIMIT = 64
 
 _c = jobs.c
 

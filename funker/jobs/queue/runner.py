@@ -83,7 +83,7 @@ class Runner:
     def busy(self) -> list[str]:
         """The functions that have reached their limit of calls in flight."""
         counts = self._counts().items()
-        return [name for name, count in counts if count >= most(name, self.stopped)]
+        return [name for name, count in counts if count >= max_in_flight(name, self.stopped)]
 
     def _counts(self) -> Counter[str]:
         return Counter(job.function for job in self._running.values())
@@ -267,7 +267,7 @@ class Runner:
         return await keep_trying(lambda: self._store_thread.run(work))
 
 
-def most(function: str, stopped: Container[str]) -> int:
+def max_in_flight(function: str, stopped: Container[str]) -> int:
     """Return the maximum number of a function's jobs that may be in flight."""
     return 1 if function in stopped else MAX_PER_FUNCTION
 
@@ -284,7 +284,7 @@ def choose(
     for id, function, size in due:
         if in_flight_bytes and in_flight_bytes + size > MAX_BYTES:
             break
-        if counts[function] < most(function, stopped):
+        if counts[function] < max_in_flight(function, stopped):
             counts[function] += 1
             in_flight_bytes += size
             ids.append(id)

@@ -150,7 +150,7 @@ def _position(store: Store, step: Step, passed: int | None) -> int:
 def _time(until: float | str, now: float) -> float:
     """Resolve a duration, timestamp or cron expression to a Unix time. Raises `SpecError`."""
     with contextlib.suppress(SpecError):
-        return now + parse_duration(until, most=MAX_WAIT_S)
+        return now + parse_duration(until, max_s=MAX_WAIT_S)
     with contextlib.suppress(ValueError, OverflowError):
         return datetime.fromisoformat(str(until)).timestamp()
     with contextlib.suppress(SpecError):

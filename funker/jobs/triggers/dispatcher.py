@@ -163,7 +163,7 @@ class TriggeredJobs:
                 )
             return [caller_environment]
         if len(named) > 1 and named[0].is_preview:
-            hint = f"Name the project, too: {named[0].whole_name}."
+            hint = f"Name the project, too: {named[0].qualified_name}."
             raise SpecError("environment", f"several projects have {environment}", hint=hint)
         return named or self.environments.reached_from(call.service, call.caller)
 

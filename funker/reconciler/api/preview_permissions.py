@@ -84,7 +84,7 @@ def _validated_environment(
         and environment.branch
         and environment.environment.partition("/")[2] == environment.branch
     )
-    if environment is None or not is_preview or environment.whole_name != preview_name:
+    if environment is None or not is_preview or environment.qualified_name != preview_name:
         hint = "Add `--environment preview/BRANCH`."
         raise SpecError("environment", "this key only deploys previews", hint=hint)
     full_names = [check_name(name) + environment.suffix for name in environment.names]

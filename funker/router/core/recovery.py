@@ -140,7 +140,7 @@ class Recovery:
         if isinstance(function, Error) or self._replicas.may_run_twice(call.message, function):
             has_timed_out = now >= call.awaited_since + RECOVERY_S
             return NextStep.SAFE_TO_QUEUE if has_timed_out else NextStep.WAIT
-        timeout_s = REPLACED_S if self._replicas.is_whole(function) else LOST_S
+        timeout_s = REPLACED_S if self._replicas.is_at_desired_count(function) else LOST_S
         if now < call.awaited_since + max(RECOVERY_S, timeout_s - call.missing_s):
             return NextStep.WAIT
         if accepted_by := call.message.accepted_by:

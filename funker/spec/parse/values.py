@@ -95,12 +95,12 @@ def parse_patterns(patterns: str | Iterable[str], *, field: str) -> tuple[str, .
     return tuple(dict.fromkeys(parsed))
 
 
-def parse_duration(text: str | float, *, field: str = "duration", most: float = math.inf) -> float:
+def parse_duration(text: str | float, *, field: str = "duration", max_s: float = math.inf) -> float:
     """Parse `90`, `1.5`, `500ms`, `1m30s`, `2h` or `30d` into seconds. Plain numbers are seconds.
 
     Raises `SpecError` if the text is invalid or the duration exceeds `max_s`.
     """
-    if (seconds := _duration(text, field)) <= most:
+    if (seconds := _duration(text, field)) <= max_s:
         return seconds
     raise SpecError(
         field,

@@ -331,7 +331,7 @@ class Replica:
             self._schedule(run)
             if run.outcome is None and run.started_at is not None:
                 self._send(peer, self._identity.accept(run.call.id))
-                if run.body is not None and not run.body.is_whole:
+                if run.body is not None and not run.body.is_complete:
                     self._request_body(run, again=True)
             self._repeat_messages(run)
             return
@@ -458,7 +458,7 @@ class Replica:
 
     def _on_body_chunk(self, run: Run, chunk: Part, now: float) -> None:
         """Handle PART: the caller has sent a chunk of the request body."""
-        if run.body is None or run.slot is None or run.body.is_whole:
+        if run.body is None or run.slot is None or run.body.is_complete:
             return
         if chunk.body and chunk.at >= run.window_end:
             return  # beyond the flow control window

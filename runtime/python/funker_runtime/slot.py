@@ -147,7 +147,7 @@ class Run:
     @property
     def _awaits_caller(self) -> bool:
         is_full = self.stream is not None and self.stream.is_full
-        if self.body is None or self.body.is_whole:
+        if self.body is None or self.body.is_complete:
             return is_full
         return is_full or self.body.seen < self.window_end  # otherwise the worker is the bottleneck
 

@@ -145,7 +145,7 @@ class BodyStreams:
         """Queue `data` until the worker can read it. `last` marks the final chunk."""
         if (body := self._bodies.get(slot)) is not None:
             body.waiting.append(memoryview(data))
-            body.is_whole = last
+            body.is_complete = last
             self._epoll.modify(body.socket, select.EPOLLOUT)
 
     def close(self, slot: int) -> None:
@@ -178,7 +178,7 @@ class BodyStreams:
             return None
         if not body.waiting:
             self._epoll.modify(body.socket, 0)
-            if body.is_whole:
+            if body.is_complete:
                 with contextlib.suppress(OSError):
                     body.socket.shutdown(socket.SHUT_WR)
         return BodyTaken(body.size, body.slot) if body.size > previous_size else None
@@ -192,4 +192,4 @@ class _Body:
         #: Bytes written to the worker so far.
         self.size = 0
         #: Whether the final chunk has been queued.
-        self.is_whole = False
+        self.is_complete = False

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable
 
 from funker.protocol.defaults import LOG_LINE
-from funker.protocol.messages import text_of_end, whole_characters
+from funker.protocol.messages import strip_partial_utf8, text_of_end
 from funker_runtime.log import Log
 
 #: How much of the end of a call's output is sent with an error.
@@ -58,7 +58,7 @@ class CallOutput:
             return
         allowed = data
         if len(data) > self._left:
-            allowed = whole_characters(data[: self._left])
+            allowed = strip_partial_utf8(data[: self._left])
             self._left = 0
         else:
             self._left -= len(data)
@@ -66,7 +66,7 @@ class CallOutput:
         if not log.raw(allowed, stream):
             *lines, partial_line = (self._rests[stream] + allowed).split(b"\n")
             if len(partial_line) >= LOG_LINE:
-                lines.append(whole_characters(partial_line))
+                lines.append(strip_partial_utf8(partial_line))
                 partial_line = partial_line[len(lines[-1]) :]
             self._rests[stream] = partial_line
             for line in lines:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from funker.deploy.deployed_environment import expired
-from funker.project.reader import read_project, whole_name
+from funker.project.reader import full_environment_name, read_project
 from funker.project.yaml_document import FileError
 from funker.spec import check_name
 from funker.spec.environments import EnvironmentLabel
@@ -63,9 +63,9 @@ def test_a_missing_branch_never_means_production(tmp_path, environment):
 def test_an_environment_with_a_slash_in_its_name_is_no_preview(tmp_path):
     found = read(tmp_path, "eu/test", SHOP + "  eu/test: {suffix: -eu}\n")
     assert (found.is_preview, found.functions[0].name) == (False, "web-eu")
-    assert whole_name("eu/test", found.path) == ""
-    assert whole_name("staging/1", found.path) == "shop/staging/1"
-    assert whole_name("shop/staging", None) == "shop/staging"
+    assert full_environment_name("eu/test", found.path) == ""
+    assert full_environment_name("staging/1", found.path) == "shop/staging/1"
+    assert full_environment_name("shop/staging", None) == "shop/staging"
 
 
 @pytest.mark.parametrize("branch", ["日本", "--", "x" * 99, "dependabot/npm_and_yarn/lodash-4.17"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.protocol.messages import text_of_end, whole_characters
+from funker.protocol.messages import strip_partial_utf8, text_of_end
 
 TEXTS = st.text(st.sampled_from("a\u00e9\u20ac\U0001f600"))
 
@@ -13,7 +13,7 @@ TEXTS = st.text(st.sampled_from("a\u00e9\u20ac\U0001f600"))
 @given(TEXTS, st.integers(0, 100))
 def test_a_cut_loses_only_the_character_that_it_goes_through(text: str, at: int) -> None:
     data = text.encode()
-    beginning, end = whole_characters(data[:at]), text_of_end(data[at:])
+    beginning, end = strip_partial_utf8(data[:at]), text_of_end(data[at:])
     assert text.startswith(beginning.decode())
     assert text.endswith(end)
     assert 0 <= len(data) - len(beginning) - len(end.encode()) <= 4
@@ -21,4 +21,4 @@ def test_a_cut_loses_only_the_character_that_it_goes_through(text: str, at: int)
 
 def test_other_bytes_stay() -> None:
     for data in (b"", b"\xff", b"a\x80\x80\x80\x80", b"\x80"):
-        assert whole_characters(data) == data
+        assert strip_partial_utf8(data) == data

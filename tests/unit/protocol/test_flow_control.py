@@ -51,6 +51,6 @@ def test_the_receiver_drops_duplicates_and_bytes_after_a_gap() -> None:
     assert flow.take(part(1, b"bcde")) == b"de"
     assert flow.take(part(7, b"hi")) is None
     assert flow.seen == 5
-    assert not flow.is_whole
+    assert not flow.is_complete
     assert flow.take(part(5, b"", last=True)) == b""
-    assert flow.is_whole
+    assert flow.is_complete

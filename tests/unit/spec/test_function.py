@@ -129,7 +129,7 @@ def test_durations_are_read_as_seconds(text: str | float, seconds: float) -> Non
 
 def test_a_time_in_place_of_a_duration_is_refused_with_its_length_in_years() -> None:
     with pytest.raises(SpecError, match=r"^delay: 1798000000000 is 56,975 years$") as caught:
-        parse_duration("1798000000000", field="delay", most=MAX_WAIT_S)
+        parse_duration("1798000000000", field="delay", max_s=MAX_WAIT_S)
     assert "milliseconds" in caught.value.hint
 
 

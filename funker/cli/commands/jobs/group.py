@@ -260,7 +260,7 @@ def inspect(
 ) -> None:
     """Show all details of a job."""
     output_format = options.chosen(format, json, default=Format.JSON)
-    job = send_request(ctx, router, jobs_admin_api.inspect(whole_id(ctx, router, id)))
+    job = send_request(ctx, router, jobs_admin_api.inspect(resolve_job_id(ctx, router, id)))
     output.data(as_yaml(job) if output_format is Format.YAML else as_json(job))
 
 
@@ -282,7 +282,9 @@ def result(
 
     output_format = options.chosen(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
-    job = Job(whole_id(ctx, router, id), ask=lambda request: send_request(ctx, router, request))
+    job = Job(
+        resolve_job_id(ctx, router, id), ask=lambda request: send_request(ctx, router, request)
+    )
     value = job.result(seconds)
     is_text = isinstance(value, str)  # printed as `funker call` prints a text response
     content_type, body = (TEXT, value.encode()) if is_text else encode_value(value)
@@ -299,7 +301,7 @@ def cancel(
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
     output_format = options.chosen(format, json, default=Format.NAME)
-    job = send_request(ctx, router, jobs_api.cancel(whole_id(ctx, router, id)))
+    job = send_request(ctx, router, jobs_api.cancel(resolve_job_id(ctx, router, id)))
     output.data(render_one(job, output_format, key="state"))
 
 
@@ -338,7 +340,7 @@ def transfer(
     """Transfer jobs to another key. They continue with its permissions. Prints their number."""
     if bool(ids) == bool(from_key):
         raise UsageError("name either jobs or a key", hint="Give ids, or `--from KEY`.")
-    job_ids = [whole_id(ctx, router, id) for id in ids or []]
+    job_ids = [resolve_job_id(ctx, router, id) for id in ids or []]
     request = jobs_admin_api.transfer(job_ids, from_key=from_key, to_key=to_key)
     count = send_request(ctx, router, request)["transferred"]
     if from_key and not count:
@@ -370,7 +372,7 @@ def _change(
     """Apply `change` to the given jobs, or to a function's failed jobs, and print the count."""
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
-    ids = [whole_id(ctx, router, id) for id in ids]
+    ids = [resolve_job_id(ctx, router, id) for id in ids]
     count = _of_function(ctx, router, function, functools.partial(change, ids))
     if count < len(set(ids)):
         output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
@@ -390,7 +392,7 @@ def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
     return {**job, **times, "state": state}
 
 
-def whole_id(ctx: typer.Context, router: str | None, id: str) -> str:
+def resolve_job_id(ctx: typer.Context, router: str | None, id: str) -> str:
     """Expand an id prefix to the full id of a recent job. An idempotency key takes precedence.
 
     Raises `UsageError` if the prefix is ambiguous.

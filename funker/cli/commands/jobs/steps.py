@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.commands.jobs.group import Id, app, send_request, whole_id
+from funker.cli.commands.jobs.group import Id, app, resolve_job_id, send_request
 from funker.cli.output import Format, age, milliseconds, render
 from funker.client import jobs_api
 from funker.client.call_encoding import encode_value
@@ -30,7 +30,7 @@ def steps(
 ) -> None:
     """List a job's workflow steps, and what it is waiting for."""
     output_format = options.chosen(format, json, default=Format.TABLE)
-    job_steps = send_request(ctx, router, jobs_api.steps(whole_id(ctx, router, id)))
+    job_steps = send_request(ctx, router, jobs_api.steps(resolve_job_id(ctx, router, id)))
     rows = [_row(step) for step in job_steps] if output_format is Format.TABLE else job_steps
     columns = {
         "STEP": "name",
@@ -59,7 +59,9 @@ def signal(
     """
     content_type, body = encode_value(arguments.value(value))
     result = send_request(
-        ctx, router, jobs_api.complete_step(whole_id(ctx, router, id), name, content_type, body)
+        ctx,
+        router,
+        jobs_api.complete_step(resolve_job_id(ctx, router, id), name, content_type, body),
     )
     if not result["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")

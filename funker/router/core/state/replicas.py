@@ -299,7 +299,7 @@ class Replicas:
         """Return whether the call may run again after a possible first run."""
         return not call.seen and (call.idempotent or self.policy(function).idempotent)
 
-    def is_whole(self, function: str) -> bool:
+    def is_at_desired_count(self, function: str) -> bool:
         pool = self.pools.get(function)
         return pool is not None and function in self.wanted and not pool.starting
 

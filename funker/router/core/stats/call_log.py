@@ -113,8 +113,8 @@ class CallLog:
         # The current minute, counted from the Unix epoch.
         self._minute = 0
         self._calls = calls
-        self._most_functions = functions
-        self._most_bytes = size
+        self._max_functions = functions
+        self._max_bytes = size
         # The least recently called function comes first.
         self._functions: OrderedDict[str, deque[Receipt]] = OrderedDict()
         # Oldest first. A call that was logged twice has only its newer entry here.
@@ -224,12 +224,12 @@ class CallLog:
     def _hold_bounds(self, calls: deque[Receipt]) -> None:
         if len(calls) > self._calls:
             self._drop(calls[0])
-        if len(self._functions) > self._most_functions:
+        if len(self._functions) > self._max_functions:
             function, dropped = next(iter(self._functions.items()))
             for entry in list(dropped):
                 self._drop(entry)
             del self._functions[function], self.totals[function]
-        while self._size > self._most_bytes:
+        while self._size > self._max_bytes:
             self._drop(next(iter(self._by_id.values())))
 
     def _drop(self, entry: Receipt) -> None:

@@ -56,7 +56,7 @@ class Handover:
     ) -> None:
         self._fields = fields
         self._name = name
-        self._most = size
+        self._max_bytes = size
         self._rows: deque[Row] = deque()
         self.size = 0
         self._first = first
@@ -75,7 +75,7 @@ class Handover:
         row.kept = row.kept + 1
         row.is_sent = False
         self.size += row.size
-        while self.size > self._most:
+        while self.size > self._max_bytes:
             self.dropped += 1
             self.dropped_at = self._rows[0].at
             self._let_go()

@@ -52,7 +52,7 @@ def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -
     return io.BufferedReader(_Source(call["source"], for_handler=for_handler), CHUNK)
 
 
-def read_whole(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
+def read_all(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
     """Buffer a streamed body. Return the call without its socket, and the body.
 
     Raises `TooLarge` or `BrokenOff`.

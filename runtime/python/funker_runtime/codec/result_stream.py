@@ -37,7 +37,7 @@ class Delivery:
         self._slot: int | None
         self._max_body: float
         self._link, self._slot, self._max_body = call.get("outlet", (None, None, _NO_LIMIT))
-        self._is_whole = not call.get("stream")
+        self._is_buffered = not call.get("stream")
         self._head = head
         self._socket: socket.socket | None = None
         self._chunks: list[bytes] = []
@@ -45,14 +45,14 @@ class Delivery:
 
     def write(self, chunk: bytes) -> bool:
         """Send a chunk to the caller. Return False once a buffered result is too large."""
-        if not self._is_whole:
+        if not self._is_buffered:
             for piece in self._pieces(chunk):
                 self._out().sendall(framed(piece))
         return self._keeps(chunk)
 
     async def send(self, chunk: bytes) -> bool:
         """Like `write`, but for an event loop."""
-        if not self._is_whole:
+        if not self._is_buffered:
             import asyncio  # takes 25 ms, which synchronous generators shouldn't pay
 
             for piece in self._pieces(chunk):
@@ -102,7 +102,7 @@ class Delivery:
         return self._socket
 
     def _keeps(self, chunk: bytes) -> bool:
-        if self._is_whole:
+        if self._is_buffered:
             # Count a bracket or comma before each item, and the closing bracket.
             if self._head.get("items"):
                 self._size = (self._size or 1) + 1

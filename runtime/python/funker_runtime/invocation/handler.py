@@ -117,7 +117,7 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
     if "source" in call and not _reads_stream(handler, call):
         from funker_runtime.codec import request_stream
 
-        call, body = request_stream.read_whole(call)
+        call, body = request_stream.read_all(call)
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
@@ -138,7 +138,7 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Enc
 
         from funker_runtime.codec import request_stream
 
-        call, body = await asyncio.to_thread(request_stream.read_whole, call)
+        call, body = await asyncio.to_thread(request_stream.read_all, call)
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):

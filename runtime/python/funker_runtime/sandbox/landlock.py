@@ -42,7 +42,7 @@ _SCOPE_ABSTRACT_SOCKETS = 1 << 0
 _SCOPE_SIGNALS = 1 << 1
 
 #: The first ABI version that has none of the gaps that `describe_gaps` reports.
-WHOLE = 6
+COMPLETE_ABI = 6
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _syscall = _libc.syscall
@@ -66,7 +66,7 @@ def lacking(abi: int) -> str:
     gaps = []
     if abi < 3:
         gaps.append("files can be truncated")
-    if abi < WHOLE:
+    if abi < COMPLETE_ABI:
         gaps.append("the replica's other processes can be signalled")
     return " and ".join(gaps)
 
@@ -84,7 +84,7 @@ class Sandbox:
         # struct landlock_ruleset_attr: files, network (not handled), scopes. Older kernels expect a
         # shorter struct.
         attributes = struct.pack("=QQQ", writes, 0, scopes)
-        self._attributes = attributes if abi >= WHOLE else attributes[:8]
+        self._attributes = attributes if abi >= COMPLETE_ABI else attributes[:8]
         self._writes = writes
         # Rules for a file allow only these operations.
         file_writes = writes & (_WRITE_FILE | _TRUNCATE)

@@ -27,7 +27,7 @@ class Notes:
     def on_body(self, data: bytes) -> None:
         self.text += data.decode()
 
-    def on_whole(self) -> None:
+    def on_complete(self) -> None:
         self.text += "."
 
 

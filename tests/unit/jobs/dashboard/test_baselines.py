@@ -73,7 +73,7 @@ def test_what_one_reading_can_t_compare_the_next_ones_do(
         kept.add([same._replace(function=name) for name in names], "one")
     paces, present = Baselines(kept), dict.fromkeys(names, Present(1, NOW - 600))
     readings = 0
-    while readings == 0 or not paces.is_whole:
+    while readings == 0 or not paces.is_complete:
         paces.read(NOW, present)
         readings += 1
         assert readings < 10

@@ -35,7 +35,7 @@ def deployed(name: str, project: str, aliases: tuple = (), **fields: str) -> Dep
 
 
 def allowed(
-    config: FunctionConfig, *there: DeployedFunction, preview: str = PREVIEW.whole_name
+    config: FunctionConfig, *there: DeployedFunction, preview: str = PREVIEW.qualified_name
 ) -> FunctionConfig:
     return with_rights(config, preview, there=there, secrets=SECRETS, domain=DOMAIN, now=NOW)
 
@@ -113,7 +113,7 @@ def test_a_preview_gets_nothing_of_production(fields, field, problem):
 def test_the_label_has_to_describe_a_preview_that_expires(name, changes, field):
     label = PREVIEW._replace(**changes)
     with pytest.raises(SpecError) as refused:
-        allowed(function(label, name=name), preview=label.whole_name)
+        allowed(function(label, name=name), preview=label.qualified_name)
     assert refused.value.field == field
 
 
@@ -143,6 +143,6 @@ def test_a_preview_takes_no_name_or_host_of_another_function(other, whose):
 
 @pytest.mark.parametrize("host", ["", "web-42.localhost"])
 def test_a_preview_replaces_its_own_function_and_keeps_none_of_its_settings(host):
-    before = deployed("web-42", PREVIEW.whole_name, http_host=f"web-42.{DOMAIN}", user="root")
+    before = deployed("web-42", PREVIEW.qualified_name, http_host=f"web-42.{DOMAIN}", user="root")
     production = deployed("web", "shop", http_host="shop.example.com")
     assert allowed(function(http_host=host), before, production) == function(http_host=host)

@@ -25,7 +25,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.defaults import HELD_UP_S
-from funker.protocol.messages import whole_characters
+from funker.protocol.messages import strip_partial_utf8
 from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_type, type_of_beginning
 from funker_runtime.handlers.child_process import CompanionProcess
@@ -187,7 +187,7 @@ class Server(CompanionProcess):
         if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
             self._unused.append((connection, time.monotonic()))
         if response.status >= 400 and "http" not in call:
-            page = whole_characters(response_body[:_REPORTED]).decode(errors="replace").strip()
+            page = strip_partial_utf8(response_body[:_REPORTED]).decode(errors="replace").strip()
             raise ErrorStatus(f"the server responded with status {response.status}: {page}")
         return streamed_result or (
             _head(response, guess_type(response_body), has_length=not response_body),
