@@ -23,7 +23,7 @@ MESSAGE = 500
 SWITCHING = 101
 
 
-class Receipt(NamedTuple):
+class RequestRecord(NamedTuple):
     """The record of one proxied request. Serialized as a JSON array, so field order matters."""
 
     id: str
@@ -46,10 +46,10 @@ class ServedRequests:
 
     def __init__(self) -> None:
         self.counts: dict[tuple[int, int], int] = {}
-        self.receipts: list[Receipt] = []
+        self.records: list[RequestRecord] = []
 
     def __bool__(self) -> bool:
-        return bool(self.counts or self.receipts)
+        return bool(self.counts or self.records)
 
     def count(self, status: int, took_ms: int) -> None:
         key = status, took_ms
@@ -58,12 +58,12 @@ class ServedRequests:
     def all(self) -> Iterator[tuple[int, int, int]]:
         """Yield (status, milliseconds, count) for all requests, including those with a record."""
         yield from ((status, took_ms, number) for (status, took_ms), number in self.counts.items())
-        yield from ((record.status, record.took_ms, 1) for record in self.receipts)
+        yield from ((record.status, record.took_ms, 1) for record in self.records)
 
     def to_json(self) -> bytes:
         counts = [(status, took_ms, number) for (status, took_ms), number in self.counts.items()]
         records = [
-            record._replace(message=clip(record.message, MESSAGE)) for record in self.receipts
+            record._replace(message=clip(record.message, MESSAGE)) for record in self.records
         ]
         return json.dumps({"counts": counts, "receipts": records}).encode()
 
@@ -79,8 +79,8 @@ class ServedRequests:
                 texts = (str(text)[:MESSAGE] for text in (id, code, message))
                 id, code, message = texts
                 numbers = (_count(size) for size in sizes[:3])
-                stats.receipts.append(
-                    Receipt(id, _count(status), _count(took_ms), code, message, *numbers)
+                stats.records.append(
+                    RequestRecord(id, _count(status), _count(took_ms), code, message, *numbers)
                 )
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise ProtocolError(f"SERVED: {error!r:.100}") from None

@@ -31,7 +31,7 @@ from funker.protocol.errors import (
 from funker.protocol.flow_control import WINDOW
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import Call, Error, Served
-from funker.telemetry.proxy_stats import Receipt, ServedRequests
+from funker.telemetry.proxy_stats import RequestRecord, ServedRequests
 
 #: How long an idle lease is kept for the next request.
 KEPT_S = 0.25
@@ -42,7 +42,7 @@ AGE_S = 3.0
 #: Maximum lease requests in flight per pool. Further HTTP requests queue in the gateway.
 MAX_PENDING_LEASES = 256
 #: Maximum request records per lease and report. Further requests are only counted.
-RECEIPTS = 20
+MAX_RECORDS_PER_REPORT = 20
 #: Minimum interval between closing keep-alive connections to unblock a single-threaded upstream.
 REMEDY_S = 0.05
 #: A request that waits this long for a lease gets a record, so that the wait isn't attributed to
@@ -186,12 +186,14 @@ class Lease:
                 transport.abort()
             self.connection = None
 
-    def record_request(self, record: Receipt) -> None:
+    def record_request(self, record: RequestRecord) -> None:
         """Count a request, or keep its record if it failed, waited, or is the slowest so far."""
         is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
-        if (is_notable or record.waited_ms >= DELAYED_MS) and len(self._served.receipts) < RECEIPTS:
+        if (is_notable or record.waited_ms >= DELAYED_MS) and len(
+            self._served.records
+        ) < MAX_RECORDS_PER_REPORT:
             self._slowest_ms = max(record.took_ms, self._slowest_ms)
-            self._served.receipts.append(record)
+            self._served.records.append(record)
         else:
             self._served.count(record.status, record.took_ms)
 

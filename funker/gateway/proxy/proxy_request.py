@@ -28,7 +28,7 @@ from funker.gateway.response.from_outcome import for_client, respond
 from funker.gateway.response.prefix_rewrite import kept_below_prefix
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Error
-from funker.telemetry.proxy_stats import NO_LEASES, Receipt
+from funker.telemetry.proxy_stats import NO_LEASES, RequestRecord
 
 if TYPE_CHECKING:
     from funker.gateway.proxy.leases import Lease, Leases
@@ -387,7 +387,7 @@ class ProxyRequest(RequestHandler):
                 self._trace.end(self._status, took_ms, code, message)
             request_id = self._request.label
             lease.record_request(
-                Receipt(request_id, self._status, took_ms, code, message, *sizes, waited_ms)
+                RequestRecord(request_id, self._status, took_ms, code, message, *sizes, waited_ms)
             )
             upstream.unused_since = now
             is_clean = self._is_sent and self._framing.is_begun and not code

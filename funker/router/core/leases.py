@@ -18,7 +18,7 @@ from funker.protocol.messages import Cancel, Error
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica, Replicas
-from funker.telemetry.proxy_stats import NO_LEASES, SWITCHING, Receipt, ServedRequests
+from funker.telemetry.proxy_stats import NO_LEASES, SWITCHING, RequestRecord, ServedRequests
 
 #: Number of recent leases to remember, because a lease's report may arrive after it has ended.
 REMEMBERED = 4096
@@ -65,9 +65,9 @@ class Leases:
                 demand.service.add(took_ms / 1000, now, count)
         for (status, took_ms), count in served.counts.items():
             code = "" if status else ReplicaLost.code
-            record = _record(lease, Receipt("", status, took_ms, code))
+            record = _record(lease, RequestRecord("", status, took_ms, code))
             yield CountCalls(record, _header(status), count)
-        for request in served.receipts:
+        for request in served.records:
             yield LogCall(_record(lease, request), _header(request.status))
 
     def _lease_for(self, call: OpenCall) -> _Lease | None:
@@ -97,7 +97,7 @@ def leases_unsupported(call: OpenCall) -> Error:
     )
 
 
-def _record(lease: _Lease, request: Receipt) -> CallRecord:
+def _record(lease: _Lease, request: RequestRecord) -> CallRecord:
     return CallRecord(
         request.id,
         lease.function,

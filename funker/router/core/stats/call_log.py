@@ -21,7 +21,7 @@ from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica
 from funker.router.core.stats.call_statistics import Totals
 from funker.router.core.stats.outbox import Handover
-from funker.router.core.stats.records import OUTPUT, ContentsRow, RawContents, Receipt, RollupRow
+from funker.router.core.stats.records import OUTPUT, CallRow, ContentsRow, RawContents, RollupRow
 from funker.telemetry.payload_samples import CallContents
 from funker.telemetry.rollups import MINUTE_S, Rollup
 
@@ -107,7 +107,7 @@ class CallLog:
             "minutes": Handover(first, Rollup._fields),
             "contents": Handover(first, CallContents._fields),
         }
-        self.receipts = self.handovers["receipts"]
+        self.record_outbox = self.handovers["receipts"]
         # The reconciler's last reports.
         self._reports: Mapping[str, Mapping[str, Any]] = {}
         # The current minute, counted from the Unix epoch.
@@ -116,9 +116,9 @@ class CallLog:
         self._max_functions = functions
         self._max_bytes = size
         # The least recently called function comes first.
-        self._functions: OrderedDict[str, deque[Receipt]] = OrderedDict()
+        self._functions: OrderedDict[str, deque[CallRow]] = OrderedDict()
         # Oldest first. A call that was logged twice has only its newer entry here.
-        self._by_id: OrderedDict[str, Receipt] = OrderedDict()
+        self._by_id: OrderedDict[str, CallRow] = OrderedDict()
         self._size = 0
         self.totals: dict[str, Totals] = {}
 
@@ -135,9 +135,9 @@ class CallLog:
 
         `downstream_ms` is the time spent calling other functions, by function name.
         """
-        entry = Receipt(record, at, header)
+        entry = CallRow(record, at, header)
         if not is_reserved(record.function):  # calls to built-in functions aren't stored
-            self.receipts.add(entry)
+            self.record_outbox.add(entry)
             if contents is not None:
                 self.handovers["contents"].add(ContentsRow(record, at, header, contents))
         calls = self._functions.get(record.function)
@@ -221,7 +221,7 @@ class CallLog:
         cpu_us = sum(record.cpu_us or 0 for record in records)
         return round(cpu_us / 1000 / run_ms, 3) if run_ms else None
 
-    def _hold_bounds(self, calls: deque[Receipt]) -> None:
+    def _hold_bounds(self, calls: deque[CallRow]) -> None:
         if len(calls) > self._calls:
             self._drop(calls[0])
         if len(self._functions) > self._max_functions:
@@ -232,7 +232,7 @@ class CallLog:
         while self._size > self._max_bytes:
             self._drop(next(iter(self._by_id.values())))
 
-    def _drop(self, entry: Receipt) -> None:
+    def _drop(self, entry: CallRow) -> None:
         self._functions[entry.record.function].remove(entry)
         del self._by_id[entry.record.id]
         self._size -= entry.size
@@ -245,9 +245,9 @@ class CallLog:
             growth = len(entry.output) - before
             entry.size += growth
             self._size += growth
-            self.receipts.size += growth * entry.kept
+            self.record_outbox.size += growth * entry.kept
             if entry.is_sent and text:
-                self.receipts.add(entry)
+                self.record_outbox.add(entry)
 
     def function(self, id: str) -> str:
         entry = self._by_id.get(id)

@@ -23,7 +23,7 @@ _ENTRY = 1000
 OUTPUT = 8192
 
 
-class Receipt(Row):
+class CallRow(Row):
     """A finished call. Stored unparsed, because `render` costs more than adding a call does."""
 
     __slots__ = ("header", "output", "record")

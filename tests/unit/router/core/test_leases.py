@@ -7,7 +7,13 @@ import pytest
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Accept, Bye, Cancel, Error, Part, Result, Served, encode
 from funker.router.core.events import CountCalls, read_event
-from funker.telemetry.proxy_stats import MESSAGE, NO_LEASES, SWITCHING, Receipt, ServedRequests
+from funker.telemetry.proxy_stats import (
+    MESSAGE,
+    NO_LEASES,
+    SWITCHING,
+    RequestRecord,
+    ServedRequests,
+)
 from tests.unit.router.core.desk import ANN, BOB, ID, ONE, OTHER_ID, SESSIONS, Desk
 
 
@@ -21,9 +27,9 @@ def visited() -> Desk:
     return desk
 
 
-def report(*receipts: Receipt, **counts: int) -> Served:
+def report(*receipts: RequestRecord, **counts: int) -> Served:
     served = ServedRequests()
-    served.receipts += receipts
+    served.records += receipts
     for status, number in counts.items():
         served.counts[int(status.removeprefix("s")), 20] = number
     return Served(id=ID, body=served.to_json())
@@ -40,7 +46,7 @@ def test_a_visit_takes_a_slot_until_its_end() -> None:
 
 def test_the_requests_of_a_visit_are_the_function_s_load() -> None:
     desk = visited()
-    desk.hears(ANN, report(Receipt("mine", 200, 80), s200=59))
+    desk.hears(ANN, report(RequestRecord("mine", 200, 80), s200=59))
     state = desk.state()
     assert state.arrivals == pytest.approx(1.0)
     assert state.service_s == pytest.approx(0.021)
@@ -49,14 +55,14 @@ def test_the_requests_of_a_visit_are_the_function_s_load() -> None:
 
 def test_a_websocket_s_hours_are_no_load() -> None:
     desk = visited()
-    desk.hears(ANN, report(Receipt("socket", SWITCHING, 3_600_000)))
+    desk.hears(ANN, report(RequestRecord("socket", SWITCHING, 3_600_000)))
     assert desk.state().service_s is None
 
 
 def test_a_report_may_come_after_the_visit() -> None:
     desk = visited()
     desk.hears(ONE, Error(id=ID, code="function_crashed", message="exit status 3"))
-    desk.hears(ANN, report(Receipt("lost", 0, 5, "replica_lost", "no answer")))
+    desk.hears(ANN, report(RequestRecord("lost", 0, 5, "replica_lost", "no answer")))
     lost = desk.record
     assert (lost.id, lost.outcome, lost.replica) == ("lost", "replica_lost", "add.one")
     assert len(desk.records) == 1
@@ -64,8 +70,8 @@ def test_a_report_may_come_after_the_visit() -> None:
 
 def test_only_the_visit_s_gateway_can_report() -> None:
     desk = visited()
-    desk.hears(BOB, report(Receipt("forged", 200, 1)))
-    desk.hears(ANN, report(Receipt("unknown", 200, 1)).replace(id=OTHER_ID))
+    desk.hears(BOB, report(RequestRecord("forged", 200, 1)))
+    desk.hears(ANN, report(RequestRecord("unknown", 200, 1)).replace(id=OTHER_ID))
     assert desk.records == []
 
 
@@ -122,11 +128,11 @@ def test_a_report_arrives_as_it_was_sent() -> None:
     served = ServedRequests()
     served.count(200, 3)
     served.count(200, 3)
-    served.receipts.append(Receipt("a", 502, 7, "replica_lost", "x" * 2 * MESSAGE, 1, 2))
+    served.records.append(RequestRecord("a", 502, 7, "replica_lost", "x" * 2 * MESSAGE, 1, 2))
     read = ServedRequests.from_json(served.to_json())
     assert read.counts == {(200, 3): 2}
-    assert len(read.receipts[0].message) <= MESSAGE
-    assert read.receipts[0]._replace(message="") == served.receipts[0]._replace(message="")
+    assert len(read.records[0].message) <= MESSAGE
+    assert read.records[0]._replace(message="") == served.records[0]._replace(message="")
 
 
 def test_failed_answers_count_as_faults() -> None:

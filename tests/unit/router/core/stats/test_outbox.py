@@ -17,7 +17,7 @@ WAITING = Query(number=1, what="receipts", wait_ms=30_000)
 def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Handover]:
     receipts = Handover(FIRST, CallRecord._fields, name="calls", size=size)
     log = CallLog()
-    log.receipts = receipts
+    log.record_outbox = receipts
     for id in ids:
         log.add(a_record(id), at=1.0)
     return log, receipts
