@@ -29,7 +29,7 @@ class Payload(NamedTuple):
     #: The body as a stream, if it is too large for one message. `body` is then empty.
     rest: Iterator[bytes] | None = None
 
-    def at_once(self) -> Self:
+    def require_single_message(self) -> Self:
         """Return the payload. Raises `PayloadTooLarge` if the body exceeds one message."""
         if self.rest is None:
             return self

@@ -12,7 +12,7 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 #: Maximum number of threads. Each sends several requests to the Docker engine.
-AT_ONCE = 16
+MAX_THREADS = 16
 
 
 def side_by_side(
@@ -35,7 +35,7 @@ def side_by_side(
             except Exception as error:  # noqa: BLE001  # passed on to the consuming thread
                 future.set_exception(error)
 
-    for _ in range(min(AT_ONCE, len(items))):
+    for _ in range(min(MAX_THREADS, len(items))):
         threading.Thread(target=work, name="side-by-side", daemon=True).start()
     for item, future in futures:
         error = future.exception()

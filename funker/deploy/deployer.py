@@ -92,7 +92,7 @@ class Deployer:
     together: Collection[str] = ()
     permit: Permit = contextlib.nullcontext
     #: The initial traffic weight of a new version's canary. 0 for no canary.
-    share: float = 0.0
+    canary_weight: float = 0.0
     #: Runs the smoke tests that a new version must pass.
     check: Check = field(default=lambda *_: None)
     #: For each function that got a canary, the number of its previous version.
@@ -211,7 +211,7 @@ class Deployer:
     ) -> Deployment:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         canary_name = canary_of(spec.name)
-        gets_traffic = bool(self.share) and expected.spec is not None
+        gets_traffic = bool(self.canary_weight) and expected.spec is not None
         if uses_canary := bool(checks) or gets_traffic:
             self.backend.deploy(as_canary(spec, 0.0))
         try:
@@ -219,7 +219,7 @@ class Deployer:
                 report_progress(f"calling the new version: {'; '.join(checks)}")
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
-                return self._give_share(spec, about)
+                return self._start_canary(spec, about)
             deployment = self.backend.deploy(spec, about=about, seen=expected, permit=self.permit)
         except BaseException:
             if uses_canary:
@@ -230,11 +230,11 @@ class Deployer:
             self.backend.remove(canary_name, wait=False)
         return deployment
 
-    def _give_share(self, spec: FunctionSpec, about: About) -> Deployment:
+    def _start_canary(self, spec: FunctionSpec, about: About) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
         previous_number = self._newest(spec.name)
         try:
-            self.backend.deploy(as_canary(spec, self.share, about))
+            self.backend.deploy(as_canary(spec, self.canary_weight, about))
         except FunkerError:
             if self._newest(spec.name) == previous_number:
                 raise
@@ -332,7 +332,7 @@ class Deployer:
         warnings = check_function_name(spec.name, exists=before is not None)
         warnings += require_replaceable(before, spec, is_named=self.is_named)
         self._require_address(spec)
-        if checks or (self.share and before):
+        if checks or (self.canary_weight and before):
             canary = as_canary(spec, 0.0).name  # raises if the name is too long
             if (canary in self.before or canary in self.together) and not self._is_canary(canary):
                 raise NameTaken(

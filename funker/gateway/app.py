@@ -121,7 +121,7 @@ class App:
         # Total bytes of the request and response bodies that are currently in memory.
         self._held = 0
         self._max_held = max_held
-        self._shared = DashboardCache()
+        self._dashboard_cache = DashboardCache()
         self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._others.state.router = router
         self._others.state.functions = functions
@@ -224,10 +224,10 @@ class App:
         self, call: Call, body: AsyncIterator[bytes] | None
     ) -> Result | Error | AsyncStreamReader:
         """Make the call and return its outcome, unless the dashboard cache has a fresh result."""
-        if (cached := self._shared.find(call)) is not None:
+        if (cached := self._dashboard_cache.find(call)) is not None:
             return cached
         outcome = await self._router.begin_routed(call, body=body)
-        self._shared.keep(call, outcome)
+        self._dashboard_cache.keep(call, outcome)
         return outcome
 
     def _may_be_new(self, target: Target | None, head: Head) -> bool:

@@ -87,7 +87,7 @@ class Connection:
 
     #: Frames of at least this size are sent zero-copy, which costs a thread and some fixed
     #: overhead.
-    shares_from = sys.maxsize
+    zero_copy_threshold = sys.maxsize
 
     def __init__(
         self,
@@ -190,7 +190,7 @@ class Connection:
         if self._immediate and not self._is_up:
             return False
         try:
-            send(self.dealer, encode(message), shares_from=self.shares_from)
+            send(self.dealer, encode(message), zero_copy_threshold=self.zero_copy_threshold)
         except zmq.Again:  # ZeroMQ doesn't queue messages for a router that rejected the key
             return False
         return True
@@ -277,7 +277,7 @@ def receive(sock: zmq.Socket[bytes]) -> list[bytes]:
 
 
 def send(
-    sock: zmq.Socket[bytes], frames: Sequence[bytes], *, shares_from: int = sys.maxsize
+    sock: zmq.Socket[bytes], frames: Sequence[bytes], *, zero_copy_threshold: int = sys.maxsize
 ) -> None:
     """Send without blocking. Raises `zmq.Again`, or `zmq.ZMQError` if the peer is gone."""
     # Bypass pyzmq's `Socket.send`, whose handling of draft socket options doubles the cost per
@@ -285,7 +285,7 @@ def send(
     send_frame: Callable[..., object] = super(zmq.Socket, sock).send
     for frame in frames[:-1]:
         send_frame(frame, _MORE)
-    send_frame(frames[-1], _NOBLOCK, len(frames[-1]) < shares_from)
+    send_frame(frames[-1], _NOBLOCK, len(frames[-1]) < zero_copy_threshold)
 
 
 def guard(sock: zmq.Socket[bytes], max_body: int) -> None:

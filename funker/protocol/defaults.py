@@ -24,4 +24,4 @@ LOG_LINE = 16 * 1024
 #: Upper bound of `slots`, the number of concurrent calls per replica.
 MAX_SLOTS = 1024
 #: The default of `slots` with `isolation: none`, for handlers that are designed for concurrency.
-SHARED_SLOTS = 100
+DEFAULT_SHARED_SLOTS = 100

@@ -34,7 +34,7 @@ from funker.reconciler.rollout.canary_decision import Canaries
 from funker.reconciler.rollout.deploy_watch import DeployWatch, rollback_note
 from funker.reconciler.rollout.regression import Regression
 from funker.spec.canary import LABEL as CANARY_LABEL
-from funker.spec.canary import share_of
+from funker.spec.canary import weight_of
 from funker.spec.environments import environments, with_environment_names
 from funker.spec.versions import number_in
 
@@ -123,7 +123,7 @@ class Planner:
             return commands
         labels = {name: state.seen.labels for name, state in self._functions.items()}
         canary_labels = {
-            name: values[CANARY_LABEL] for name, values in labels.items() if share_of(values)
+            name: values[CANARY_LABEL] for name, values in labels.items() if weight_of(values)
         }
         commands += self._canaries.evaluate(canary_labels, router.functions, now)
         return commands + self._autoscaler.on_status(router.functions, now)
@@ -381,7 +381,7 @@ class _FunctionState:
 
 def _described(function: DeployedFunction) -> dict[str, Any]:
     limit = function.spec.max_body
-    weight = share_of(function.labels)
+    weight = weight_of(function.labels)
     scale = function.spec.scale
     return {
         "names": list(function.names),

@@ -31,13 +31,13 @@ class Canary(NamedTuple):
     """The content of a canary's label."""
 
     #: Traffic weight, from 0 to 1. With 0, the canary only gets calls to its own name.
-    share: float
+    weight: float
     #: The spec that the function gets when the canary is promoted.
     spec: FunctionSpec
     about: About
 
 
-def parse_share(text: str) -> float:
+def parse_weight(text: str) -> float:
     """Parse a traffic weight, such as `10%` or `0.1`. Raises `SpecError`."""
     number = text.strip().removesuffix("%")
     try:
@@ -80,7 +80,7 @@ def is_canary(labels: Mapping[str, str]) -> bool:
     return LABEL in labels
 
 
-def share_of(labels: Mapping[str, str]) -> float:
+def weight_of(labels: Mapping[str, str]) -> float:
     """Return a canary's traffic weight, or 0 if the function isn't a canary."""
     try:
         return float(json.loads(labels[LABEL])["share"]) if LABEL in labels else 0.0

@@ -146,7 +146,7 @@ class Agent:
     def _shut_down(self) -> None:
         self._shutdown_requests += 1
         self._leftovers.terminate()
-        self._supervisor.shut_down(at_once=self._shutdown_requests > 1)
+        self._supervisor.shut_down(immediate=self._shutdown_requests > 1)
 
     def _on_orphaned(self, parent: int) -> None:
         self._selector.unregister(parent)

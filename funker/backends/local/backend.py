@@ -151,7 +151,7 @@ class Local(StoreBackend):
         spec = deployment.begin(
             version.spec, running, self._versions, about=about, back_to=version.number
         )
-        rollout = LocalRollout(self._state, spec, at_once=True)
+        rollout = LocalRollout(self._state, spec, immediate=True)
         return deployment.deploy(spec, rollout, self._versions, network="", seen=expected)
 
     def functions(self) -> list[DeployedFunction]:

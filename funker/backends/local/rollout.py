@@ -38,11 +38,11 @@ class LocalRollout:
         state: StateDirectory,
         spec: FunctionSpec,
         *,
-        at_once: bool = False,
+        immediate: bool = False,
         permit: Permit = nullcontext,
     ) -> None:
         """With `immediate`, replicas of the current version stop accepting calls at once."""
-        self._at_once = at_once
+        self._immediate = immediate
         self._permit = permit
         self._is_update = False
         self._state = state
@@ -132,7 +132,7 @@ class LocalRollout:
                 self._after = before
             else:
                 old = before or Record(spec=spec, created=now, updated=now)
-                rolled_back_revision = old.revision if self._at_once else ""
+                rolled_back_revision = old.revision if self._immediate else ""
                 self._after = replace(
                     old, spec=spec, updated=now, pinned=False, given_up=rolled_back_revision
                 )

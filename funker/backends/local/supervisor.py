@@ -109,11 +109,11 @@ class Supervisor:
     def __len__(self) -> int:
         return len(self._processes)
 
-    def shut_down(self, *, at_once: bool) -> None:
+    def shut_down(self, *, immediate: bool) -> None:
         """Stop all replicas: gracefully, or with `immediate` by killing them."""
         self._shutting_down = True
         self.scan(now=True)
-        if at_once:
+        if immediate:
             for process in self._processes.values():
                 process.kill_at = 0.0
 

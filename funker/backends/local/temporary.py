@@ -24,15 +24,15 @@ class TemporaryController:
         self.variables = {"FUNKER_STATE_DIR": str(state.root)}
         # The user's own key belongs to another router.
         self.backend = Local({**environ, **self.variables, "FUNKER_KEY_FILE": ""})
-        self._at_once = False
+        self._kill_calls = False
 
     def hurry(self) -> None:
         """Make `stop` kill in-flight calls instead of waiting for them."""
-        self._at_once = True
+        self._kill_calls = True
 
     def end(self, state: StateDirectory) -> None:
         """Shut the controller down gracefully. Ctrl-C kills in-flight calls."""
-        if self._at_once:
+        if self._kill_calls:
             lifecycle.hurry(state)
         try:
             lifecycle.down(state)

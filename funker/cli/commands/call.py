@@ -134,7 +134,7 @@ def call(
             if result is not None:
                 results.print_result(result.body or b"", result.content_type, output_format)
             return
-        request_body.at_once()
+        request_body.require_single_message()
         samples = _measured(
             lambda cancel: result_of(connection.run(new_call(), cancel=cancel)),
             repeat,

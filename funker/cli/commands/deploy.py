@@ -186,9 +186,9 @@ def deploy(
                     output.note(f"{removed_name} removed")
                 _introduce_environment(selection[0], result["urls"])
         raise typer.Exit(code)
-    from funker.spec.canary import parse_share
+    from funker.spec.canary import parse_weight
 
-    weight = 0.0 if canary is None else parse_share(canary)
+    weight = 0.0 if canary is None else parse_weight(canary)
     if selection is not None:
         project, names = selection
         if keep:
@@ -268,7 +268,7 @@ def _deployer(
         update=update,
         is_named=is_named,
         is_guarded=is_guarded,
-        share=weight,
+        canary_weight=weight,
         check=functools.partial(check, read=lambda arguments: from_words(arguments).body),
     )
 

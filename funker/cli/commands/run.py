@@ -49,7 +49,7 @@ def run(
     """
     if restart and data is not None:
         raise UsageError("--call and -r exclude each other", hint="--call makes only one call.")
-    request_body = None if data is None else call_body.from_data(data).at_once()
+    request_body = None if data is None else call_body.from_data(data).require_single_message()
     config = foreground.config(src, name, flags)
     source = build.opened(config, update=update)
     with foreground.opened(ctx.obj, [config], [source], join=False) as (function,):

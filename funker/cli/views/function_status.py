@@ -72,13 +72,13 @@ class Live(NamedTuple):
 
     def words(self) -> str:
         """Return the STATUS column, most severe first, since the end may be truncated."""
-        from funker.spec.canary import share_of
+        from funker.spec.canary import weight_of
 
         function = self.function
         notes = [condition.local_message for condition in self.conditions]
         if self.cut_off:
             notes = ["unreachable: no router"]
-        if weight := share_of(function.labels):
+        if weight := weight_of(function.labels):
             notes.insert(
                 0, f"gets {weight:.0%} of the calls of {function_of_canary(function.name)}"
             )

@@ -16,7 +16,7 @@ from funker.protocol.errors import DeadlineExceeded
 from funker.protocol.messages import Call
 
 #: Starting this many calls takes a few milliseconds.
-AT_ONCE = 64
+MAX_CALLS_PER_ITERATION = 64
 
 
 class _Turns:
@@ -24,12 +24,12 @@ class _Turns:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = weakref.ref(loop)
-        self._left = AT_ONCE
+        self._left = MAX_CALLS_PER_ITERATION
         self._waiting: collections.deque[asyncio.Future[None]] = collections.deque()
 
     async def take(self) -> None:
         loop = asyncio.get_running_loop()
-        if self._left == AT_ONCE:
+        if self._left == MAX_CALLS_PER_ITERATION:
             loop.call_soon(self._next_pass)
         if self._left:
             self._left -= 1
@@ -40,13 +40,13 @@ class _Turns:
 
     def _next_pass(self) -> None:
         """Refill the budget and wake the oldest waiters. New calls get any budget that is left."""
-        self._left = AT_ONCE
+        self._left = MAX_CALLS_PER_ITERATION
         while self._waiting and self._left:
             turn = self._waiting.popleft()
             if not turn.done():  # otherwise the task was cancelled
                 turn.set_result(None)
                 self._left -= 1
-        if self._left < AT_ONCE and (loop := self._loop()) is not None:
+        if self._left < MAX_CALLS_PER_ITERATION and (loop := self._loop()) is not None:
             loop.call_soon(self._next_pass)
 
 

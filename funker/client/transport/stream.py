@@ -70,7 +70,7 @@ class Stream:
     def __iter__(self) -> Iterator[Any]:
         outcome = self._begin()
         if not isinstance(outcome, StreamReader):
-            yield from _at_once(outcome)
+            yield from _unstreamed_chunks(outcome)
             return
         decoder = ChunkDecoder(outcome.head)
         try:
@@ -83,7 +83,7 @@ class Stream:
     async def __aiter__(self) -> AsyncIterator[Any]:
         outcome = await self._begin_in_loop()
         if isinstance(outcome, Result | Error):
-            for chunk in _at_once(outcome):
+            for chunk in _unstreamed_chunks(outcome):
                 yield chunk
             return
         decoder = ChunkDecoder(outcome.head)
@@ -96,7 +96,7 @@ class Stream:
             outcome.close()
 
 
-def _at_once(outcome: Result | Error) -> list[Any]:
+def _unstreamed_chunks(outcome: Result | Error) -> list[Any]:
     value = decode_result(outcome)
     return value if isinstance(outcome, Result) and outcome.items else [value]
 

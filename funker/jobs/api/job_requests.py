@@ -23,7 +23,7 @@ from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
 from funker.jobs.queue.callback_allowlist import MAX_URL
-from funker.jobs.queue.concurrency_keys import AT_ONCE, MAX_CONCURRENCY_LIMIT
+from funker.jobs.queue.concurrency_keys import DEFAULT_CONCURRENCY_LIMIT, MAX_CONCURRENCY_LIMIT
 from funker.jobs.queue.store import FINAL, Ended, Job, NewJob, State, Store
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANYBODY, CALLBACK, CONTROL, FLEET, covers
@@ -128,7 +128,7 @@ class Submit(JobsRequest):
             id=call.id,
             parent=call.parent or "",
             share=self.share,
-            at_once=self.at_once or AT_ONCE,
+            at_once=self.at_once or DEFAULT_CONCURRENCY_LIMIT,
             debounce=self.debounce,
         )
         return {"id": await jobs.submit(job, call.service)}

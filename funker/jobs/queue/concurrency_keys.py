@@ -12,7 +12,7 @@ from funker.jobs.db.database import Database
 from funker.jobs.db.schema import HAS_TURN, IS_HELD, jobs
 
 #: How many jobs per concurrency key may be due or running, unless the job sets a limit.
-AT_ONCE = 2
+DEFAULT_CONCURRENCY_LIMIT = 2
 #: The highest limit that a job may set.
 MAX_CONCURRENCY_LIMIT = 64
 

@@ -24,8 +24,8 @@ from funker.jobs.db.schema import (
     ANY_DUE_TIME,
     ANY_END_TIME,
     AWAITS,
+    HAS_CONCURRENCY_KEY,
     HAS_KEY,
-    HAS_SHARE,
     IS_DEAD,
     IS_DEBOUNCED,
     IS_DERIVED,
@@ -244,7 +244,7 @@ class Store(Database):
             mark_due = (
                 jobs.update()
                 .where(_c.id.in_(newly_due))
-                .values(is_due=~HAS_SHARE, is_held=HAS_SHARE)
+                .values(is_due=~HAS_CONCURRENCY_KEY, is_held=HAS_CONCURRENCY_KEY)
             )
             for function, concurrency_key in {
                 *connection.execute(mark_due.returning(_c.function, _c.share))
@@ -440,7 +440,7 @@ class Store(Database):
         Completed steps are kept, as are failed steps that the handler has moved past.
         """
         values = {
-            "state": State.WAITING, "due_at": now, "is_due": ~HAS_SHARE, "attempt": _c.attempt + 1,
+            "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY, "attempt": _c.attempt + 1,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
             "is_paused": False, "awaits": "",
         }  # fmt: skip

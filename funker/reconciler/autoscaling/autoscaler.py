@@ -84,7 +84,7 @@ class Autoscaler:
             state = self._states[name]
             if state.is_scaled:
                 state.decide(capacities[name], now)
-        self._share(max(capacities.values(), default=0))
+        self._divide_start_capacity(max(capacities.values(), default=0))
         return [command for _, state in sorted(self._states.items()) for command in state.next(now)]
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
@@ -118,7 +118,7 @@ class Autoscaler:
         """
         return self._states[name].report(now, unix)
 
-    def _share(self, capacity: int) -> None:
+    def _divide_start_capacity(self, capacity: int) -> None:
         """Divide the start capacity among the functions that are scaling up."""
         growths = {
             name: Growth(state.choice - state.number, state.stats().starting, not state.number)
@@ -127,7 +127,7 @@ class Autoscaler:
         }
         if len(growths) < 2:
             return
-        for name, granted in share_starts(growths, capacity).items():
+        for name, granted in allocate_starts(growths, capacity).items():
             self._states[name].choice = self._states[name].number + granted
 
 
@@ -358,7 +358,7 @@ def start_capacity(functions: Mapping[str, Stats]) -> dict[str, int]:
     }
 
 
-def share_starts(growths: Mapping[str, Growth], capacity: int) -> dict[str, int]:
+def allocate_starts(growths: Mapping[str, Growth], capacity: int) -> dict[str, int]:
     """Return how many replicas each function may start, with max-min fair sharing of `capacity`.
 
     Replicas are granted one at a time to the function with the fewest starting replicas, so that a

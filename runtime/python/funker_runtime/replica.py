@@ -36,7 +36,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.call_ledger import HOLD_S, CallLedger, Identity, Verdict
-from funker.protocol.defaults import FAILED_S, SHARED_SLOTS
+from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, FAILED_S
 from funker.protocol.heartbeat import ACCEPT_S, NEVER, RouterPresence
 from funker.protocol.messages import (
     Ack,
@@ -155,7 +155,7 @@ class Replica:
         self._ready_at = 0.0
         #: How a process last crashed after it became ready, or "". Read by preflight checks.
         self.crash = ""
-        slots = settings.slots or SHARED_SLOTS
+        slots = settings.slots or DEFAULT_SHARED_SLOTS
         self._slots = [Slot(number, once=self._once, now=now) for number in range(slots)]
         # Running calls and calls with a held outcome, by id. In a closed replica, the last call
         # stays here until the process exits.

@@ -23,7 +23,7 @@ class RouterConnection(Connection):
 
     # Zero-copy threshold, in bytes. The replica already keeps a result's chunks for retransmission,
     # and ZeroMQ's queue would otherwise hold a second copy for each slow caller.
-    shares_from = 64 * 1024
+    zero_copy_threshold = 64 * 1024
 
     def __init__(self, address: str, *, keys: Keys | None) -> None:
         super().__init__(

@@ -6,20 +6,20 @@ import threading
 
 import pytest
 
-from funker.cli.parallel import AT_ONCE, side_by_side
+from funker.cli.parallel import MAX_THREADS, side_by_side
 from funker.protocol.errors import FunctionNotFound
 from tests.waiting import PATIENCE
 
 
 def test_many_wait_together_and_one_s_error_is_its_own():
-    together = threading.Barrier(AT_ONCE, timeout=PATIENCE)
+    together = threading.Barrier(MAX_THREADS, timeout=PATIENCE)
 
     def do(name):
         together.wait()
         if name == "3":
             raise FunctionNotFound("gone")
 
-    names = [str(number) for number in range(2 * AT_ONCE)]
+    names = [str(number) for number in range(2 * MAX_THREADS)]
     found = dict(side_by_side(names, do))
     assert list(found) == names
     assert {name: str(error) for name, error in found.items() if error} == {"3": "gone"}

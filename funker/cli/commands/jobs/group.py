@@ -133,7 +133,7 @@ def submit(
 ) -> None:
     """Submit a background job and print its id."""
     output_format = options.chosen(format, json, default=Format.NAME)
-    request_body = payload(arguments or [], data, content_type).at_once()
+    request_body = payload(arguments or [], data, content_type).require_single_message()
     request = jobs_api.submit(
         _full_name(ctx, name, router),
         request_body.body,
@@ -176,7 +176,7 @@ def publish(
     from funker.client.events import described
 
     output_format = options.chosen(format, json, default=Format.TABLE)
-    request_body = payload(arguments or [], data, content_type).at_once()
+    request_body = payload(arguments or [], data, content_type).require_single_message()
     event = described(type, request_body.body, {"datacontenttype": request_body.content_type})
     (published,) = send_request(ctx, router, jobs_api.publish([event], environment=environment))
     created_jobs = [{"function": name, "id": id} for name, id in published["jobs"].items()]

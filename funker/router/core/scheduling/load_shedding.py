@@ -14,7 +14,7 @@ from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool
 
 #: The largest fraction of a call's total time that is reserved for running the handler.
-RUN_SHARE = 0.1
+MAX_RUN_TIME_FRACTION = 0.1
 
 
 def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCall, Error]]:
@@ -30,7 +30,7 @@ def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCa
             waited = now - call.queued_at
             served = pool.queue.served - call.served_before
             remaining = call.deadline - now
-            remaining -= min(run_s, (waited + remaining) * RUN_SHARE)
+            remaining -= min(run_s, (waited + remaining) * MAX_RUN_TIME_FRACTION)
             can_estimate = served > 0 and waited > remaining
             if can_estimate and ahead * waited / served >= remaining * (1 + remaining / waited):
                 yield call, too_many_waiting(call, pool, now)

@@ -30,7 +30,7 @@ import time
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from funker.client import call_context
-from funker.protocol.defaults import SHARED_SLOTS
+from funker.protocol.defaults import DEFAULT_SHARED_SLOTS
 from funker_runtime.codec import error_report
 from funker_runtime.invocation import event_loop, worker_link
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
@@ -55,7 +55,7 @@ def main(link: socket.socket, loader: worker.Finder, settings: Settings) -> NoRe
     streams = None if settings.slots == 1 else Streams(link)
     function = worker.load(link, loader, settings)
     is_concurrent = is_async(function) or is_server(function)
-    slots = settings.slots or (SHARED_SLOTS if is_concurrent else 1)
+    slots = settings.slots or (DEFAULT_SHARED_SLOTS if is_concurrent else 1)
     if slots == 1:
         sys.stdout, sys.stderr = original_streams
         streams = None

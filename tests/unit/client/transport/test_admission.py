@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from funker.client.transport.admission import AT_ONCE, take_turn, without_wait
+from funker.client.transport.admission import MAX_CALLS_PER_ITERATION, take_turn, without_wait
 from funker.protocol.errors import DeadlineExceeded
 from funker.protocol.messages import Call
 
@@ -20,19 +20,19 @@ async def test_many_concurrent_calls_leave_time_for_other_tasks() -> None:
         await take_turn()
         begun += 1
 
-    tasks = [asyncio.create_task(begin()) for _ in range(100 * AT_ONCE)]
+    tasks = [asyncio.create_task(begin()) for _ in range(100 * MAX_CALLS_PER_ITERATION)]
     tasks[-1].cancel()
     while not all(task.done() for task in tasks):
         before = begun
         await asyncio.sleep(0)
         most = max(most, begun - before)
     assert begun == len(tasks) - 1
-    assert most <= 2 * AT_ONCE
+    assert most <= 2 * MAX_CALLS_PER_ITERATION
 
 
 async def test_sequential_calls_don_t_wait() -> None:
     loop = asyncio.get_running_loop()
-    for _ in range(10 * AT_ONCE):
+    for _ in range(10 * MAX_CALLS_PER_ITERATION):
         next_pass = asyncio.Event()
         loop.call_soon(next_pass.set)
         await take_turn()
@@ -42,7 +42,7 @@ async def test_sequential_calls_don_t_wait() -> None:
 
 def test_each_event_loop_has_its_own_queue() -> None:
     async def many() -> None:
-        await asyncio.gather(*(take_turn() for _ in range(3 * AT_ONCE)))
+        await asyncio.gather(*(take_turn() for _ in range(3 * MAX_CALLS_PER_ITERATION)))
 
     for _ in range(2):
         asyncio.run(many())

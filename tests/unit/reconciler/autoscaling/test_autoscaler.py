@@ -16,7 +16,7 @@ from funker.reconciler.autoscaling.autoscaler import (
     SAY_HAND,
     SAY_LIMIT,
     Growth,
-    share_starts,
+    allocate_starts,
     start_capacity,
 )
 from funker.reconciler.autoscaling.recommender import SHORT, WINDOW, Stats
@@ -393,12 +393,12 @@ def test_starting_replicas_count_towards_the_limit() -> None:
 
 def test_starts_go_to_the_function_with_the_fewest_starting_replicas() -> None:
     greedy, modest = Growth(more=100, starting=0), Growth(more=2, starting=0)
-    assert share_starts({"greedy": greedy, "modest": modest}, 8) == {"greedy": 6, "modest": 2}
+    assert allocate_starts({"greedy": greedy, "modest": modest}, 8) == {"greedy": 6, "modest": 2}
     late = Growth(more=100, starting=0)
-    assert share_starts({"early": Growth(100, 6), "late": late}, 2) == {"early": 0, "late": 2}
-    assert share_starts({"a": Growth(3, 0), "b": Growth(3, 0)}, 0) == {"a": 0, "b": 0}
+    assert allocate_starts({"early": Growth(100, 6), "late": late}, 2) == {"early": 0, "late": 2}
+    assert allocate_starts({"a": Growth(3, 0), "b": Growth(3, 0)}, 0) == {"a": 0, "b": 0}
     first = Growth(3, 0, is_first=True)
-    assert share_starts({"a": Growth(3, 0), "first": first}, 0) == {"a": 0, "first": 1}
+    assert allocate_starts({"a": Growth(3, 0), "first": first}, 0) == {"a": 0, "first": 1}
 
 
 @given(
@@ -410,7 +410,7 @@ def test_starts_go_to_the_function_with_the_fewest_starting_replicas() -> None:
     st.integers(0, 64),
 )
 def test_all_possible_starts_are_used_and_none_twice(growths: dict[str, Growth], room: int) -> None:
-    given = share_starts(growths, room)
+    given = allocate_starts(growths, room)
     firsts = sum(1 for each in growths.values() if each.is_first and each.more)
     assert all(0 <= given[name] <= growths[name].more for name in growths)
     wishes = sum(each.more for each in growths.values())
