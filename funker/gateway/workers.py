@@ -28,7 +28,7 @@ class Workers:
         self._others: list[int] = []
         #: The reason for an unrequested shutdown. Empty if nothing has failed.
         self.failure = ""
-        self._lifeline, self._end = os.pipe()
+        self._pipe_reader, self._end = os.pipe()
         for _ in range(size - 1):
             if not (pid := os.fork()):
                 os.close(self._end)
@@ -45,7 +45,7 @@ class Workers:
     def watch(self, callback: Callable[[], None]) -> None:
         """In a child, run `callback` in the current event loop when the parent closes the pipe."""
         if not self.is_first:
-            asyncio.get_running_loop().add_reader(self._lifeline, callback)
+            asyncio.get_running_loop().add_reader(self._pipe_reader, callback)
 
     def are_all_running(self) -> bool:
         """Whether all children are still running. Always true in a child."""

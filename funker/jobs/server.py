@@ -51,7 +51,7 @@ from funker.jobs.watchdog import StoppedWork, StoreErrors
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
 from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
-from funker.service.builtin_function import Handler, PlatformFunction
+from funker.service.builtin_function import BuiltinFunction, Handler
 from funker.util import process_log
 
 log = logging.getLogger(__name__)
@@ -119,7 +119,7 @@ async def serve(environ: Mapping[str, str]) -> None:
         (SIGN_IN, partial(handle_sign_in, dashboard), DASHBOARD_SLOTS, limit),
     ]
     services = [
-        PlatformFunction(name, handler, router=address, keys=keys, slots=slots, max_body=body_limit)
+        BuiltinFunction(name, handler, router=address, keys=keys, slots=slots, max_body=body_limit)
         for name, handler, slots, body_limit in served
     ]
     log.info("started")

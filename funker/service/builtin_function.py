@@ -26,8 +26,8 @@ from funker.protocol.key_files import Keys
 from funker.protocol.messages import MAX_BODY, Call, Error, Result
 from funker.service.builtin_session import (
     Action,
+    BuiltinFunctionSession,
     CancelHandler,
-    PlatformFunctionSession,
     Redial,
     StartHandler,
 )
@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 Handler = Callable[[Call], Awaitable[object]]
 
 
-class PlatformFunction:
+class BuiltinFunction:
     """Serves one function from the running event loop, over its own connection."""
 
     def __init__(
@@ -59,7 +59,7 @@ class PlatformFunction:
         """
         self._function = function
         self._handler = handler
-        self._session = PlatformFunctionSession(
+        self._session = BuiltinFunctionSession(
             function,
             replica=socket.gethostname(),
             session=secrets.token_hex(16),

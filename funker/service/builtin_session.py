@@ -41,7 +41,7 @@ class Redial(NamedTuple):
 Action = Message | StartHandler | CancelHandler | Redial
 
 
-class PlatformFunctionSession:
+class BuiltinFunctionSession:
     """Tracks all calls of one built-in function. Times are seconds on a monotonic clock."""
 
     def __init__(

@@ -19,8 +19,8 @@ from funker.protocol.messages import (
 )
 from funker.service.builtin_session import (
     Action,
+    BuiltinFunctionSession,
     CancelHandler,
-    PlatformFunctionSession,
     StartHandler,
 )
 
@@ -66,7 +66,7 @@ class Witness:
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.session = PlatformFunctionSession(
+        self.session = BuiltinFunctionSession(
             "funker.test", replica="here", session=SESSION, slots=SLOTS, max_body=100
         )
         #: The last attempt of each started call, the running calls, and the outcomes.

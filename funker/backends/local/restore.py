@@ -19,7 +19,7 @@ from funker.backends.local.builder import snapshot
 from funker.backends.local.state import StateDirectory
 from funker.progress_log import shown_by
 from funker.protocol.errors import FunkerError
-from funker_runtime.parent_pipe import lifeline
+from funker_runtime.parent_pipe import open_parent_pipe
 
 #: How long to wait before exiting after a failure, which delays the next attempt.
 RETRY_S = 30.0
@@ -41,7 +41,7 @@ def main() -> None:
             snapshot.restore(state, sys.argv[1], environ=os.environ)
     except FunkerError as error:
         _print(error)
-        if (link := lifeline(os.environ)) is not None:
+        if (link := open_parent_pipe(os.environ)) is not None:
             link.send({"state": "failed", "message": str(error), "traceback": ""})
             select.select([link.fd], [], [], RETRY_S)  # returns early if the agent exits
         sys.exit(1)

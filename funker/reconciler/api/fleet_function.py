@@ -48,7 +48,7 @@ from funker.reconciler.api.function_requests import (
 )
 from funker.reconciler.api.secret_requests import SecretRm, Secrets, SecretSet
 from funker.reconciler.router_link import router_client_keys
-from funker.service.builtin_function import PlatformFunction
+from funker.service.builtin_function import BuiltinFunction
 from funker.service.builtin_request import read_request
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFu
     return FleetFunction(context)
 
 
-def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[PlatformFunction]:
+def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[BuiltinFunction]:
     """Serve `funker.fleet` and its restricted scopes through the router at FUNKER_ROUTER.
 
     Authenticates with the router's own key, as `open_link` does. Raises `FunkerError`.
@@ -101,7 +101,7 @@ def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[PlatformFu
     router = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
     keys = router_client_keys(environ)
     return [
-        PlatformFunction(name, handler, router=router, keys=keys, slots=SLOTS)
+        BuiltinFunction(name, handler, router=router, keys=keys, slots=SLOTS)
         for name in (FLEET, *SCOPES)
     ]
 

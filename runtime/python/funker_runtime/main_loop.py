@@ -56,7 +56,7 @@ from funker_runtime.settings import Settings
 
 if TYPE_CHECKING:
     from funker_runtime.isolation.base import Workers
-    from funker_runtime.parent_pipe import Lifeline
+    from funker_runtime.parent_pipe import ParentPipe
     from funker_runtime.router_connection import RouterConnection
     from funker_runtime.streams import BodyStreams, ResultStreams
 
@@ -74,18 +74,18 @@ class MainLoop:
         workers: Workers,
         log: Log,
     ) -> None:
-        self._lifeline: Lifeline | None = None
+        self._parent_pipe: ParentPipe | None = None
         if "FUNKER_LIFELINE" in os.environ:
-            from funker_runtime.parent_pipe import lifeline
+            from funker_runtime.parent_pipe import open_parent_pipe
 
-            self._lifeline = lifeline(os.environ)
-        self._candidate = self._lifeline is not None and self._lifeline.candidate
+            self._parent_pipe = open_parent_pipe(os.environ)
+        self._candidate = self._parent_pipe is not None and self._parent_pipe.candidate
         self._replica = Replica(
             identity,
             settings,
             now=time.monotonic(),
-            kept=self._lifeline is not None,
-            health_check="" if self._lifeline else health.command(),
+            kept=self._parent_pipe is not None,
+            health_check="" if self._parent_pipe else health.command(),
         )
         self._workers = workers
         self._log = log
@@ -108,9 +108,9 @@ class MainLoop:
             self._poller.register(source, zmq.POLLIN)
         self._reported = False  # see `_report_startup`
         self._health: socket.socket | None = None
-        if self._lifeline is not None:
-            self._lifeline.send({"worker": workers.leader})
-            self._poller.register(self._lifeline.fd, zmq.POLLIN)
+        if self._parent_pipe is not None:
+            self._parent_pipe.send({"worker": workers.leader})
+            self._poller.register(self._parent_pipe.fd, zmq.POLLIN)
 
     def run(self) -> NoReturn:
         self._warm_up()
@@ -133,9 +133,9 @@ class MainLoop:
         if self._signals in ready:
             os.read(self._signals, 64)
             self._happened(Terminate())
-        if self._lifeline is not None and self._lifeline.fd in ready:
-            self._poller.unregister(self._lifeline.fd)
-            self._lifeline = None
+        if self._parent_pipe is not None and self._parent_pipe.fd in ready:
+            self._poller.unregister(self._parent_pipe.fd)
+            self._parent_pipe = None
             self._happened(Terminate(orphaned=True))
         for streams in (self._result_streams, self._body_streams):
             for stream_event in streams.events() if streams is not None else ():
@@ -204,14 +204,14 @@ class MainLoop:
         match self._replica.state:
             case State.IDLE:
                 self._reported = True
-                if self._lifeline is not None:
-                    self._lifeline.send({"state": "idle"})
+                if self._parent_pipe is not None:
+                    self._parent_pipe.send({"state": "idle"})
                 else:
                     self._health = health.bind_socket()
             case State.FAILED:
                 self._reported = True
-                if self._lifeline is not None:
-                    self._lifeline.send({"state": "failed", **self._replica.failure})
+                if self._parent_pipe is not None:
+                    self._parent_pipe.send({"state": "failed", **self._replica.failure})
 
     def _act(self, action: Action) -> None:
         match action:
@@ -236,8 +236,8 @@ class MainLoop:
                 self._happened(PeerDisconnected(ROUTER))
             case WriteLog(text):
                 self._log.message(f"funker: {text}\n")
-                if self._lifeline is not None and self._replica.crash:
-                    self._lifeline.send({"crash": self._replica.crash})
+                if self._parent_pipe is not None and self._replica.crash:
+                    self._parent_pipe.send({"crash": self._replica.crash})
             case Exit(status):
                 self._exit(status)
 

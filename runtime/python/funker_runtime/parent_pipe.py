@@ -21,7 +21,7 @@ import os
 from collections.abc import Mapping
 
 
-class Lifeline:
+class ParentPipe:
     """The replica's end of the connection. `fd` becomes readable when the parent's end closes."""
 
     def __init__(self, fd: int, *, candidate: bool) -> None:
@@ -35,11 +35,11 @@ class Lifeline:
             os.write(self.fd, line)
 
 
-def lifeline(environ: Mapping[str, str]) -> Lifeline | None:
+def open_parent_pipe(environ: Mapping[str, str]) -> ParentPipe | None:
     """Return the connection that FUNKER_LIFELINE names, or None if there is none."""
     try:
         fd = int(environ["FUNKER_LIFELINE"])
         os.fstat(fd)
     except (KeyError, ValueError, OSError):
         return None
-    return Lifeline(fd, candidate=environ.get("FUNKER_CANDIDATE") == "1")
+    return ParentPipe(fd, candidate=environ.get("FUNKER_CANDIDATE") == "1")

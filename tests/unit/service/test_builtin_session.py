@@ -23,8 +23,8 @@ from funker.protocol.messages import (
 )
 from funker.service.builtin_session import (
     Action,
+    BuiltinFunctionSession,
     CancelHandler,
-    PlatformFunctionSession,
     Redial,
     StartHandler,
 )
@@ -39,7 +39,7 @@ class Life:
 
     def __init__(self) -> None:
         self.now = 1000.0
-        self.session = PlatformFunctionSession(
+        self.session = BuiltinFunctionSession(
             "funker.test", replica="here", session=SESSION, slots=2, max_body=100
         )
         assert self.connects() == [ready(), Ping(number=0)]

@@ -11,7 +11,7 @@ import handler
 
 from funker.protocol.key_files import client_keys
 from funker.protocol.messages import Call
-from funker.service.builtin_function import PlatformFunction
+from funker.service.builtin_function import BuiltinFunction
 
 
 async def answer(call: Call) -> object:
@@ -21,7 +21,7 @@ async def answer(call: Call) -> object:
 async def main() -> None:
     leaving = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, leaving.set)
-    service = PlatformFunction(
+    service = BuiltinFunction(
         os.environ["FUNKER_FUNCTION"],
         answer,
         router=os.environ["FUNKER_ROUTER"],
