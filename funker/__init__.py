@@ -110,7 +110,7 @@ __all__ = [
 ]
 
 #: The module that defines each public name. The remaining names are in `funker.protocol.errors`.
-_HOMES = {
+_MODULES = {
     **dict.fromkeys(
         ("StepFailed", "idempotency_key", "progress", "sleep", "step", "wait_for"),
         "funker_runtime.sdk.steps",
@@ -134,7 +134,7 @@ _HOMES = {
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'funker' has no attribute {name!r}")
-    module = importlib.import_module(_HOMES.get(name, "funker.protocol.errors"))
+    module = importlib.import_module(_MODULES.get(name, "funker.protocol.errors"))
     value = module if module.__name__.endswith(f".{name}") else getattr(module, name)
     globals()[name] = value
     return value

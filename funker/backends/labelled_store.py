@@ -22,7 +22,7 @@ from funker.protocol.key_permissions import Key
 from funker.spec.content import Kind, StoredContent, same_or_next, unused_contents
 from funker.spec.function import FunctionSpec
 from funker.spec.labels import KEY_LABEL
-from funker.spec.versions import KEPT, About, Version, is_same, next_version
+from funker.spec.versions import MAX_VERSIONS, About, Version, is_same, next_version
 
 #: Marks a config that holds a version. The value is the function's name.
 VERSION_LABEL = "funker.version-of"
@@ -38,7 +38,7 @@ PENDING_LABEL = "funker.pending-deploy"
 #: grant the key too many permissions.
 _KEY_FORMAT = 1
 #: Docker's limit for the name of a config or secret, in characters.
-_MAX_NAME = 64
+_MAX_NAME_LENGTH = 64
 
 
 class Item(NamedTuple):
@@ -77,9 +77,9 @@ class LabelledStore(Protocol):
 
 def item_name(owner: str, suffix: str) -> str:
     """Return `owner + suffix`, shortened with a hash of `owner` if it exceeds the length limit."""
-    if len(owner) + len(suffix) > _MAX_NAME:
+    if len(owner) + len(suffix) > _MAX_NAME_LENGTH:
         suffix = f"-{hashlib.sha256(owner.encode()).hexdigest()[:8]}{suffix}"
-    return owner[: _MAX_NAME - len(suffix)] + suffix
+    return owner[: _MAX_NAME_LENGTH - len(suffix)] + suffix
 
 
 class VersionStore:
@@ -103,7 +103,7 @@ class VersionStore:
             if existing is not None and is_same(existing.spec, version.spec):
                 return
             version = replace(version, number=version.number + 1)
-        for _, item in stored[KEPT - 1 :]:
+        for _, item in stored[MAX_VERSIONS - 1 :]:
             self._store.remove(item)
 
     def reject(self, spec: FunctionSpec, about: About) -> None:

@@ -11,18 +11,22 @@ from dataclasses import replace
 
 from funker.backends.models import LogLine
 
-_BEGINNING = '{"time":'
-_KEYS = {"time", "function", "call", "stream", "text"}
+_JSON_LINE_PREFIX = '{"time":'
+_JSON_LINE_KEYS = {"time", "function", "call", "stream", "text"}
 
 
 def unwrapped(line: LogLine) -> LogLine:
     """Extract the text and call ID from a structured line. Plain lines are returned unchanged."""
-    if not line.text.startswith(_BEGINNING):
+    if not line.text.startswith(_JSON_LINE_PREFIX):
         return line
     try:
         fields = json.loads(line.text)
     except ValueError:
         return line
-    if not isinstance(fields, dict) or set(fields) != _KEYS or not isinstance(fields["text"], str):
+    if (
+        not isinstance(fields, dict)
+        or set(fields) != _JSON_LINE_KEYS
+        or not isinstance(fields["text"], str)
+    ):
         return line
     return replace(line, text=fields["text"], call=str(fields["call"] or ""))

@@ -16,7 +16,7 @@ from funker.backends.errors import BackendError, Removed, Unverified
 from funker.progress_log import report_progress
 
 #: How long a preflight replica must stay up after it is ready.
-STABLE_S = 8.0
+PREFLIGHT_STABLE_S = 8.0
 #: Maximum number of concurrent preflights. More would compete for the CPU.
 _MAX_PARALLEL_PREFLIGHTS = 4
 
@@ -49,7 +49,9 @@ def verify_all(restarts: Sequence[Restart]) -> None:
     """Run the preflights of all functions. Raises the error of the first one that fails."""
     executor = ThreadPoolExecutor(_MAX_PARALLEL_PREFLIGHTS, thread_name_prefix="funker-trial")
     try:
-        for future in [executor.submit(restart.verify, stable_s=STABLE_S) for restart in restarts]:
+        for future in [
+            executor.submit(restart.verify, stable_s=PREFLIGHT_STABLE_S) for restart in restarts
+        ]:
             future.result()
     except KeyboardInterrupt:
         report_progress("waiting for the running preflights to finish")

@@ -14,14 +14,18 @@ from ruamel.yaml import YAML
 from ruamel.yaml.scalarstring import DoubleQuotedScalarString
 
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.service_settings import CPU, PORTS_BELOW_1024, write_resources
-from funker.backends.swarm.services.service_spec import CLIENT_SECRET, IDENTITY
+from funker.backends.swarm.services.service_settings import (
+    NANO_CPUS_PER_CPU,
+    NET_BIND_SERVICE,
+    write_resources,
+)
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET, IDENTITY_VARIABLES
 from funker.spec import Config, FunctionConfig, Mount, ScalePolicy, Secret
 from funker.spec.labels import FUNCTION_LABEL, write_policies
 from funker.spec.replica_env import environment
 
 #: YAML line width in characters, large enough that no line is wrapped.
-_WIDTH = 10_000
+_YAML_LINE_WIDTH = 10_000
 _MIB = 1024 * 1024
 _EXTERNAL = {"external": True}
 
@@ -42,7 +46,7 @@ def stack_file(functions: Iterable[FunctionConfig]) -> str:
             if mount.type == "volume" and mount.source:
                 volumes[mount.source] = volumes.get(mount.source, {}) | _named_volume(mount)
     yaml = YAML()
-    yaml.width = _WIDTH
+    yaml.width = _YAML_LINE_WIDTH
     yaml.representer.ignore_aliases = lambda _: True
     stream = io.StringIO()
     content = {
@@ -62,7 +66,7 @@ def stack_file(functions: Iterable[FunctionConfig]) -> str:
 def _service(function: FunctionConfig) -> dict[str, Any]:
     service: dict[str, Any] = {
         "image": function.image,
-        "environment": _quoted(IDENTITY | environment(function)),
+        "environment": _quoted(IDENTITY_VARIABLES | environment(function)),
         "stop_grace_period": f"{function.stop_grace:g}s",
         "healthcheck": {"disable": True},
         "networks": _networks(function),
@@ -74,7 +78,7 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
         service["user"] = DoubleQuotedScalarString(function.user)
     service["cap_drop"] = ["ALL"]
     if function.cap_add or function.port is not None:
-        service["cap_add"] = [*function.cap_add] or [PORTS_BELOW_1024]
+        service["cap_add"] = [*function.cap_add] or [NET_BIND_SERVICE]
     volumes = [_volume(mount) for mount in function.mounts]
     if function.read_only and not function.writable:
         service["read_only"] = True
@@ -169,7 +173,7 @@ def _amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
     """Convert resource limits or reservations from Docker API format to stack file format."""
     amounts: dict[str, Any] = {}
     if cpus := resources.get("NanoCPUs"):
-        amounts["cpus"] = DoubleQuotedScalarString(f"{cpus / CPU:g}")
+        amounts["cpus"] = DoubleQuotedScalarString(f"{cpus / NANO_CPUS_PER_CPU:g}")
     if memory := resources.get("MemoryBytes"):
         amounts["memory"] = f"{memory // _MIB}M" if memory % _MIB == 0 else f"{memory}b"
     if pids := resources.get("Pids"):

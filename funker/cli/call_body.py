@@ -43,7 +43,7 @@ class Payload(NamedTuple):
 
 
 #: The payload of a call without arguments.
-NOTHING = Payload(b"{}", JSON)
+EMPTY_PAYLOAD = Payload(b"{}", JSON)
 
 
 def from_words(words: Sequence[str]) -> Payload:
@@ -188,10 +188,10 @@ def _read(path: Path, *, hint: str) -> bytes:
 
 
 def _chunks(path: Path) -> Iterator[bytes]:
-    from funker.client.transport.upload import CHUNK
+    from funker.client.transport.upload import CHUNK_BYTES
 
     with path.open("rb") as file:
-        while data := file.read(CHUNK):
+        while data := file.read(CHUNK_BYTES):
             yield data
 
 

@@ -25,14 +25,14 @@ if TYPE_CHECKING:
     from funker.backends.base import Controller
 
 #: Number of hex digits of a call id shown in tables.
-DIGITS = 12
+SHORT_ID_LENGTH = 12
 #: Number of records to fetch when searching. The router keeps fewer per function. This is also the
 #: job service's maximum page size, so `_stored_calls` paginates.
-_RECENT = 1000
+_SEARCH_LIMIT = 1000
 #: Retention of per-minute rollups in the job service, in minutes.
-WEEK = 7 * 24 * 60
+ROLLUP_RETENTION_MINUTES = 7 * 24 * 60
 #: Timeout for a query to the job service, in seconds.
-_STORE_S = 5.0
+_JOB_SERVICE_TIMEOUT_S = 5.0
 
 
 @contextlib.contextmanager
@@ -109,7 +109,9 @@ class History:
             return [*records.values()]
         is_filtered = bool(id or since or failed or slowest)
         recent = self._router.query(
-            "calls", function=self.function, limit=max(limit, _RECENT) if is_filtered else limit
+            "calls",
+            function=self.function,
+            limit=max(limit, _SEARCH_LIMIT) if is_filtered else limit,
         )
         records |= {record["id"]: CallRecord.from_json(record) for record in recent}
         if not records and self._unknown is not None:
@@ -129,7 +131,7 @@ class History:
     def tree(self, id: str) -> list[CallRecord]:
         """Return all calls in the trace of a call, including those that aren't stored yet."""
         stored = self._query_job_service(jobs_admin_api.tree(id)) or []
-        recent = self._router.query("calls", function="", limit=_RECENT)
+        recent = self._router.query("calls", function="", limit=_SEARCH_LIMIT)
         records = {fields["id"]: CallRecord.from_json(fields) for fields in [*stored, *recent]}
         return connected([*records.values()], id) if id in records else []
 
@@ -146,7 +148,9 @@ class History:
         if self._unknown is not None:
             raise self._unknown
         minutes = round((time.time() - since) / 60)
-        request = dashboard_api.function(self.function, minutes=min(max(minutes, 1), WEEK))
+        request = dashboard_api.function(
+            self.function, minutes=min(max(minutes, 1), ROLLUP_RETENTION_MINUTES)
+        )
         if (details := self._query_job_service(request)) is None:
             return []
         series = details["minutes"]
@@ -174,14 +178,14 @@ class History:
         if not re.fullmatch(r"[0-9a-f]{1,32}", id_prefix):
             raise UsageError(f"{id!r} isn't the id of a call", hint=f"{list_command} lists them.")
         if len(id_prefix) < 32:
-            matches = self.calls(id=id_prefix, limit=_RECENT)
+            matches = self.calls(id=id_prefix, limit=_SEARCH_LIMIT)
         elif (record := self._router.query("call", id=id_prefix)) is not None:
             matches = [CallRecord.from_json(record)]
         else:
             matches = [*self._stored(function="", id=id_prefix).values()]
         if name != JOBS and all(record.function == JOBS for record in matches):
             # `funker submit` prints the job's id: find the job's latest call.
-            recent = self.calls(limit=_RECENT) if len(id_prefix) == 32 else []
+            recent = self.calls(limit=_SEARCH_LIMIT) if len(id_prefix) == 32 else []
             job_calls = [call for call in recent if (call.source or "").endswith(f":{id_prefix}")]
             matches = job_calls[:1] or ([] if name else matches)
         if not matches:
@@ -191,7 +195,7 @@ class History:
                 hint=f"{list_command} lists the calls on record.",
             )
         if len(matches) > 1:
-            examples = ", ".join(record.id[:DIGITS] for record in matches[:5])
+            examples = ", ".join(record.id[:SHORT_ID_LENGTH] for record in matches[:5])
             raise UsageError(
                 f"{id} matches {len(matches)} calls: {examples}", hint="Give more digits."
             )
@@ -203,12 +207,12 @@ class History:
             )
         return call
 
-    def _stored(self, *, limit: int = _RECENT, **filters: Any) -> dict[str, CallRecord]:
+    def _stored(self, *, limit: int = _SEARCH_LIMIT, **filters: Any) -> dict[str, CallRecord]:
         """Fetch records from the job service page by page, and return them by id."""
         records: dict[str, CallRecord] = {}
         filters = {"function": self.function, **filters}
         while len(records) < limit:
-            page_size = min(limit - len(records), _RECENT)
+            page_size = min(limit - len(records), _SEARCH_LIMIT)
             if (
                 page := self._query_job_service(jobs_admin_api.calls(limit=page_size, **filters))
             ) is None:
@@ -230,7 +234,9 @@ class History:
             output.warn("earlier calls are missing: the job service isn't running")
             return None
         try:
-            call = build_jobs_call(request, deadline=_STORE_S).replace(function=request.function)
+            call = build_jobs_call(request, deadline=_JOB_SERVICE_TIMEOUT_S).replace(
+                function=request.function
+            )
             return request.result(self._router.run(call))
         except CallError as error:
             output.warn(f"earlier calls are missing: {error.message}")

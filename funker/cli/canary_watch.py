@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _POLL_INTERVAL_S = 1.0
 #: Seconds for which the controller may be unreachable before the command fails. Failover after a
 #: lost node takes 40 s. The controller's decision doesn't depend on this command.
-_SILENCE_S = 90.0
+_CONTROLLER_TIMEOUT_S = 90.0
 
 
 def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float) -> int:
@@ -28,14 +28,14 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
     `previous_versions` maps each function to its version before the deploy, and `weight` is the
     canary's fraction of the calls. Return the exit code.
     """
-    from funker.spec.canary import CALLS, CANARY_TIMEOUT_S
+    from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS
 
     last_lines = dict.fromkeys(previous_versions, "")
     code = exit_codes.OK
     last_seen = time.monotonic()
     output.note(
         f"{weight:.0%} of the calls go to the new version. The controller decides after "
-        f"{CALLS} calls or {CANARY_TIMEOUT_S / 60:.0f} minutes, or earlier if it fails more often. "
+        f"{PROMOTION_CALLS} calls or {CANARY_TIMEOUT_S / 60:.0f} minutes, or earlier if it fails more often. "
         "Ctrl-C stops only this command"
     )
     try:
@@ -46,7 +46,7 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
                     with backend.controller() as controller:
                         statuses = RouterStatus.from_json(controller.query("status")).functions
                 except FunkerError:
-                    if time.monotonic() > last_seen + _SILENCE_S:
+                    if time.monotonic() > last_seen + _CONTROLLER_TIMEOUT_S:
                         raise
                     time.sleep(_POLL_INTERVAL_S)
                     continue

@@ -24,7 +24,12 @@ if TYPE_CHECKING:
 P = TypeVar("P")
 
 #: The diff marker and ANSI colour code for each kind of change.
-_SIGNS = {"create": ("+", "32"), "update": ("~", "33"), "remove": ("-", "31"), "keep": ("!", "33")}
+_CHANGE_MARKERS = {
+    "create": ("+", "32"),
+    "update": ("~", "33"),
+    "remove": ("-", "31"),
+    "keep": ("!", "33"),
+}
 
 
 def deploy_all(
@@ -169,12 +174,12 @@ def preview(
         ]
         output.data(output.render(items, output_format, columns={}))
     is_unchanged = all(change.kind in ("unchanged", "keep") for change in changes)
-    return code or (exit_codes.OK if is_unchanged else exit_codes.DIFFERS)
+    return code or (exit_codes.OK if is_unchanged else exit_codes.CHANGES_PENDING)
 
 
 def show_change(change: Change) -> None:
     """Print a function's name, followed by a line for each setting that differs."""
-    sign, colour = _SIGNS.get(change.kind, (" ", ""))
+    sign, colour = _CHANGE_MARKERS.get(change.kind, (" ", ""))
     labels = {"create": "new", "remove": "to be removed", "keep": "left as it is"}
     label = labels.get(change.kind, "" if change.kind == "update" else change.kind)
     output.data(

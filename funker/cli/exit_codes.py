@@ -17,7 +17,7 @@ FUNCTION_FAILED = 1
 #: The command line is invalid. Nothing was done.
 USAGE = 2
 #: `--dry-run`: a deploy would change something.
-DIFFERS = 3
+CHANGES_PENDING = 3
 #: The key is unknown, or lacks the required permission.
 NOT_AUTHORISED = 4
 #: The call exceeded its timeout or its deadline.
@@ -29,15 +29,15 @@ NO_SUCH_FUNCTION = 127
 #: The command was interrupted by Ctrl-C or SIGTERM.
 INTERRUPTED = 130  # 128 + SIGINT, as a shell reports it
 
-_EXECUTABLE = (
+_NOEXEC_HINT = (
     "Files in /tmp can't be executed, unless you deploy with `--no-read-only`. With "
     "`--isolation process` each call may write to its own directory, TMPDIR, and to the "
     "paths of `--writable`."
 )
 #: Hints for handler errors that a deploy option fixes, by lowercase fragment of the error text.
-_REMEDIES = {
-    "permission denied: '/tmp/": _EXECUTABLE,
-    "failed to map segment from shared object": _EXECUTABLE,
+_OPTION_HINTS = {
+    "permission denied: '/tmp/": _NOEXEC_HINT,
+    "failed to map segment from shared object": _NOEXEC_HINT,
     "read-only file system": (
         "A function may write to its temporary directory and to its mounts. On a swarm, "
         "`funker deploy --no-read-only` allows the rest."
@@ -51,14 +51,14 @@ _REMEDIES = {
 }
 #: The file that lists dependencies, by lowercase fragment of a program's missing-package error.
 #: Errors from Funker's own runtimes already name the file.
-_PACKAGES = {
+_DEPENDENCY_FILES = {
     "no module named '": "requirements.txt or pyproject.toml",
     "cannot find package '": "package.json",
     "cannot find module '": "package.json",
     "cannot load such file -- ": "the Gemfile",
 }
 #: Worded exactly like the Python runtime's hint, so that a duplicate can be detected.
-_LIST = "List its package in {}, and deploy the function again."
+_MISSING_PACKAGE_HINT = "List its package in {}, and deploy the function again."
 
 
 class UsageError(FunkerError):
@@ -95,10 +95,12 @@ def _remedies(error: FunkerError) -> Iterator[str]:
     error_text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
     if error_text:  # only handler errors have a traceback or output
         error_text = f"{error.message}{error_text}".lower()
-        yield from (hint for fragment, hint in _REMEDIES.items() if fragment in error_text)
-        if _LIST.partition("{")[0].lower() not in error_text:
+        yield from (hint for fragment, hint in _OPTION_HINTS.items() if fragment in error_text)
+        if _MISSING_PACKAGE_HINT.partition("{")[0].lower() not in error_text:
             yield from (
-                _LIST.format(file) for fragment, file in _PACKAGES.items() if fragment in error_text
+                _MISSING_PACKAGE_HINT.format(file)
+                for fragment, file in _DEPENDENCY_FILES.items()
+                if fragment in error_text
             )
 
 

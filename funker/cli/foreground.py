@@ -29,22 +29,22 @@ if TYPE_CHECKING:
     from funker.spec import FunctionConfig
 
 #: Seconds between attempts to reconnect to the router.
-_RETRY_S = 0.1
+_RETRY_DELAY_S = 0.1
 #: Maximum number of call records per query.
-_LIMIT = 50
+_MAX_RECORDS_PER_QUERY = 50
 #: Seconds for which the router may be unreachable before the command fails.
-_SILENCE_S = 10.0
+_ROUTER_TIMEOUT_S = 10.0
 #: Maximum seconds to wait for old replicas to stop taking calls after the new ones have started.
-_CHANGE_S = 10.0
+_DRAIN_TIMEOUT_S = 10.0
 #: Maximum seconds to wait for the last log lines of a removed function.
-_LAST_LINES_S = 2.0
+_LOG_FLUSH_TIMEOUT_S = 2.0
 #: Seconds that a removal may take before the command reports that replicas are still draining.
 _DRAIN_NOTICE_DELAY_S = 1.0
-_ENDING = "{name}: waiting for its replicas to finish. Press Ctrl-C again to kill them"
+_DRAIN_NOTICE = "{name}: waiting for its replicas to finish. Press Ctrl-C again to kill them"
 #: Number of random hex digits in a generated function name.
-_DIGITS = 6
+_RANDOM_SUFFIX_LENGTH = 6
 #: Maximum length of a function name (Docker's limit for service names).
-_LONGEST_NAME = 63
+_MAX_NAME_LENGTH = 63
 
 Name = Annotated[
     str | None, typer.Option("-n", "--name", metavar="NAME", help="The function's name.")
@@ -129,23 +129,25 @@ class Foreground:
         while True:
             with self.backend.controller() as controller:
                 try:
-                    for reply in controller.news("calls", function=self.name, limit=_LIMIT):
+                    for reply in controller.news(
+                        "calls", function=self.name, limit=_MAX_RECORDS_PER_QUERY
+                    ):
                         records = [CallRecord.from_json(record) for record in reply]
                         yield from (record for record in reversed(records) if record.id not in seen)
                         seen = {record.id for record in records}
                         unreachable_since = None
                 except RouterUnavailable:  # the router may be restarting
                     unreachable_since = unreachable_since or time.monotonic()
-                    if time.monotonic() - unreachable_since > _SILENCE_S:
+                    if time.monotonic() - unreachable_since > _ROUTER_TIMEOUT_S:
                         raise
-            time.sleep(_RETRY_S)
+            time.sleep(_RETRY_DELAY_S)
 
     def _wait_for_the_end_of(self, old_replicas: set[str]) -> None:
         """Wait until the old replicas stop taking calls, so the next call reaches the new version.
 
         Swarm starts the new replicas before it stops the old ones.
         """
-        deadline = time.monotonic() + _CHANGE_S
+        deadline = time.monotonic() + _DRAIN_TIMEOUT_S
         for idle in self._idle():
             if not old_replicas & idle or time.monotonic() > deadline:
                 return
@@ -178,7 +180,7 @@ class Foreground:
         """Remove the function gracefully, after its in-flight calls have finished."""
         self.ending = True
         notice_timer = threading.Timer(
-            _DRAIN_NOTICE_DELAY_S, output.note, [_ENDING.format(name=self.name)]
+            _DRAIN_NOTICE_DELAY_S, output.note, [_DRAIN_NOTICE.format(name=self.name)]
         )
         notice_timer.daemon = True
         notice_timer.start()
@@ -191,7 +193,7 @@ class Foreground:
     def last_lines(self) -> None:
         """Wait for the last lines of the log."""
         if self._output is not None:
-            self._output.join(_LAST_LINES_S)
+            self._output.join(_LOG_FLUSH_TIMEOUT_S)
 
 
 class _Output(threading.Thread):
@@ -266,8 +268,8 @@ def _name(
 ) -> str:
     name = config.name or (source.name if source is not None else "")
     if not config.name and not target.private and not join:
-        suffix = f"-{secrets.token_hex(_DIGITS // 2)}"
-        name = f"{name[: _LONGEST_NAME - len(suffix)]}{suffix}"
+        suffix = f"-{secrets.token_hex(_RANDOM_SUFFIX_LENGTH // 2)}"
+        name = f"{name[: _MAX_NAME_LENGTH - len(suffix)]}{suffix}"
     return name
 
 

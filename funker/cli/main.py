@@ -87,11 +87,11 @@ COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
 }
 
 #: Options that are accepted before or after the command name, and whether each takes a value.
-_ANYWHERE = {"--backend": True, "--context": True, "--debug": False}
+_GLOBAL_OPTIONS = {"--backend": True, "--context": True, "--debug": False}
 
 
 #: Strips the braces that typer puts around required arguments, to match Docker's usage lines.
-_BRACES = str.maketrans("", "", "{}")
+_STRIP_BRACES = str.maketrans("", "", "{}")
 
 
 def _print_version(is_requested: bool) -> None:
@@ -208,7 +208,7 @@ def hoisted(argv: Sequence[str]) -> list[str]:
     remaining = iter(argv)
     for arg in remaining:
         option, equals, _ = arg.partition("=")
-        takes_value = _ANYWHERE.get(option)
+        takes_value = _GLOBAL_OPTIONS.get(option)
         if arg == "--":
             other_args += [arg, *remaining]
         elif takes_value is None or (equals and not takes_value):
@@ -226,7 +226,7 @@ def _command(argv: Sequence[str]) -> str:
     """Return the first argument that is neither an option nor the value of a global option."""
     remaining = iter(argv)
     for arg in remaining:
-        if _ANYWHERE.get(arg):
+        if _GLOBAL_OPTIONS.get(arg):
             next(remaining, None)
         elif not arg.startswith("-"):
             return arg
@@ -243,7 +243,7 @@ def _failed(error: FunkerError, cause: Exception, *, debug: bool, code: int) -> 
 
 
 #: Command names from other tools, mapped to ours. Fuzzy matching would suggest the wrong command.
-_ALSO_CALLED = {
+_COMMAND_SYNONYMS = {
     "delete": "rm",
     "remove": "rm",
     "get": "result",
@@ -266,7 +266,7 @@ def _usage(error: typer.TyperException) -> FunkerError:
     if is_unknown_command:
         unknown_name = message.removeprefix("No such command ").rstrip(".").strip("'\"")
         commands = context.command.commands
-        suggestions = [name for name in (_ALSO_CALLED.get(unknown_name),) if name in commands]
+        suggestions = [name for name in (_COMMAND_SYNONYMS.get(unknown_name),) if name in commands]
         suggestions = suggestions or difflib.get_close_matches(unknown_name, commands, cutoff=0.5)
         message = f"no such command: {unknown_name}"
         hint = f"Did you mean `{command} {suggestions[0]}`?" if suggestions else hint
@@ -278,14 +278,14 @@ def _usage(error: typer.TyperException) -> FunkerError:
             parameter.name: parameter.param_type_name for parameter in context.command.params
         }
         if parameters.get(option.lstrip("-")) == "argument":
-            hint = context.get_usage().translate(_BRACES)
+            hint = context.get_usage().translate(_STRIP_BRACES)
         elif suggestions:
             hint = f"Did you mean {suggestions[0]}?"
         elif command == "funker call":
             hint = f"To pass it to the function: {option.lstrip('-')}=VALUE"
     else:
         message = f"{command}: {_plain(message)}"
-        hint = context.get_usage().translate(_BRACES)
+        hint = context.get_usage().translate(_STRIP_BRACES)
     return UsageError(message, hint=" ".join(hint.split()))
 
 

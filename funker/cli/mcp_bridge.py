@@ -43,7 +43,9 @@ def _send(line: bytes, url: str, headers: Mapping[str, str]) -> None:
                     _say(payload.strip())
     except (OSError, HTTPException, ValueError, messages.Refused) as error:
         reason = f"can't forward the message to {url}: {error}. `funker up` starts the gateway"
-        error_response = message.response(error={"code": messages.INTERNAL, "message": reason})
+        error_response = message.response(
+            error={"code": messages.INTERNAL_ERROR, "message": reason}
+        )
         _say(json.dumps(error_response).encode())
 
 

@@ -19,9 +19,9 @@ from funker.cli.exit_codes import UsageError, describe
 from funker.protocol.errors import FunkerError
 
 #: Minimum width of a table's last column when it is truncated, in characters.
-_LEAST = 40
+_MIN_LAST_COLUMN_WIDTH = 40
 #: Characters that the spinner occupies before its text.
-_SPINNER = 2
+_SPINNER_WIDTH = 2
 
 
 class Format(StrEnum):
@@ -66,7 +66,7 @@ def as_table(
     widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
     if width is not None:
         available = width - sum(column_width + 3 for column_width in widths[:-1])
-        widths[-1] = min(widths[-1], max(available, _LEAST))
+        widths[-1] = min(widths[-1], max(available, _MIN_LAST_COLUMN_WIDTH))
         for line in lines:
             line[-1] = shortened(line[-1], widths[-1])
     return "".join(
@@ -262,7 +262,9 @@ def _moving_line() -> Iterator[Callable[[str], None]]:
 
     def show(text: str) -> None:
         line = " ".join(text.split())
-        spinner.update(text=Text(shortened(line, console.width - _SPINNER)))  # always one line
+        spinner.update(
+            text=Text(shortened(line, console.width - _SPINNER_WIDTH))
+        )  # always one line
 
     with Live(
         spinner,

@@ -8,19 +8,19 @@ from typing import Any
 
 from funker.client.call_context import parent, traceparent
 from funker.client.caller_settings import max_body
-from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
 
 #: Time allowed for queueing. A call with a timeout defaults to a deadline of timeout plus this.
-QUEUE_S = 60.0
+QUEUE_ALLOWANCE_S = 60.0
 
 #: Sentinel for a call that passes keyword arguments instead of a positional value.
 NOTHING = object()
 
 
 #: Cap on durations (about 30,000 years), because numbers in messages must stay below 2**53 ms.
-FOREVER_S = 1e12
+MAX_DURATION_S = 1e12
 
 
 def request(
@@ -49,7 +49,7 @@ def request(
             retry_safe=True,
         )
     if deadline is None:
-        deadline = DEADLINE_S if timeout is None else timeout + QUEUE_S
+        deadline = DEFAULT_CALL_DEADLINE_S if timeout is None else timeout + QUEUE_ALLOWANCE_S
     return Call(
         id=os.urandom(16).hex(),
         function=name,
@@ -66,7 +66,7 @@ def request(
 
 def milliseconds(seconds: float) -> int:
     """Convert a duration to milliseconds for a message, capped at `MAX_DURATION_S`."""
-    return round(min(seconds, FOREVER_S) * 1000)
+    return round(min(seconds, MAX_DURATION_S) * 1000)
 
 
 def result_of(outcome: Result | Error) -> Result:

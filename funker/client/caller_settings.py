@@ -30,7 +30,7 @@ from funker.protocol.key_files import (
 )
 from funker.protocol.messages import MAX_BODY
 
-_ADDRESS = "expected HOST:PORT or an endpoint such as ipc:///run/funker/router"
+_EXPECTED_ADDRESS = "expected HOST:PORT or an endpoint such as ipc:///run/funker/router"
 
 
 def router_address(environ: Mapping[str, str]) -> str:
@@ -93,7 +93,7 @@ class _ServiceLookup:
             now = time.monotonic()
             if self._first_at is None:
                 self._first_at = now
-            self._next_lookup_at = now + max(now - self._first_at, dns.AGAIN_S)
+            self._next_lookup_at = now + max(now - self._first_at, dns.REGISTRATION_POLL_INTERVAL_S)
         return self._name
 
 
@@ -106,7 +106,7 @@ def _address(text: str, setting: str) -> str:
     if ":" not in text:
         return f"{text}:{ROUTER_PORT}"
     if not is_host_and_port(text):
-        raise FunkerError(f"{setting}: {_ADDRESS}, got {text[:60]!r}")
+        raise FunkerError(f"{setting}: {_EXPECTED_ADDRESS}, got {text[:60]!r}")
     return text
 
 

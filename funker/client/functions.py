@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 Begin = Callable[..., Awaitable[Any]]
 
 #: Default number of concurrent calls in `map`.
-CONCURRENCY = 16
+DEFAULT_MAP_CONCURRENCY = 16
 
 
 def call(name: str, /, **kwargs: Any) -> Any:
@@ -175,7 +175,9 @@ class Function(NamedTuple):
         }
         return Submission(self, options)
 
-    def map(self, values: Iterable[Any], /, *, concurrency: int = CONCURRENCY) -> Iterator[Any]:
+    def map(
+        self, values: Iterable[Any], /, *, concurrency: int = DEFAULT_MAP_CONCURRENCY
+    ) -> Iterator[Any]:
         """Call the function for each value, and yield the results in input order.
 
             list(add.map([{"x": 1, "y": 2}, {"x": 3, "y": 4}]))  # [3, 7]
@@ -204,11 +206,11 @@ class Function(NamedTuple):
         self, value: Any, kwargs: Mapping[str, Any], begin_in_loop: Begin | None = None
     ) -> Stream:
         from funker.client.transport.stream import Stream
-        from funker.protocol.flow_control import WINDOW
+        from funker.protocol.flow_control import WINDOW_BYTES
 
         return Stream(
-            lambda: self._begin(value, kwargs, window=WINDOW),
-            lambda: self._begin_in_loop(value, kwargs, begin_in_loop, window=WINDOW),
+            lambda: self._begin(value, kwargs, window=WINDOW_BYTES),
+            lambda: self._begin_in_loop(value, kwargs, begin_in_loop, window=WINDOW_BYTES),
         )
 
     def _begin(

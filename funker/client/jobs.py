@@ -27,14 +27,14 @@ T = TypeVar("T")
 #: Timeout of a request to `funker.jobs`, in addition to the duration of a long poll.
 REQUEST_TIMEOUT_S = 60.0
 #: Maximum duration of one long poll for a job's result.
-WAIT_S = 30.0
+LONG_POLL_S = 30.0
 #: How long a long poll may overrun the caller's `timeout`.
 TIMEOUT_GRACE_S = 5.0
 #: Terminal states. A job leaves them only through a manual retry.
 FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 
 #: Allowance for all of a job's JSON fields except its body.
-BESIDE = 64 * 1024
+ENVELOPE_BYTES = 64 * 1024
 
 #: Sends a request to `funker.jobs`, and returns the result.
 SendRequest = Callable[[BuiltinRequest[Any]], Any]
@@ -42,7 +42,7 @@ SendRequest = Callable[[BuiltinRequest[Any]], Any]
 
 def in_json(max_body: int) -> int:
     """Return the maximum size of a JSON request or result that embeds such a body in base64."""
-    return max_body * 4 // 3 + BESIDE
+    return max_body * 4 // 3 + ENVELOPE_BYTES
 
 
 class Job:
@@ -91,7 +91,7 @@ class Job:
         deadline = None if timeout is None else time.monotonic() + timeout
         while True:
             request = self._result_request(deadline)
-            if self._send is send_jobs_request and request["wait"] < WAIT_S:
+            if self._send is send_jobs_request and request["wait"] < LONG_POLL_S:
                 # The timeout also limits the wait for an unavailable router.
                 reply = send_jobs_request(request, deadline=request["wait"] + TIMEOUT_GRACE_S)
             else:
@@ -112,7 +112,11 @@ class Job:
                 return decode_job_result(reply)
 
     def _result_request(self, deadline: float | None) -> BuiltinRequest[jobs_api.JobResult]:
-        wait_s = WAIT_S if deadline is None else min(max(deadline - time.monotonic(), 0.0), WAIT_S)
+        wait_s = (
+            LONG_POLL_S
+            if deadline is None
+            else min(max(deadline - time.monotonic(), 0.0), LONG_POLL_S)
+        )
         return jobs_api.result(self.id, wait_s=wait_s)
 
     def _has_ended(self, reply: Mapping[str, Any], deadline: float | None) -> bool:
@@ -136,7 +140,7 @@ def decode_job_result(reply: Mapping[str, Any]) -> Any:
 
 
 def build_jobs_call(
-    request: BuiltinRequest[Any], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S
+    request: BuiltinRequest[Any], *, deadline: float = REQUEST_TIMEOUT_S + LONG_POLL_S
 ) -> Call:
     """Build the call for a request to `funker.jobs`.
 
@@ -157,7 +161,7 @@ def build_jobs_call(
 
 
 def send_jobs_request(
-    request: BuiltinRequest[T], *, deadline: float = REQUEST_TIMEOUT_S + WAIT_S
+    request: BuiltinRequest[T], *, deadline: float = REQUEST_TIMEOUT_S + LONG_POLL_S
 ) -> T:
     """Send a request to `funker.jobs`, and return the result. Raises a `CallError`."""
     call = build_jobs_call(request, deadline=deadline)

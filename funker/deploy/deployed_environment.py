@@ -15,9 +15,9 @@ from funker.spec.environments import PROJECT_LABEL, is_preview, read
 from funker.spec.function_url import urls_of
 
 #: Timeout of the call to the `cleanup` function, including its cold start.
-CLEANUP_S = 60.0
+CLEANUP_TIMEOUT_S = 60.0
 #: Timeout of the request that cancels waiting jobs.
-_CANCEL_S = 10.0
+_CANCEL_TIMEOUT_S = 10.0
 
 Functions = Mapping[str, FunctionSpec]
 
@@ -56,7 +56,7 @@ def clean_up(backend: Backend, functions: Functions) -> list[str]:
         ):
             try:
                 with backend.transport(name) as transport:
-                    invoke(transport, name, b"{}", deadline=CLEANUP_S)
+                    invoke(transport, name, b"{}", deadline=CLEANUP_TIMEOUT_S)
             except FunkerError as error:
                 return [f"{name} couldn't clean up: {error.message}"]
     return []
@@ -75,7 +75,7 @@ def cancel_jobs(backend: Backend, functions: Functions) -> None:
     if not names:
         return
     with contextlib.suppress(FunkerError), backend.controller() as controller:
-        controller.run(jobs_admin_api.cancel_waiting(names).call(deadline=_CANCEL_S))
+        controller.run(jobs_admin_api.cancel_waiting(names).call(deadline=_CANCEL_TIMEOUT_S))
 
 
 def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()) -> list[str]:

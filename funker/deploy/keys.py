@@ -25,7 +25,7 @@ RESERVED_PREFIX = "funker"
 #: How long to wait for the reconciler to send a key change to the router, and for job queries.
 _CONTROLLER_TIMEOUT_S = 10.0
 #: How often to query the router while waiting.
-_POLL_S = 0.05
+_POLL_INTERVAL_S = 0.05
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,4 +211,4 @@ def _wait(backend: Backend, key: Key, *, is_known: bool) -> None:
                     f"the router hasn't received the change to the key {key.name}",
                     hint="The reconciler may be down: `funker up` restarts it.",
                 )
-            time.sleep(_POLL_S)
+            time.sleep(_POLL_INTERVAL_S)

@@ -41,7 +41,7 @@ class Owner(NamedTuple):
         )
 
 
-NOBODY = Owner("", "", "")
+NO_OWNER = Owner("", "", "")
 
 
 def owner_of(labels: Mapping[str, str]) -> Owner:
@@ -60,16 +60,16 @@ def require_replaceable(
         return ()
     owner = owner_of(current.labels)
     claimant = owner_of(new.labels)
-    is_same_owner = owner != NOBODY and owner.is_continued_by(claimant)
+    is_same_owner = owner != NO_OWNER and owner.is_continued_by(claimant)
     if environments.is_preview(new.labels) and not (is_same_owner and owner.project):
         owner_label = current.labels.get(environments.PROJECT_LABEL, "no project")
         hint = "Name previews by the numbers of their requests, which never collide."
         raise NameTaken(f"{new.name} belongs to {owner_label}", hint=hint)
-    if is_same_owner or (owner == NOBODY and _may_adopt(current, new, claimant)):
+    if is_same_owner or (owner == NO_OWNER and _may_adopt(current, new, claimant)):
         return ()
     if not is_named:
         raise _refusal(new, owner, claimant)
-    if NOBODY in (owner, claimant):
+    if NO_OWNER in (owner, claimant):
         return ()
     return (f"{new.name} belonged to {owner}, and now belongs to {claimant}",)
 
@@ -96,7 +96,7 @@ def _settings(spec: FunctionSpec) -> dict[str, Any]:
 
 
 def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:
-    if owner == NOBODY:
+    if owner == NO_OWNER:
         problem = (
             f"{new.name} exists with other settings, and {claimant.environment} didn't deploy it"
         )

@@ -12,7 +12,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 
 from funker.backends.base import Backend
-from funker.deploy.ownership import NOBODY, Owner, owner_of
+from funker.deploy.ownership import NO_OWNER, Owner, owner_of
 
 
 def read(backend: Backend) -> dict[str, Owner]:
@@ -69,6 +69,6 @@ def incomplete(
     for name, labels in functions:
         owner = marks.get(name) or owner_of(labels)
         # Functions without an owner may be unrelated to each other.
-        if owner in pending and (name in marks or owner != NOBODY):
+        if owner in pending and (name in marks or owner != NO_OWNER):
             affected[name] = (owner, pending[owner])
     return affected

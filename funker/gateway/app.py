@@ -43,21 +43,21 @@ from funker.gateway.response import streaming
 from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import intercept
 from funker.protocol.errors import CallError, PayloadTooLarge, QueueFull, call_error
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Call, Error, Result
 
 #: Limit on the total size of buffered bodies. Above it, only bodies that arrive in one read are
 #: accepted.
-MAX_HELD = 256 * 1024 * 1024
+MAX_BUFFERED_BYTES = 256 * 1024 * 1024
 #: Response headers that change the browser's state for the entire host.
-_OF_THE_HOST = frozenset(
+_HOST_WIDE_HEADERS = frozenset(
     {b"clear-site-data", b"set-cookie", b"strict-transport-security", b"www-authenticate"}
 )
 #: The gateway's endpoints that must work before any router has replied.
-_WITHOUT_ROUTER = ("healthz", "metrics")
+_ROUTERLESS_PATHS = ("healthz", "metrics")
 #: The error for an unknown host name while no router is available to resolve it.
-_NO_LIST = {
+_NO_ROUTER_ERROR = {
     "error": "router_unavailable",
     "message": "the gateway can't resolve this URL to a function, because no router is available",
     "hint": "Try again in a moment. `funker up` starts the controller.",
@@ -107,7 +107,7 @@ class App:
         clients: ClientAddresses,
         sessions: Sessions,
         tracer: Tracer | None = None,
-        max_held: int = MAX_HELD,
+        max_held: int = MAX_BUFFERED_BYTES,
     ) -> None:
         self._router = router
         self._tracer = tracer
@@ -136,7 +136,7 @@ class App:
         target = self._cache.target(headers, path)
         if self._may_be_new(target, cycle.head):
             if not await self._functions.read_again() and target is None:
-                await cycle.respond(*refusal(503, _NO_LIST, [(b"retry-after", b"1")]))
+                await cycle.respond(*refusal(503, _NO_ROUTER_ERROR, [(b"retry-after", b"1")]))
                 return
             if cycle.pass_on():
                 return
@@ -191,7 +191,7 @@ class App:
                     call = await _checked_job(call, self._router)
                 if self._tracer is not None:
                     call, span = self._tracer.begin(call, request)
-                call = call.replace(stream=WINDOW)
+                call = call.replace(stream=WINDOW_BYTES)
                 outcome = await self._outcome(call, body_stream)
                 if function.status.http is None and _is_redirect(outcome):  # may be a new app
                     await self._functions.read_again()
@@ -246,7 +246,7 @@ class App:
         host = host_of(headers)
         # Until the cache is loaded, any domain may belong to an app, which can use any path.
         may_be_app = not self._functions.is_read and _is_domain(host)
-        if first_segment in ("", "page") or (may_be_app and first_segment not in _WITHOUT_ROUTER):
+        if first_segment in ("", "page") or (may_be_app and first_segment not in _ROUTERLESS_PATHS):
             return self._cache.hosts.is_dashboard(host)
         return first_segment in GATEWAY_PATHS or first_segment == "async-function"
 
@@ -286,7 +286,7 @@ def _separate(cycle: RequestCycle) -> None:
     head = cycle.head
     headers = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
     cycle.head = head._replace(headers=headers)
-    cycle.dropped = _OF_THE_HOST
+    cycle.dropped = _HOST_WIDE_HEADERS
 
 
 def _is_automatic(name: bytes, value: bytes) -> bool:

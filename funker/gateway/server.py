@@ -35,7 +35,7 @@ import uvloop
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import TAKEOVER_WAIT_S
 from funker.gateway.api import on_demand_tls
-from funker.gateway.app import MAX_HELD, App
+from funker.gateway.app import MAX_BUFFERED_BYTES, App
 from funker.gateway.http.listener import Listener
 from funker.gateway.proxy.dispatch import Dispatcher
 from funker.gateway.proxy.leases import Leases
@@ -45,7 +45,7 @@ from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import open_tracer
 from funker.gateway.sockets import max_connections, open_listener
 from funker.gateway.workers import Workers, worker_count
-from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import client_keys
 from funker.service.caddy_secret import caddy_secret
@@ -78,7 +78,7 @@ async def serve(
     `tls_check_socket` accepts Caddy's on-demand TLS checks.
     """
     request_timeout_s = parse_duration(
-        environ.get("FUNKER_HTTP_TIMEOUT") or DEADLINE_S, field="FUNKER_HTTP_TIMEOUT"
+        environ.get("FUNKER_HTTP_TIMEOUT") or DEFAULT_CALL_DEADLINE_S, field="FUNKER_HTTP_TIMEOUT"
     )
     tracebacks = environ.get("FUNKER_HTTP_TRACEBACKS") == "1"
     clients = ClientAddresses(
@@ -101,7 +101,7 @@ async def serve(
             clients=clients,
             sessions=sessions,
             tracer=tracer,
-            max_held=MAX_HELD // workers.size,
+            max_held=MAX_BUFFERED_BYTES // workers.size,
         )
         dispatcher = Dispatcher(app, leases, refresher.cache, clients, sessions, tracer)
         http = Listener(dispatcher.handler_for, max_connections=max_connections())

@@ -16,13 +16,15 @@ from typing import Any
 TAIL_LINES = 40
 
 #: Commands are truncated to this length in progress messages. Errors show the full command.
-SHOWN = 100
+MAX_COMMAND_CHARS = 100
 
 _STEP = re.compile(r"Step (\d+/\d+) : (.*)")
 _EXIT_CODE = re.compile(r"returned a non-zero code: (\d+)")
 _COLOUR = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
-_CHATTER = re.compile(r" ?---> |Removing intermediate container |Successfully (?:built|tagged) ")
-WITHOUT_BUILDKIT = (
+_BUILDER_NOISE = re.compile(
+    r" ?---> |Removing intermediate container |Successfully (?:built|tagged) "
+)
+NO_BUILDKIT_HINT = (
     "Images are built without BuildKit. Take its extensions out of the Dockerfile, or build the "
     "image with `docker build` and deploy that."
 )
@@ -74,12 +76,12 @@ class BuildLog:
 
     def hint(self) -> str:
         """Return a hint for the error, or "" if there is none."""
-        return WITHOUT_BUILDKIT if "BuildKit" in self.error else ""
+        return NO_BUILDKIT_HINT if "BuildKit" in self.error else ""
 
     def _keep(self, line: str) -> None:
         # Progress bars overwrite their line with CR. Keep only the final state.
         line = _COLOUR.sub("", line).rstrip().rpartition("\r")[2].rstrip()
-        if line and not _CHATTER.match(line):
+        if line and not _BUILDER_NOISE.match(line):
             self._output.append(line)
 
 
@@ -93,4 +95,4 @@ def error_of(message: Mapping[str, Any]) -> str:
 
 
 def _shorten(command: str) -> str:
-    return command if len(command) <= SHOWN else f"{command[: SHOWN - 1]}…"
+    return command if len(command) <= MAX_COMMAND_CHARS else f"{command[: MAX_COMMAND_CHARS - 1]}…"

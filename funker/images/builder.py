@@ -22,7 +22,7 @@ from docker import DockerClient
 from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
-from funker.images.build_log import WITHOUT_BUILDKIT, BuildLog
+from funker.images.build_log import NO_BUILDKIT_HINT, BuildLog
 from funker.images.dockerfiles.custom_dockerfile import (
     custom_image_problem,
     finish_dockerfile,
@@ -40,10 +40,10 @@ from funker.protocol.errors import FunkerError
 
 #: Fixed modification time (1980-01-01) of all files in a build context, for reproducible layers. It
 #: isn't 0 because zip files can't store times before 1980.
-MODIFIED = 315532800
+FIXED_MTIME = 315532800
 
 #: Held while building a runtime image, so that parallel deploys don't build it twice.
-_RUNTIME = threading.Lock()
+_RUNTIME_BUILD_LOCK = threading.Lock()
 
 
 class BuildError(FunkerError):
@@ -174,7 +174,7 @@ def ensure_runtime(
     base: str,
 ) -> None:
     context_files = {f"runtime/{path}": data for path, data in files.items()}
-    with _RUNTIME:
+    with _RUNTIME_BUILD_LOCK:
         detail = f", the runtime for all functions on {base}"
         image = ensure_planned(docker, plan, why=detail, extra=context_files)
     _tag(docker, image, plan.alias)
@@ -196,7 +196,7 @@ def build_dockerfile(planned: Planned, *, docker: DockerClient) -> str:
     dockerfile = dict(files)["Dockerfile"]
     if line := here_document_line(dockerfile.read().decode(errors="replace")):
         problem = f"{dockerfile.location}:{line}: a here-document needs BuildKit"
-        raise BuildError(problem, hint=WITHOUT_BUILDKIT)
+        raise BuildError(problem, hint=NO_BUILDKIT_HINT)
     with engine_errors(f"can't build {planned.source.name}"):
         ensure_runtime(docker, planned.runtime, planned.files, planned.base)
         return run(docker, files=files, buildargs={"FUNKER_BASE": planned.runtime.tag})
@@ -360,5 +360,5 @@ def _entry(name: str, type: bytes, *, executable: bool) -> tarfile.TarInfo:
     info = tarfile.TarInfo(name)
     info.type = type
     info.mode = 0o755 if executable else 0o644
-    info.mtime = MODIFIED
+    info.mtime = FIXED_MTIME
     return info

@@ -33,10 +33,10 @@ NAME = "funker-controller"
 #: Image label that stores the content hash.
 LABEL = "funker.controller"
 #: If a pull makes no progress for this long, the image is built instead.
-SILENCE_S = 10.0
+PULL_IDLE_TIMEOUT_S = 10.0
 
 #: Files at the root of the build context.
-_TOP = (
+_ROOT_FILES = (
     "constraints.txt",
     "compose.yaml",
     "compose.publish.yaml",
@@ -100,7 +100,7 @@ def _was_built(docker: DockerClient) -> bool:
 def _pulled(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:
     report_progress(f"pulling {reference}")
     try:
-        pull(reference, docker=docker, silence_s=SILENCE_S)
+        pull(reference, docker=docker, silence_s=PULL_IDLE_TIMEOUT_S)
     except PullError as error:
         report_progress(error.message)
         return None
@@ -112,4 +112,4 @@ def context() -> dict[str, bytes]:
     paths = runtime.code(Path(funker.__file__).parent, "funker")
     paths |= runtime.code(runtime.directory(), "runtime/python/funker_runtime")
     files = {path: file.read_bytes() for path, file in paths.items()}
-    return files | {name: packaged.text(name).encode() for name in _TOP}
+    return files | {name: packaged.text(name).encode() for name in _ROOT_FILES}

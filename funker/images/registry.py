@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 _PUSHED = re.compile(r": digest: (sha256:[0-9a-f]{64}) ")
 _REGISTRY = re.compile(r"[a-z0-9](?:[a-z0-9._-]*[a-z0-9])?(?::\d+)?(?:/[a-z0-9][a-z0-9._-]*)*")
 #: Pull statuses of a layer that hasn't been fully downloaded yet.
-_ON_ITS_WAY = ("Pulling fs layer", "Waiting", "Downloading")
+_PENDING_STATUSES = ("Pulling fs layer", "Waiting", "Downloading")
 
 
 class PullError(FunkerError):
@@ -103,7 +103,7 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
             raise PullError(f"can't pull {reference}: {problem}")
         status = str(message.get("status"))
         layer = str(message.get("id"))
-        if status in _ON_ITS_WAY:
+        if status in _PENDING_STATUSES:
             pending.add(layer)
             pending.discard("manifest")
         elif not status.startswith("Retrying"):

@@ -17,11 +17,11 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.messages import PROTOCOL
 from funker.protocol.status import ReplicaStatus
 
-VARIABLE = "FUNKER_VERSION"
+VERSION_VARIABLE = "FUNKER_VERSION"
 #: The subpackages of `funker` in a function's image. A change in any of them makes every deployed
 #: function `outdated`.
 SHARED_PACKAGES = ("client", "protocol", "rpc", "util")
-_DIGITS = 12
+_VERSION_DIGITS = 12
 #: File types of the Python and Node.js code, and of the dashboard with its libraries' licences.
 _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"})
 
@@ -63,7 +63,7 @@ def code(package: Path, prefix: str) -> dict[str, Path]:
 
 def runtime_version(files: Mapping[str, bytes]) -> str:
     """Return a truncated hash of all paths and contents."""
-    return digest(file_digests(files))[:_DIGITS]
+    return digest(file_digests(files))[:_VERSION_DIGITS]
 
 
 @cache
@@ -81,7 +81,7 @@ def current_version() -> str:
 def version_in_image(image: Mapping[str, Any]) -> str:
     """Return the runtime version in an image's inspect result, or "" if there is none."""
     variables = (text.partition("=") for text in (image.get("Config") or {}).get("Env") or [])
-    return next((value for name, _, value in variables if name == VARIABLE), "")
+    return next((value for name, _, value in variables if name == VERSION_VARIABLE), "")
 
 
 def is_outdated(replicas: Iterable[ReplicaStatus], image_version: str = "") -> bool:

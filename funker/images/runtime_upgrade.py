@@ -25,7 +25,7 @@ from funker.images.builder import (
     platform_of,
 )
 from funker.images.dockerfiles.custom_dockerfile import finish_dockerfile
-from funker.images.dockerfiles.runtime_dockerfile import APART, ENTRYPOINT, plan_runtime
+from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_DIR, plan_runtime
 from funker.images.plan import LABEL_BASE, LABEL_RUNTIME, TAG_DIGITS, Plan, repository
 from funker.images.runtime import runtime_files, runtime_version, version_in_image
 from funker.progress_log import report_progress
@@ -41,7 +41,7 @@ def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
         files = runtime_files()
         if version_in_image(attrs) == runtime_version(files):
             return None
-        if (attrs["Config"].get("Entrypoint") or [""])[0].startswith(f"{APART}/"):
+        if (attrs["Config"].get("Entrypoint") or [""])[0].startswith(f"{RELOCATABLE_DIR}/"):
             return web_image.renew(attrs, name, docker=docker)
         plan = plan_renewed(name, _origin(docker, name, attrs), files)
         context_files = {f"runtime/{path}": data for path, data in files.items()}

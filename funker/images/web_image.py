@@ -31,10 +31,10 @@ from funker.images.builder import (
 from funker.images.dockerfiles import await_ready, relocatable_python, replica_user
 from funker.images.dockerfiles.custom_dockerfile import port_lines
 from funker.images.dockerfiles.runtime_dockerfile import (
-    APART,
-    ENTRYPOINT_APART,
-    PYTHON_APART,
-    TINI_APART,
+    RELOCATABLE_DIR,
+    RELOCATABLE_ENTRYPOINT,
+    RELOCATABLE_PYTHON,
+    RELOCATABLE_TINI,
     UID,
     plan_runtime,
     unprivileged_user,
@@ -50,7 +50,7 @@ from funker.images.plan import (
     has_runtime,
     repository,
 )
-from funker.images.runtime import VARIABLE, runtime_files, runtime_version
+from funker.images.runtime import VERSION_VARIABLE, runtime_files, runtime_version
 from funker.spec.web_defaults import is_root
 
 #: The executable that identifies an OpenFaaS image.
@@ -161,7 +161,7 @@ def _with_runtime(
         )
         directory = plan_directory(runtime, scripts)
         plan = plan_image(
-            name, image, directory, [f"ENV {VARIABLE}={runtime_version(files)}", *lines]
+            name, image, directory, [f"ENV {VERSION_VARIABLE}={runtime_version(files)}", *lines]
         )
         if not (find_planned(docker, plan) or find_planned(docker, directory)):
             ensure_runtime(docker, runtime, files, base)
@@ -177,8 +177,8 @@ def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
         f"FROM {runtime.tag}\n"
         "USER root\n"
         f"COPY {' '.join(sorted(scripts))} /tmp/\n"
-        f"RUN python3 /tmp/relocatable_python.py {APART} && cp /tmp/*_*.py {APART}/ && "
-        f'cp "$(command -v tini)" {APART}/bin/ && {" ".join(TINI_APART)} --version\n'
+        f"RUN python3 /tmp/relocatable_python.py {RELOCATABLE_DIR} && cp /tmp/*_*.py {RELOCATABLE_DIR}/ && "
+        f'cp "$(command -v tini)" {RELOCATABLE_DIR}/bin/ && {" ".join(RELOCATABLE_TINI)} --version\n'
     )
     contents = [scripts[name].decode() for name in sorted(scripts)]
     version = digest([dockerfile, runtime.labels[LABEL_RUNTIME], contents])
@@ -201,19 +201,21 @@ def plan_image(
     signal = config.get("StopSignal") or "SIGTERM"
     lines = [
         f"FROM {image['Id']}",
-        f"COPY --from={directory.tag} {APART} {APART}",
+        f"COPY --from={directory.tag} {RELOCATABLE_DIR} {RELOCATABLE_DIR}",
         *extra_lines,
     ]
     if signal != "SIGTERM":
         lines.append(f"ENV FUNKER_STOP_SIGNAL={signal}")
     if is_root(user):
-        lines.append(f"RUN {json.dumps([*PYTHON_APART, f'{APART}/replica_user.py', str(UID)])}")
+        lines.append(
+            f"RUN {json.dumps([*RELOCATABLE_PYTHON, f'{RELOCATABLE_DIR}/replica_user.py', str(UID)])}"
+        )
     lines += [
         f"USER {unprivileged_user(user)}",
         # The runtime drains on SIGTERM, and only then sends the server its own stop signal.
         "STOPSIGNAL SIGTERM",
         "HEALTHCHECK NONE",
-        f"ENTRYPOINT {json.dumps(ENTRYPOINT_APART)}",
+        f"ENTRYPOINT {json.dumps(RELOCATABLE_ENTRYPOINT)}",
         f"CMD {json.dumps(command_of(config))}",
     ]
     dockerfile = "\n".join(lines) + "\n"

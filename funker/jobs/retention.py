@@ -15,14 +15,14 @@ from collections.abc import Mapping
 from typing import NamedTuple, Self
 
 from funker.jobs.history.collector import CallHistory
-from funker.jobs.queue.store import REMOVE_BATCH, Store
+from funker.jobs.queue.store import REMOVE_BATCH_SIZE, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import FunkerError
 from funker.spec.parse.values import parse_duration, parse_size
 
 log = logging.getLogger(__name__)
 
-SWEEP_S = 600.0
+SWEEP_INTERVAL_S = 600.0
 
 
 class Retention(NamedTuple):
@@ -52,7 +52,7 @@ async def run(store_thread: StoreThread, history: CallHistory, retention: Retent
             await history.remove_old(now - retention.done_s)
         except FunkerError as error:
             log.error(error)
-        await asyncio.sleep(SWEEP_S)
+        await asyncio.sleep(SWEEP_INTERVAL_S)
 
 
 async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> None:
@@ -64,7 +64,7 @@ async def sweep(store_thread: StoreThread, retention: Retention, now: float) -> 
         def remove_batch(store: Store, before: float = before, is_dead: bool = is_dead) -> int:
             return store.remove_old(before, is_dead=is_dead)
 
-        while await store_thread.run(remove_batch) == REMOVE_BATCH:
+        while await store_thread.run(remove_batch) == REMOVE_BATCH_SIZE:
             pass
 
 

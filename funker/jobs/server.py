@@ -41,10 +41,14 @@ from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue import callback_sender
-from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, connected_networks
+from funker.jobs.queue.callback_allowlist import (
+    ALLOWLIST_VARIABLE,
+    AllowedHosts,
+    connected_networks,
+)
 from funker.jobs.queue.runner import Runner
 from funker.jobs.queue.store import Store
-from funker.jobs.queue.store_thread import STORE_S, StoreThread
+from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.jobs.volume import FILE
 from funker.jobs.watchdog import StoppedWork, StoreErrors
@@ -57,9 +61,9 @@ from funker.util import process_log
 log = logging.getLogger(__name__)
 
 #: Exit status if the volume contains no store.
-NO_STORE = 3
+EXIT_NO_STORE = 3
 #: How long to wait for the store file. After a manual stack deploy, it is created a moment later.
-NEW_STORE_S = 3.0
+STORE_CREATION_TIMEOUT_S = 3.0
 #: Concurrency limit of `funker.jobs` and of `funker.async`. Most of their calls are long polls.
 SLOTS = 4096
 #: Concurrency limit of each of the dashboard's built-in functions. Their calls are short.
@@ -106,7 +110,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     tasks = [reporting, *(asyncio.create_task(coroutine) for coroutine in coroutines)]
     # If the router is reached over TCP, the attached networks are the controller's.
     controller_networks = () if address.startswith("ipc:") else connected_networks()
-    hosts = AllowedHosts.read(environ.get(SETTING, ""), controller_networks)
+    hosts = AllowedHosts.read(environ.get(ALLOWLIST_VARIABLE, ""), controller_networks)
     jobs = Jobs(store_thread, runner, triggers, history, hosts)
     overview = FunctionStates(store_thread, Baselines(rollup_store), router, watchdog.store_works)
     dashboard = DashboardContext(overview, rollup_store, history, store_thread, router)
@@ -150,7 +154,7 @@ def _store_location(environ: Mapping[str, str]) -> str:
 async def _open_store(location: str, stopping: asyncio.Event, errors: StoreErrors) -> Store | None:
     """Open the store, retrying while it is unavailable. None on shutdown. Raises `NoStore`."""
     last_error = ""
-    deadline = time.monotonic() + NEW_STORE_S
+    deadline = time.monotonic() + STORE_CREATION_TIMEOUT_S
     while not stopping.is_set():
         if location == str(FILE) and not FILE.exists():
             if time.monotonic() > deadline:
@@ -168,7 +172,7 @@ async def _open_store(location: str, stopping: asyncio.Event, errors: StoreError
                     log.error(error)
                 last_error = error.message
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(STORE_S):
+            async with asyncio.timeout(STORE_RETRY_DELAY_S):
                 await stopping.wait()
     return None
 
@@ -183,7 +187,7 @@ def main() -> None:
         asyncio.run(serve(os.environ))
     except NoStore as error:
         log.error(error)
-        sys.exit(NO_STORE)
+        sys.exit(EXIT_NO_STORE)
     except FunkerError as error:
         log.error(error)
         sys.exit(1)

@@ -20,7 +20,7 @@ from funker.jobs.db.database import Database
 #: Path of the store in the job service's container.
 FILE = Path("/var/lib/funker/jobs.db")
 #: Counts all jobs and unfinished jobs. Works with the schema of every release.
-_OPEN = "SELECT count(*), coalesce(sum(state IN ('waiting', 'running')), 0) FROM jobs"
+_COUNT_QUERY = "SELECT count(*), coalesce(sum(state IN ('waiting', 'running')), 0) FROM jobs"
 
 
 def contents(file: Path) -> dict[str, float | None]:
@@ -38,7 +38,7 @@ def contents(file: Path) -> dict[str, float | None]:
         contextlib.suppress(sqlite3.Error),
         contextlib.closing(sqlite3.connect(f"{file.as_uri()}?mode=ro", uri=True)) as connection,
     ):
-        total, unfinished = connection.execute(_OPEN).fetchone()
+        total, unfinished = connection.execute(_COUNT_QUERY).fetchone()
     return {"jobs": total, "open": unfinished, "changed": changed}
 
 

@@ -23,11 +23,11 @@ from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.status import HealthReport
 
 #: Interval between health reports to the router.
-REPORT_S = 5.0
+REPORT_INTERVAL_S = 5.0
 #: Interval between checks of the store. A check that takes longer counts as a store failure.
 CHECK_INTERVAL_S = 10.0
 #: Timeout for reporting a startup failure before the process exits.
-LAST_REPORT_S = 2.0
+FINAL_REPORT_TIMEOUT_S = 2.0
 
 
 class StoreErrors:
@@ -99,12 +99,12 @@ class StoppedWork:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # without a router, no client could read it anyway
                 await self._router.report_facts(self._health_reports())
-            await asyncio.sleep(REPORT_S)
+            await asyncio.sleep(REPORT_INTERVAL_S)
 
     async def report_no_start(self, error: FunkerError) -> None:
         """Report a startup failure. The next process will fail in the same way."""
         with contextlib.suppress(CallError, TimeoutError):
-            async with asyncio.timeout(LAST_REPORT_S):
+            async with asyncio.timeout(FINAL_REPORT_TIMEOUT_S):
                 await self._router.report_facts([HealthReport("start", why=error.message)])
 
     def store_works(self) -> bool:

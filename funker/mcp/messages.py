@@ -14,21 +14,21 @@ from typing import Any, NamedTuple
 from funker import __version__
 
 #: Protocol versions without a handshake.
-MODERN = ("2026-07-28",)
+MODERN_VERSIONS = ("2026-07-28",)
 #: Protocol versions with an `initialize` handshake, newest first.
-LEGACY = ("2025-11-25", "2025-06-18", "2025-03-26")
+LEGACY_VERSIONS = ("2025-11-25", "2025-06-18", "2025-03-26")
 
 # JSON-RPC and MCP error codes.
-NO_JSON = -32700
-INVALID = -32600
-NO_METHOD = -32601
-WRONG_PARAMS = -32602
-INTERNAL = -32603
-_MISMATCH = -32020
-_UNSUPPORTED = -32022
+PARSE_ERROR = -32700
+INVALID_REQUEST = -32600
+METHOD_NOT_FOUND = -32601
+INVALID_PARAMS = -32602
+INTERNAL_ERROR = -32603
+_HEADER_MISMATCH = -32020
+_UNSUPPORTED_VERSION = -32022
 
 #: Cache hints for tool lists. They are private because a list depends on the token.
-CACHED = {"ttlMs": 10_000, "cacheScope": "private"}
+CACHE_HINTS = {"ttlMs": 10_000, "cacheScope": "private"}
 _META = "io.modelcontextprotocol/"
 _SERVER = {"name": "funker", "version": __version__}
 
@@ -67,9 +67,9 @@ def read(body: bytes) -> Message:
     try:
         fields = json.loads(body)
     except (ValueError, RecursionError):
-        raise Refused(NO_JSON, "the body isn't JSON", 400) from None
+        raise Refused(PARSE_ERROR, "the body isn't JSON", 400) from None
     if not isinstance(fields, dict):
-        raise Refused(INVALID, "the body has to be one message", 400)
+        raise Refused(INVALID_REQUEST, "the body has to be one message", 400)
     params = _object(fields, "params")
     _object(params, "arguments")
     return Message(
@@ -79,7 +79,7 @@ def read(body: bytes) -> Message:
 
 def _object(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
     if not isinstance(value := fields.get(name) or {}, dict):
-        raise Refused(WRONG_PARAMS, f"{name} has to be an object", 400)
+        raise Refused(INVALID_PARAMS, f"{name} has to be an object", 400)
     return value
 
 
@@ -99,22 +99,24 @@ def headers_for(message: Message) -> dict[str, str]:
 
 def check_version(message: Message, headers: Mapping[bytes, bytes]) -> None:
     """Raise `Refused` for an unsupported version, or for headers that contradict the message."""
-    header_version = headers.get(b"mcp-protocol-version", b"").decode("latin-1") or LEGACY[-1]
-    if (version := message.version or header_version) not in (*MODERN, *LEGACY):
-        supported = [*MODERN, *LEGACY]
+    header_version = (
+        headers.get(b"mcp-protocol-version", b"").decode("latin-1") or LEGACY_VERSIONS[-1]
+    )
+    if (version := message.version or header_version) not in (*MODERN_VERSIONS, *LEGACY_VERSIONS):
+        supported = [*MODERN_VERSIONS, *LEGACY_VERSIONS]
         raise Refused(
-            _UNSUPPORTED, "unsupported version", 400, supported=supported, requested=version
+            _UNSUPPORTED_VERSION, "unsupported version", 400, supported=supported, requested=version
         )
-    for name in ("protocolVersion", "clientCapabilities") if version in MODERN else ():
+    for name in ("protocolVersion", "clientCapabilities") if version in MODERN_VERSIONS else ():
         if _META + name not in message.meta:
-            raise Refused(WRONG_PARAMS, f"_meta lacks {_META}{name}", 400)
+            raise Refused(INVALID_PARAMS, f"_meta lacks {_META}{name}", 400)
     for name, value in headers_for(message).items():
         encoded = value.encode(errors="replace")
         if headers.get(name.encode()) not in (
             encoded,
             b"=?base64?%b?=" % base64.b64encode(encoded),
         ):
-            raise Refused(_MISMATCH, f"the header {name} isn't {value!r}", 400)
+            raise Refused(_HEADER_MISMATCH, f"the header {name} isn't {value!r}", 400)
 
 
 def about(message: Message) -> dict[str, Any]:
@@ -123,12 +125,12 @@ def about(message: Message) -> dict[str, Any]:
     if message.method == "initialize":
         version = (
             requested
-            if (requested := message.params.get("protocolVersion")) in LEGACY
-            else LEGACY[0]
+            if (requested := message.params.get("protocolVersion")) in LEGACY_VERSIONS
+            else LEGACY_VERSIONS[0]
         )
         return {**common, "protocolVersion": version, "serverInfo": _SERVER}
     if message.method == "server/discover":
-        return {**common, "supportedVersions": [*MODERN, *LEGACY], **CACHED}
+        return {**common, "supportedVersions": [*MODERN_VERSIONS, *LEGACY_VERSIONS], **CACHE_HINTS}
     if message.method == "ping" and not message.version:
         return {}
-    raise Refused(NO_METHOD, f"no method {message.method}", 404 if message.version else 200)
+    raise Refused(METHOD_NOT_FOUND, f"no method {message.method}", 404 if message.version else 200)

@@ -12,22 +12,22 @@ from typing import Any
 
 from funker.protocol.arguments import parse_json
 from funker.protocol.messages import BYTES, JSON, Error, Result, media_type
-from funker.spec.signature import BODIES, Signature
+from funker.spec.signature import BODY_ANNOTATIONS, Signature
 
 #: Length limit of a text result, about 25,000 tokens. Clients reject or truncate longer ones.
-MAX_TEXT = 100_000
+MAX_TEXT_LENGTH = 100_000
 #: JSON up to this length is sent twice: as text, and as `structuredContent`.
-MAX_STRUCTURED = 20_000
+MAX_STRUCTURED_LENGTH = 20_000
 _DATA_URL = re.compile(r"data:([\w.+-]+/[\w.+-]+)?(?:;[\w=.-]+)*?;base64,([A-Za-z0-9+/=]*)")
 #: Magic bytes of the image formats that LLMs accept.
-_PICTURES = {
+_IMAGE_SIGNATURES = {
     "image/png": rb"\x89PNG",
     "image/jpeg": rb"\xff\xd8\xff",
     "image/gif": rb"GIF8",
     "image/webp": rb"(?s)RIFF....WEBP",
 }
-_BUSY = "Nothing was done. Try again in a moment."
-_UNKNOWN = "The function may have run. Try again only if it is safe to run twice."
+_RETRY_SAFE_ADVICE = "Nothing was done. Try again in a moment."
+_RETRY_UNSAFE_ADVICE = "The function may have run. Try again only if it is safe to run twice."
 #: Advice for the model, by error code.
 _ADVICE = {
     "function_error": "Check the arguments. The same ones will probably fail again.",
@@ -49,7 +49,7 @@ def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, b
     files = [
         parameter.name
         for parameter in parameters
-        if parameter.type in BODIES and parameter.name in arguments
+        if parameter.type in BODY_ANNOTATIONS and parameter.name in arguments
     ]
     if signature.takes_body and arguments:
         (value,) = arguments.values()
@@ -83,7 +83,9 @@ def failure(*lines: str) -> dict[str, Any]:
 
 def tool_result(outcome: Result | Error) -> dict[str, Any]:
     if isinstance(outcome, Error):
-        advice = _ADVICE.get(outcome.code, _BUSY if outcome.retry_safe else _UNKNOWN)
+        advice = _ADVICE.get(
+            outcome.code, _RETRY_SAFE_ADVICE if outcome.retry_safe else _RETRY_UNSAFE_ADVICE
+        )
         return failure(outcome.message, advice)
     return {
         **_result_content(outcome),
@@ -95,9 +97,9 @@ def _result_content(result: Result) -> dict[str, Any]:
     body = result.body or b""
     mime_type = media_type(result.content_type)
     mime_type = next(
-        (name for name, magic in _PICTURES.items() if re.match(magic, body)), mime_type
+        (name for name, magic in _IMAGE_SIGNATURES.items() if re.match(magic, body)), mime_type
     )
-    if mime_type in _PICTURES or mime_type.startswith("audio/"):
+    if mime_type in _IMAGE_SIGNATURES or mime_type.startswith("audio/"):
         data = base64.b64encode(body).decode()
         return {
             "content": [{"type": mime_type.partition("/")[0], "data": data, "mimeType": mime_type}]
@@ -111,20 +113,20 @@ def _result_content(result: Result) -> dict[str, Any]:
     images: list[Content] = []
 
     def extract_image(url: re.Match[str]) -> str:  # a model can't read base64
-        if url[1] not in _PICTURES:
+        if url[1] not in _IMAGE_SIGNATURES:
             return url[0]
         images.append({"type": "image", "data": url[2], "mimeType": url[1]})
         return f"(picture {len(images)})"
 
     content: dict[str, Any] = {"content": [_text(_DATA_URL.sub(extract_image, text)), *images]}
     # Some clients show the model only the structured content, and older ones require an object.
-    if mime_type == JSON and text[:1] == "{" and not images and len(text) <= MAX_STRUCTURED:
+    if mime_type == JSON and text[:1] == "{" and not images and len(text) <= MAX_STRUCTURED_LENGTH:
         with contextlib.suppress(ValueError, RecursionError):
             content["structuredContent"] = parse_json(text)  # NaN would make the response invalid
     return content
 
 
 def _text(text: str) -> Content:
-    if (excess := len(text) - MAX_TEXT) > 0:
-        text = f"{text[:MAX_TEXT]}\n… {excess} more characters were cut. Ask for a part."
+    if (excess := len(text) - MAX_TEXT_LENGTH) > 0:
+        text = f"{text[:MAX_TEXT_LENGTH]}\n… {excess} more characters were cut. Ask for a part."
     return {"type": "text", "text": text}

@@ -13,13 +13,13 @@ from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from typing import Any
 
-from funker.spec.signature import BODIES, Signature
+from funker.spec.signature import BODY_ANNOTATIONS, Signature
 from funker.spec.signature_schema import Schema, of_annotation, of_value, without_null
 
 #: Length limit of a tool's name. Clients add a prefix such as `mcp__funker__`, and LLM providers
 #: allow 64 characters in total.
-MAX_NAME = 48
-_BYTES = "Text, or bytes as a data URL: data:image/png;base64,…"
+MAX_NAME_LENGTH = 48
+_BYTES_DESCRIPTION = "Text, or bytes as a data URL: data:image/png;base64,…"
 #: Matches the parameter section of a Google, NumPy or Sphinx docstring.
 _SECTION = re.compile(
     r"^(?:Args|Arguments|Parameters):\n((?:[ \t]+.*\n?)+)"
@@ -45,9 +45,9 @@ _LIMITS = {
 
 
 def tool_name(function: str) -> str:
-    if len(function) <= MAX_NAME:
+    if len(function) <= MAX_NAME_LENGTH:
         return function
-    return f"{function[: MAX_NAME - 7]}_{sha256(function.encode()).hexdigest()[:6]}"
+    return f"{function[: MAX_NAME_LENGTH - 7]}_{sha256(function.encode()).hexdigest()[:6]}"
 
 
 def described(function: str, signature: Signature, *, is_idempotent: bool) -> dict[str, Any]:
@@ -77,7 +77,7 @@ def _input_schema(signature: Signature) -> Schema:
             )
         texts = (
             docs.get(parameter.name) or schema.get("description"),
-            parameter.type in BODIES and _BYTES,
+            parameter.type in BODY_ANNOTATIONS and _BYTES_DESCRIPTION,
         )
         if text := " ".join(map(str, filter(None, texts))):
             schema["description"] = text

@@ -14,9 +14,9 @@ from funker.protocol.errors import AmbiguousFunction, FunctionNotFound
 from funker.protocol.key_permissions import is_reserved
 
 #: Number of cached suggestions. The cache is cleared when it is full.
-SUGGESTIONS = 256
+MAX_CACHED_SUGGESTIONS = 256
 #: Only this many characters of a name are compared, which bounds the cost of a lookup.
-MAX_NAME = 128
+MAX_COMPARED_CHARS = 128
 
 
 class FunctionNames:
@@ -62,7 +62,7 @@ class FunctionNames:
         """
         if (prefix := self._full.get(service)) is not None:
             return prefix
-        end = len(service[:MAX_NAME])
+        end = len(service[:MAX_COMPARED_CHARS])
         while (end := service.rfind("_", 0, end)) > 0:
             if service[: end + 1] in self._stacks:
                 return service[: end + 1]
@@ -71,9 +71,9 @@ class FunctionNames:
     def nearest(self, name: str) -> str:
         """Return the full name of the most similar function, or "" if none is similar."""
         if name not in self._nearest:
-            if len(self._nearest) >= SUGGESTIONS:
+            if len(self._nearest) >= MAX_CACHED_SUGGESTIONS:
                 self._nearest.clear()
-            self._nearest[name] = self._find_nearest(name[:MAX_NAME].lower())
+            self._nearest[name] = self._find_nearest(name[:MAX_COMPARED_CHARS].lower())
         return self._nearest[name]
 
     def _find_nearest(self, name: str) -> str:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from funker.protocol.errors import FunkerError
 
-_HERE = Path(__file__).resolve().parent
-_TOP = _HERE.parent.parent
+_PACKAGE_DIR = Path(__file__).resolve().parent
+_CLONE_ROOT = _PACKAGE_DIR.parent.parent
 
 
 def directory(name: str) -> Path:
@@ -18,7 +18,7 @@ def directory(name: str) -> Path:
 
     Raises `FunkerError`.
     """
-    for path in (_HERE / name, _TOP / "examples" / name):
+    for path in (_PACKAGE_DIR / name, _CLONE_ROOT / "examples" / name):
         if path.is_dir():
             return path
     raise _missing(name)
@@ -26,7 +26,7 @@ def directory(name: str) -> Path:
 
 def text(name: str) -> str:
     """Return the contents of a file like `compose.yaml`. Raises `FunkerError`."""
-    for directory in (_HERE, _TOP):
+    for directory in (_PACKAGE_DIR, _CLONE_ROOT):
         if (file := directory / name).is_file():
             return file.read_text(encoding="utf-8")
     raise _missing(name)
@@ -37,7 +37,7 @@ def controller_image() -> str:
 
     Empty in a clone, because `scripts/release` only adds the file to the packages that it builds.
     """
-    file = _HERE / "controller-image"
+    file = _PACKAGE_DIR / "controller-image"
     return file.read_text(encoding="utf-8").strip() if file.is_file() else ""
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from funker.project.yaml_document import Document, Path_
 from funker.spec import Config, FunctionConfig, Secret
-from funker.spec.content import LIMITS, Kind
+from funker.spec.content import MAX_CONTENT_BYTES, Kind
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -40,7 +40,7 @@ class Content(NamedTuple):
 
     def read(self) -> bytes:
         """Return the content. Raises `FileError`."""
-        limit = LIMITS[self.kind]
+        limit = MAX_CONTENT_BYTES[self.kind]
         if variable := self.origin.get("environment"):
             if variable not in self.environ:
                 error_path = (*self.path, "environment")

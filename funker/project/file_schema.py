@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from funker.project.merge import OF_PAIRS
+from funker.project.merge import PAIR_PARSERS
 from funker.spec import FunctionConfig
 from funker.spec.settings_table import SETTINGS
 
-_TEXTS = {"type": "object", "additionalProperties": {"type": ["string", "number", "boolean"]}}
+_SCALAR_MAPPING = {
+    "type": "object",
+    "additionalProperties": {"type": ["string", "number", "boolean"]},
+}
 #: A variable without a value takes its value from the command's environment.
 _VARIABLES = {
     "type": "object",
@@ -20,15 +23,15 @@ _LIST = {"type": "array", "items": {"type": "string"}}
 _PAIRS = {"type": "array", "items": {"anyOf": [{"type": "string"}, _VARIABLES]}}
 #: Schemas of the fields that accept alternative forms, and of `env_file`, which isn't a model
 #: field.
-_OTHERWISE: Mapping[str, Any] = {
-    **{field: {"anyOf": [_TEXTS, _PAIRS]} for field in OF_PAIRS},
+_ALTERNATIVE_FORMS: Mapping[str, Any] = {
+    **{field: {"anyOf": [_SCALAR_MAPPING, _PAIRS]} for field in PAIR_PARSERS},
     "env": {"anyOf": [_VARIABLES, _PAIRS]},
     "env_file": {"anyOf": [{"type": "string"}, _LIST]},
     "command": {"anyOf": [{"type": "string"}, _LIST]},
     "may_call": {"anyOf": [{"type": "string"}, _LIST]},
 }
 #: Types that may also be written as strings, like `30s`, `64m` or `${REPLICAS}`.
-_SPELLED = ("integer", "number", "boolean")
+_STRING_COMPATIBLE_TYPES = ("integer", "number", "boolean")
 
 
 def schema() -> dict[str, Any]:
@@ -40,7 +43,7 @@ def schema() -> dict[str, Any]:
     }
     function_schema = _loose(function, "")
     function_schema["properties"].pop("name")
-    for name, field_schema in _OTHERWISE.items():
+    for name, field_schema in _ALTERNATIVE_FORMS.items():
         function_schema["properties"][name] = dict(field_schema) | _described(name)
     function_schema["type"] = ["object", "null"]
     functions = {"type": "object", "additionalProperties": {"$ref": "#/$defs/Function"}}
@@ -117,14 +120,14 @@ def _spelled(node: Any) -> Any:
         return node
     if "$ref" in node and node["$ref"].rpartition("/")[2] in _ATTACHMENTS:
         return {"anyOf": [node, {"type": "string"}]}
-    if node.get("type") in _SPELLED:
+    if node.get("type") in _STRING_COMPATIBLE_TYPES:
         return {"type": [node["type"], "string"]}
-    return {name: _spelled(value) for name, value in node.items() if name not in _UNSAID}
+    return {name: _spelled(value) for name, value in node.items() if name not in _OMITTED_KEYWORDS}
 
 
 _HELP = {setting.field: setting.help for setting in SETTINGS.values()}
 _ATTACHMENTS = ("Secret", "Config", "Mount", "Network")
-_UNSAID = ("title", "default")
+_OMITTED_KEYWORDS = ("title", "default")
 
 
 def _described(field: str) -> dict[str, str]:

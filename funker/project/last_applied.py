@@ -21,13 +21,13 @@ from funker.spec.settings_table import SETTINGS
 #: The last-applied label. Looks like a user's label, so that earlier releases leave it alone.
 LABEL = "io.funker.said"
 #: Fields that don't affect how the function runs, and aren't recorded.
-_ORIGIN = ("source", "image", "name", "base", "registry", "labels", "checks")
+_UNRECORDED_FIELDS = ("source", "image", "name", "base", "registry", "labels", "checks")
 _FLAGS = {setting.field: setting.flag for setting in SETTINGS.values()}
 
 
 def label(settings: Fields) -> dict[str, str]:
     """Return the label for these settings, if there are any."""
-    recorded = {name: value for name, value in settings.items() if name not in _ORIGIN}
+    recorded = {name: value for name, value in settings.items() if name not in _UNRECORDED_FIELDS}
     if "env" in recorded:
         recorded["env"] = dict.fromkeys(sorted(recorded["env"]))
     text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)

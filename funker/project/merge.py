@@ -36,7 +36,7 @@ def merged(*layers: Fields) -> dict[str, Any]:
 
 
 #: For each mapping field, the parser for the `NAME=VALUE` items of its list form.
-OF_PAIRS: Mapping[str, Callable[[str], Mapping[Any, Any]]] = {
+PAIR_PARSERS: Mapping[str, Callable[[str], Mapping[Any, Any]]] = {
     "env": lambda text: dict([parse_variable(text)]),
     "labels": lambda text: dict([parse_pair(text, field="label")]),
     "ulimits": lambda text: parse_ulimits([text]),
@@ -49,7 +49,7 @@ def parse_item(field: str, item: Any) -> Mapping[str, Any] | None:
 
     Return None if the field expects a list. Raises `SpecError`.
     """
-    if (parse := OF_PAIRS.get(field)) is None:
+    if (parse := PAIR_PARSERS.get(field)) is None:
         return None
     pairs = [*item.items()] if isinstance(item, Mapping) else [(item, None)]
     if not all(isinstance(name, str) and isinstance(value, str | None) for name, value in pairs):

@@ -7,14 +7,14 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from funker.project.merge import Fields
-from funker.protocol.key_permissions import ALL, JOBS, covers
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, JOBS, covers
 from funker.spec.export import settled
 from funker.spec.parse.values import parse_patterns
 
 #: Default replica limit of a function in a preview. Many previews share production's nodes.
 MAX_PREVIEW_REPLICAS = 5
 #: Settings that expose production data. A preview gets them only if the file sets them explicitly.
-PRODUCTIONS = ("secrets", "mounts")
+PRODUCTION_DATA_FIELDS = ("secrets", "mounts")
 #: Matches the names of environment variables that may give access to production data.
 _RISKY = re.compile(r"(URL|URI|DSN|HOST|KEY|TOKEN|SECRET|PASSWORD)$", re.IGNORECASE)
 
@@ -25,7 +25,9 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     triggers = _section(production, "triggers")
     max_replicas = str(production.get("replicas") or scale.get("max"))
     inherited_scale = {name: value for name, value in scale.items() if name != "idle"}
-    allowed = parse_patterns(settled(production).get("may_call", ALL), field="may-call")
+    allowed = parse_patterns(
+        settled(production).get("may_call", DEFAULT_CALL_GRANTS), field="may-call"
+    )
     return {name: value for name, value in production.items() if name != "replicas"} | {
         "scale": inherited_scale
         | {

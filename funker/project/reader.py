@@ -50,8 +50,8 @@ from funker.spec.environments import EnvironmentLabel, is_in
 from funker.spec.export import settled
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import substituted
-from funker.spec.parse.text_files import MAX_SETTINGS, read_text
-from funker.spec.parse.values import MAX_LIFE_S, check_name, parse_duration
+from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
+from funker.spec.parse.values import MAX_TTL_S, check_name, parse_duration
 from funker.spec.route import Address
 from funker.spec.settings_table import SETTINGS, field_of
 
@@ -75,7 +75,7 @@ _SECTIONS: dict[str, type[Value]] = {
 
 
 def _life(text: str) -> float:
-    return 0.0 if text == "never" else parse_duration(text, field="expires", max_s=MAX_LIFE_S)
+    return 0.0 if text == "never" else parse_duration(text, field="expires", max_s=MAX_TTL_S)
 
 
 class _Environment(Value):
@@ -249,7 +249,7 @@ def read_project(
         hint = f"Write `--environment {entry}/BRANCH`."
         raise FileError(f"{path}: which branch's {entry}?", hint=hint)
     if branch:
-        ttl_s = previews.LIFE_S if env_config.expires is None else env_config.expires
+        ttl_s = previews.DEFAULT_TTL_S if env_config.expires is None else env_config.expires
         env_config = env_config.model_copy(
             update={"suffix": f"{env_config.suffix}-{slug}", "expires": ttl_s}
         )
@@ -431,7 +431,7 @@ def _of_production(
 
     Raises `FileError` if it would inherit production's secrets or volumes.
     """
-    for field in preview_settings.PRODUCTIONS:
+    for field in preview_settings.PRODUCTION_DATA_FIELDS:
         if production.get(field) and not any(field in override for override in overrides):
             hint = (
                 "Set a value for previews, or `null`: `environments: {preview: {functions: "
@@ -656,7 +656,7 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
     """
     missing: list[str] = []
     dotenv_path = path.parent / ".env"
-    text = read_text(dotenv_path, limit=MAX_SETTINGS) if dotenv_path.is_file() else ""
+    text = read_text(dotenv_path, limit=MAX_SETTINGS_BYTES) if dotenv_path.is_file() else ""
     dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, missing=missing.append)
     variables = dotenv_variables | dict(environ)
     document = Document(path, change=partial(substituted, variables=variables))
@@ -685,7 +685,7 @@ def _file_in(directory: Path) -> Path | None:
 
 def _is_project(file: Path) -> bool:
     """Whether the file describes a project, rather than a single function."""
-    text = read_text(file, limit=MAX_SETTINGS)
+    text = read_text(file, limit=MAX_SETTINGS_BYTES)
     return re.search(r"^(['\"]?)functions\1\s*:", text, re.M) is not None
 
 

@@ -17,9 +17,9 @@ from funker.spec.export import written
 #: File names that identify a function's directory.
 _HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
 #: How many directory levels to search for functions.
-_DEPTH = 3
+_MAX_SEARCH_DEPTH = 3
 #: Matches the names of directories to skip.
-_PASSED_OVER = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
+_SKIPPED_DIRECTORIES = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
 
 
 def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str, Any]:
@@ -46,14 +46,14 @@ def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str
     return {"name": name, "functions": functions}
 
 
-def _functions(directory: Path, depth: int = _DEPTH) -> Iterator[Path]:
+def _functions(directory: Path, depth: int = _MAX_SEARCH_DEPTH) -> Iterator[Path]:
     """Yield the directories of functions, without searching inside them."""
     if any((directory / name).is_file() for name in _HANDLERS):
         yield directory
         return
     if depth:
         for entry in sorted(directory.iterdir()):
-            if entry.is_dir() and not _PASSED_OVER.match(entry.name):
+            if entry.is_dir() and not _SKIPPED_DIRECTORIES.match(entry.name):
                 yield from _functions(entry, depth - 1)
 
 

@@ -17,7 +17,7 @@ from ruamel.yaml.nodes import MappingNode, Node, ScalarNode
 from ruamel.yaml.scanner import Scanner
 
 from funker.protocol.errors import FunkerError
-from funker.spec.parse.text_files import MAX_SETTINGS, read_text
+from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import SpecError
 
 #: Maximum number of values in a file. Stops exponential alias expansion ("billion laughs").
@@ -70,7 +70,7 @@ class Document:
         self._keys: dict[Path_, Position] = {}
         self._change = change
         self._left = MAX_VALUES
-        text = read_text(path, limit=MAX_SETTINGS)
+        text = read_text(path, limit=MAX_SETTINGS_BYTES)
         yaml = YAML(typ="safe", pure=True)
         yaml.Scanner = _Scanner
         try:

@@ -16,7 +16,7 @@ from funker.util.frozen_record import Record
 
 #: How long a replica retains an unacknowledged outcome. Covers a 30 s outage, plus the time for the
 #: router and callers to reconnect.
-HOLD_S = 40.0
+OUTCOME_RETENTION_S = 40.0
 
 
 class Identity(Record):
@@ -77,9 +77,9 @@ class Identity(Record):
 class Verdict(Enum):
     """What to do with a CALL that needs no immediate response."""
 
-    TAKE = "take it"
+    ACCEPT = "take it"
     #: A READY with the current state is in flight. The router resends the call on receiving it.
-    SAY_NOTHING = "say nothing"
+    IGNORE = "say nothing"
 
 
 class CallLedger:
@@ -120,7 +120,7 @@ class CallLedger:
         if failure is not None:
             return self.signed(failure.replace(id=call.id, retry_safe=True))
         if call.link not in (0, link) and not is_closed:
-            return Verdict.SAY_NOTHING
+            return Verdict.IGNORE
         if not is_free or (call.resend and call.body is None):
             # A resend without a body only queries the outcome, and must not start the call.
             return self.busy(call)
@@ -130,7 +130,7 @@ class CallLedger:
         if call.body is not None and len(call.body) > self._max_body:
             message = f"the body has {len(call.body)} bytes, the limit is {self._max_body}"
             return self.refusal(call, "payload_too_large", message)
-        return Verdict.TAKE
+        return Verdict.ACCEPT
 
     def too_large(self, call: Call, size: int) -> Error | None:
         limit = min(self._max_body, call.max_answer or self._max_body)

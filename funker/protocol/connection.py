@@ -22,41 +22,41 @@ from funker.protocol.messages import Message, decode, encode
 
 #: How far a message may exceed the body limit. Leaves space for the header, and lets slightly
 #: oversized bodies fail with an error instead of a closed connection.
-SPARE = 1024 * 1024
+MESSAGE_OVERHEAD_BYTES = 1024 * 1024
 #: Interval between ZMTP heartbeats.
 HEARTBEAT_INTERVAL_MS = 5000
 #: A connection that is silent for this long is closed. Shorter timeouts close connections while
 #: large bodies are in transit.
 HEARTBEAT_TIMEOUT_MS = 30000
 #: Initial delay before reconnecting after a failed connection.
-RECONNECT_MS = 10
+RECONNECT_INTERVAL_MS = 10
 #: Upper bound of the exponential reconnect backoff.
 RECONNECT_MAX_MS = 250
 #: Consecutive aborted handshakes after which the client backs off. ZeroMQ itself retries at once,
 #: so a thousand replicas with outdated keys would overload the router.
-UNWELCOME = 20
+MAX_ABORTED_HANDSHAKES = 20
 #: Reconnect delay after `MAX_ABORTED_HANDSHAKES` aborted handshakes.
-UNWELCOME_MS = 1000
+ABORTED_HANDSHAKE_BACKOFF_MS = 1000
 #: Each rejection of the key adds this much to the retry delay. Rejections can be transient: the
 #: router receives a new function's key shortly after the function starts, and an old router may
 #: still respond while its successor starts.
-REFUSED_S = 0.1
+KEY_REJECTED_BACKOFF_STEP_S = 0.1
 #: Upper bound of the retry delay after the key was rejected.
-REFUSED_MAX_S = 1.0
+KEY_REJECTED_BACKOFF_MAX_S = 1.0
 #: TCP connect timeout. The address of a dead container never responds, and ZeroMQ resolves the name
 #: again only on the next attempt.
-CONNECT_MS = 1000
+CONNECT_TIMEOUT_MS = 1000
 #: With several routers, how long to keep trying the selected one before selecting again.
-CHOSEN_S = 0.3
+ROUTER_RESELECT_DELAY_S = 0.3
 
 #: Handshake failures after which ZeroMQ doesn't reconnect, each with its explanation for users.
-REFUSALS: dict[int, str] = {
+REFUSAL_REASONS: dict[int, str] = {
     zmq.EVENT_HANDSHAKE_FAILED_AUTH: "it doesn't know the key",
     zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL: "one side has keys and the other has none",
 }
-BREAKS_OFF = "it breaks off the handshake, probably because it has another key"
+HANDSHAKE_ABORTED_REASON = "it breaks off the handshake, probably because it has another key"
 #: The events that the monitor reports.
-WATCHED = (
+MONITORED_EVENTS = (
     zmq.EVENT_HANDSHAKE_SUCCEEDED
     | zmq.EVENT_HANDSHAKE_FAILED_AUTH
     | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
@@ -149,7 +149,7 @@ class Connection:
         for event in read_monitor_events(self.monitor):
             if event == zmq.EVENT_CONNECT_RETRIED:
                 # ZeroMQ would retry this router forever, but another one may have taken over.
-                if time.monotonic() >= self._dialled_at + CHOSEN_S:
+                if time.monotonic() >= self._dialled_at + ROUTER_RESELECT_DELAY_S:
                     self.redial()
                     break
                 continue
@@ -161,16 +161,18 @@ class Connection:
                 changes.append(Connected())
             elif event == zmq.EVENT_DISCONNECTED:
                 changes.append(Disconnected())
-            elif event in REFUSALS:
-                self.refusal = REFUSALS[event]
+            elif event in REFUSAL_REASONS:
+                self.refusal = REFUSAL_REASONS[event]
                 self.refusals += 1
-                self.dial_at = time.monotonic() + min(self.refusals * REFUSED_S, REFUSED_MAX_S)
+                self.dial_at = time.monotonic() + min(
+                    self.refusals * KEY_REJECTED_BACKOFF_STEP_S, KEY_REJECTED_BACKOFF_MAX_S
+                )
                 changes.append(Refused(self.refusal))
             else:
                 self.hang_ups += 1
                 changes.append(HungUp())
-                if self.hang_ups == UNWELCOME:
-                    self.refusal = BREAKS_OFF
+                if self.hang_ups == MAX_ABORTED_HANDSHAKES:
+                    self.refusal = HANDSHAKE_ABORTED_REASON
                     self.redial()
         return changes
 
@@ -215,19 +217,23 @@ class Connection:
         self.dial_at = float("inf")
         endpoint = self._endpoint()
         self._dialled_at = time.monotonic()
-        backing_off = self.hang_ups >= UNWELCOME
+        backing_off = self.hang_ups >= MAX_ABORTED_HANDSHAKES
         self.dealer = dealer = self._context.socket(zmq.DEALER)
         try:
             dealer.setsockopt(zmq.ROUTING_ID, self._name)
             dealer.setsockopt(zmq.SNDHWM, 0)
-            dealer.setsockopt(zmq.RECONNECT_IVL, UNWELCOME_MS if backing_off else RECONNECT_MS)
             dealer.setsockopt(
-                zmq.RECONNECT_IVL_MAX, UNWELCOME_MS if backing_off else self._reconnect_max_ms
+                zmq.RECONNECT_IVL,
+                ABORTED_HANDSHAKE_BACKOFF_MS if backing_off else RECONNECT_INTERVAL_MS,
             )
-            dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_MS)
+            dealer.setsockopt(
+                zmq.RECONNECT_IVL_MAX,
+                ABORTED_HANDSHAKE_BACKOFF_MS if backing_off else self._reconnect_max_ms,
+            )
+            dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_TIMEOUT_MS)
             notice_silence(dealer)
             secure(dealer, self._keys)
-            watched = WATCHED | (zmq.EVENT_CONNECT_RETRIED if self._is_chosen else 0)
+            watched = MONITORED_EVENTS | (zmq.EVENT_CONNECT_RETRIED if self._is_chosen else 0)
             self.monitor = dealer.get_monitor_socket(watched)
         except BaseException:  # out of file descriptors, for example
             dealer.close(linger=0)
@@ -290,7 +296,7 @@ def send(
 
 def guard(sock: zmq.Socket[bytes], max_body: int) -> None:
     """Limit incoming bodies to `max_body` bytes, and enable heartbeats."""
-    sock.setsockopt(zmq.MAXMSGSIZE, max_body + SPARE)
+    sock.setsockopt(zmq.MAXMSGSIZE, max_body + MESSAGE_OVERHEAD_BYTES)
     notice_silence(sock)
 
 

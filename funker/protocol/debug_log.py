@@ -12,11 +12,11 @@ from typing import Any
 from funker.protocol.messages import Message, short
 
 #: The environment variable that sets the log level.
-VARIABLE = "FUNKER_LOG_LEVEL"
+LOG_LEVEL_VARIABLE = "FUNKER_LOG_LEVEL"
 #: Frequent message kinds that don't belong to a call, and aren't logged.
-_ROUTINE = frozenset({"PING", "PONG", "QUERY", "REPLY"})
+_UNLOGGED_KINDS = frozenset({"PING", "PONG", "QUERY", "REPLY"})
 #: Allowlist of the fields to log. Never includes bodies, headers or tokens.
-_SHOWN = (
+_LOGGED_FIELDS = (
     "function", "replica", "attempt", "link", "free", "slot", "status", "how", "why", "code",
     "message", "retry_safe",
 )  # fmt: skip
@@ -24,7 +24,7 @@ _SHOWN = (
 
 def step_log(process: str, environ: Mapping[str, str] = os.environ) -> Callable[[Any], None] | None:
     """Return a function that logs an event or action, or None if the log level isn't `debug`."""
-    if environ.get(VARIABLE, "").lower() != "debug":
+    if environ.get(LOG_LEVEL_VARIABLE, "").lower() != "debug":
         return None
     from funker.util import process_log
 
@@ -37,12 +37,12 @@ def log_step(step: Any) -> None:
 
     fields = _fields(step)
     message = next((value for value in fields.values() if isinstance(value, Message)), None)
-    if type(step).__name__ in ("Tick", "Noted") or (message and message.kind in _ROUTINE):
+    if type(step).__name__ in ("Tick", "Noted") or (message and message.kind in _UNLOGGED_KINDS):
         return
     if message is not None:
         fields = {name: value for name, value in fields.items() if value is not message}
         fields |= _fields(message)
-    words = [f"{name}={short(fields[name])}" for name in _SHOWN if fields.get(name)]
+    words = [f"{name}={short(fields[name])}" for name in _LOGGED_FIELDS if fields.get(name)]
     kind = [message.kind] if message is not None else []
     call = [fields["id"]] if "id" in fields else []
     logging.getLogger("funker.steps").debug(

@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 #: Default deadline of a call, including the time spent waiting for a replica.
-DEADLINE_S = 120.0
+DEFAULT_CALL_DEADLINE_S = 120.0
 #: Default limit on a handler's run time (the `timeout` setting).
-TIMEOUT_S = 60.0
+DEFAULT_HANDLER_TIMEOUT_S = 60.0
 #: Default limit on loading a handler. Exceeding it usually means that an import hangs, for example
 #: while connecting to a server.
-LOAD_S = 120.0
+DEFAULT_LOAD_TIMEOUT_S = 120.0
 #: How long a replica whose handler failed to load keeps reporting the error before it exits and is
 #: replaced. Without this delay, a broken function would restart in a tight loop.
-FAILED_S = 5.0
+LOAD_FAILURE_DELAY_S = 5.0
 #: If a web server hasn't responded after this long, it may be single-threaded and blocked on
 #: another keep-alive connection.
-HELD_UP_S = 0.2
+UPSTREAM_BLOCKED_AFTER_S = 0.2
 #: Default limit on the pause between two chunks of a streamed result (the `max_stream` setting).
-MAX_STREAM_S = 900.0
+DEFAULT_STREAM_IDLE_TIMEOUT_S = 900.0
 #: Limit on the total duration of a stream. Enforced only by routers and callers.
-LONGEST_STREAM_S = 7 * 86400.0
+MAX_STREAM_DURATION_S = 7 * 86400.0
 #: Maximum length of a line in a function's log. Docker's log drivers split longer lines.
-LOG_LINE = 16 * 1024
+MAX_LOG_LINE_BYTES = 16 * 1024
 #: Upper bound of `slots`, the number of concurrent calls per replica.
 MAX_SLOTS = 1024
 #: The default of `slots` with `isolation: none`, for handlers that are designed for concurrency.

@@ -20,15 +20,15 @@ REVERSE_LOOKUP_TIMEOUT_S = 1.0
 LOOKUP_TIMEOUT_S = 0.1
 #: How long a new task waits for its DNS name. The engine registers the name only after the
 #: container has started and is healthy.
-NAMED_S = 10.0
+REGISTRATION_TIMEOUT_S = 10.0
 #: Delay between lookups while a new task waits for its DNS name.
-AGAIN_S = 0.02
+REGISTRATION_POLL_INTERVAL_S = 0.02
 
 _A = 1
 _PTR = 12
 _IN = 1
 #: The exceptions raised when parsing a truncated or malformed response.
-_MALFORMED = (IndexError, ValueError, struct.error)
+_PARSE_ERRORS = (IndexError, ValueError, struct.error)
 _RECURSION_DESIRED = 0x0100
 
 
@@ -45,9 +45,9 @@ def container_name() -> str:
 
 def wait_for_container_name() -> str:
     """Return `container_name()`, waiting for a newly started container to be registered."""
-    deadline = time.monotonic() + NAMED_S
+    deadline = time.monotonic() + REGISTRATION_TIMEOUT_S
     while not (name := container_name()) and _is_in_use() and time.monotonic() < deadline:
-        time.sleep(AGAIN_S)
+        time.sleep(REGISTRATION_POLL_INTERVAL_S)
     return name
 
 
@@ -76,7 +76,7 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
         ]
     except UnicodeError:
         return []
-    except (OSError, *_MALFORMED):
+    except (OSError, *_PARSE_ERRORS):
         return None
 
 
@@ -125,7 +125,7 @@ def _first_name(response: bytes, offset: int) -> str:
     try:
         kind, begin, _ = next(_records(response, offset), (0, 0, 0))
         return _name(response, begin) if kind == _PTR else ""
-    except _MALFORMED:
+    except _PARSE_ERRORS:
         return ""
 
 

@@ -14,7 +14,7 @@ from funker.protocol.messages import Part
 
 #: Receive window: how far the sender may run ahead of the consumer. With a quarter of this size, a
 #: large file takes nearly twice as long, because each side keeps waiting for the other.
-WINDOW = 1024 * 1024
+WINDOW_BYTES = 1024 * 1024
 
 
 class Outflow:

@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.messages import Ping, Pong
 from funker.util.frozen_record import Record
 
 #: Interval between PINGs.
-PING_S = 0.5
+PING_INTERVAL_S = 0.5
 #: Initial timeout after which a client resolves a silent router's name again and reconnects.
-SILENCE_S = 2.0
+SILENCE_TIMEOUT_S = 2.0
 #: Upper bound of the silence timeout, which doubles each time it expires.
-LONGEST_SILENCE_S = 16.0
+MAX_SILENCE_TIMEOUT_S = 16.0
 #: Each PONG multiplies an increased silence timeout by this factor. Decaying from the maximum to
 #: the initial value takes a minute.
-_FADING = 0.98
+_TIMEOUT_DECAY = 0.98
 #: A replica sends ACCEPT only for calls that run longer than this. For shorter calls, the extra
 #: message would only delay the outcome.
-ACCEPT_S = 0.002
+ACCEPT_DELAY_S = 0.002
 #: After a failover, how long callers may take to resend their calls to the new router.
 RESEND_WINDOW_S = 5.0
 #: How long to wait for the ACK of a BYE.
-BYE_S = 0.3
+BYE_ACK_TIMEOUT_S = 0.3
 
 NEVER = float("inf")
 
@@ -57,13 +57,13 @@ class SilenceTimeout:
     repeatedly lose all its clients before it could reply to them.
     """
 
-    seconds = SILENCE_S
+    seconds = SILENCE_TIMEOUT_S
 
     def record_timeout(self) -> None:
-        self.seconds = min(2 * self.seconds, LONGEST_SILENCE_S)
+        self.seconds = min(2 * self.seconds, MAX_SILENCE_TIMEOUT_S)
 
     def record_pong(self) -> None:
-        self.seconds = max(_FADING * self.seconds, SILENCE_S)
+        self.seconds = max(_TIMEOUT_DECAY * self.seconds, SILENCE_TIMEOUT_S)
 
 
 class RouterPresence:
@@ -116,7 +116,7 @@ class RouterPresence:
 
     def is_gone(self, now: float) -> bool:
         """Return whether routers have been silent for too long to keep waiting for one."""
-        return now >= self._last_seen + HOLD_S
+        return now >= self._last_seen + OUTCOME_RETENTION_S
 
     def record_activity(self, now: float) -> None:
         self._last_seen = now
@@ -137,7 +137,7 @@ class RouterPresence:
         return epoch_changed or not pong.known
 
     def ping(self, now: float) -> Ping:
-        self._ping_at = now + PING_S
+        self._ping_at = now + PING_INTERVAL_S
         return Ping(number=0, echo=self._stamp)
 
     def due(self) -> float:

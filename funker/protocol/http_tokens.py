@@ -17,13 +17,13 @@ except ImportError:  # before Python 3.12
 #: Lets the gateway distinguish Funker's tokens from those of web apps.
 TOKEN_PREFIX = "funker_"  # noqa: S105 - not a secret
 #: Prefix of the value that a web app's sign-in code is exchanged for. A token's SHA-256 follows.
-FOR_APP = "app:"
+APP_CREDENTIAL_PREFIX = "app:"
 
 
 def http_token(secret: str) -> str:
     """Derive the token for a secret key. The key can't be recovered from the token."""
     digest = blake2b(secret.encode(), digest_size=24, person=b"funker http").digest()
-    return f"{TOKEN_PREFIX}{b2a_base64(digest, newline=False).translate(_FOR_URLS).decode()}"
+    return f"{TOKEN_PREFIX}{b2a_base64(digest, newline=False).translate(_URL_SAFE).decode()}"
 
 
 def credential(token: str) -> str:
@@ -31,4 +31,4 @@ def credential(token: str) -> str:
     return str(sha256(token.encode()).hexdigest())
 
 
-_FOR_URLS = bytes.maketrans(b"+/", b"-_")
+_URL_SAFE = bytes.maketrans(b"+/", b"-_")

@@ -13,30 +13,30 @@ from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
 #: The name prefix of built-in functions.
-RESERVED = "funker."
+RESERVED_PREFIX = "funker."
 #: The admin API, which manages functions for callers without access to the engine.
-FLEET = f"{RESERVED}fleet"
+FLEET = f"{RESERVED_PREFIX}fleet"
 #: The scope of the admin API that can only deploy.
 DEPLOY = f"{FLEET}:deploy"
 #: The scope that can only deploy and remove previews. A suffix like `:shop` limits it to a project.
 PREVIEW = f"{FLEET}:preview"
 #: Stores and runs jobs.
-JOBS = f"{RESERVED}jobs"
+JOBS = f"{RESERVED_PREFIX}jobs"
 #: Submits jobs over HTTP. Needs no grant, because a job has only its submitter's permissions.
-ASYNC = f"{RESERVED}async"
+ASYNC = f"{RESERVED_PREFIX}async"
 #: Function status for the dashboard and `funker ls`. Any key may call it, because results are
 #: filtered to the functions that the key may call.
-DASHBOARD_FUNCTION = f"{RESERVED}page"
+DASHBOARD_FUNCTION = f"{RESERVED_PREFIX}page"
 #: Exchanges a single-use sign-in code for a key's token. Needs no grant.
-SIGN_IN = f"{RESERVED}sign-in"
+SIGN_IN = f"{RESERVED_PREFIX}sign-in"
 #: Delivers job results to webhook URLs. Only the job service may call it.
-CALLBACK = f"{RESERVED}callback"
+CALLBACK = f"{RESERVED_PREFIX}callback"
 #: The built-in functions that the job service provides.
-OF_JOBS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, CALLBACK)
+JOB_SERVICE_FUNCTIONS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, CALLBACK)
 #: The owner of jobs that were submitted over HTTP without a token.
-ANYBODY = f"{RESERVED}anybody"
+ANONYMOUS_OWNER = f"{RESERVED_PREFIX}anybody"
 #: The default call grants of a function, which also apply to its jobs.
-ALL = ("*", JOBS)
+DEFAULT_CALL_GRANTS = ("*", JOBS)
 #: The name of the router's key, which all control plane processes share.
 CONTROL = "funker"
 #: The name of the gateway's key.
@@ -97,7 +97,7 @@ def is_reserved(function: str) -> bool:
 
     Only the control plane serves these names. Deployed functions can't use them, even as aliases.
     """
-    return function.startswith(RESERVED)
+    return function.startswith(RESERVED_PREFIX)
 
 
 def covers(patterns: Sequence[str], function: str) -> bool:

@@ -25,7 +25,7 @@ from funker.util.fast_json import dumps
 #: The protocol version.
 PROTOCOL = 1
 #: Maximum header size. Kept small because routers and replicas parse every header.
-MAX_HEADER = 64 * 1024
+MAX_HEADER_BYTES = 64 * 1024
 #: The default of `FUNKER_MAX_BODY`.
 MAX_BODY = 16 * 1024 * 1024
 #: The port on which replicas accept direct calls.
@@ -38,7 +38,7 @@ BYTES = "application/octet-stream"
 PAUSE = "text/vnd.funker.pause"
 
 #: If a header is too large, `encode` truncates these fields to this many bytes of JSON.
-_CLIPPED = {
+_TRUNCATION_LIMITS = {
     "message": 4096,
     "hint": 1024,
     "exception_type": 1024,
@@ -60,7 +60,7 @@ HttpResponse = Mapping[str, Any]  # status: Count; headers: pairs of name and va
 _is_hex128 = re.compile(r"[0-9a-f]{32}").fullmatch
 
 
-_PAIRS = (list, tuple)
+_PAIR_TYPES = (list, tuple)
 
 
 def _is_id(value: object) -> bool:
@@ -91,7 +91,7 @@ def _are_headers(value: object) -> bool:
     if type(value) is not list:
         return False
     for pair in value:  # hot path: `all` takes four times as long
-        if type(pair) not in _PAIRS or len(pair) != 2:
+        if type(pair) not in _PAIR_TYPES or len(pair) != 2:
             return False
         name, text = pair
         if type(name) is not str or type(text) is not str:
@@ -115,7 +115,7 @@ def is_http_response(value: object) -> bool:
     )
 
 
-_CHECKS: dict[str, Callable[[object], bool]] = {
+_VALIDATORS: dict[str, Callable[[object], bool]] = {
     "str": _is_str,
     "bool": _is_bool,
     "Id": _is_id,
@@ -152,7 +152,7 @@ class Message:
         cls.kind = kind
         cls._names = frozenset(fields)
         cls._carries_body = fields.pop("body", None) is not None
-        cls._checks = {name: _CHECKS[annotation] for name, annotation in fields.items()}
+        cls._checks = {name: _VALIDATORS[annotation] for name, annotation in fields.items()}
         cls._defaults = {name: cls.__dict__[name] for name in fields if name in cls.__dict__}
         cls._sent = {name: cls._defaults.get(name, _NO_DEFAULT) for name in fields}
         if cls._carries_body:
@@ -553,10 +553,12 @@ def encode(message: Message) -> list[bytes]:
     """
     fields = message.__dict__
     header = dumps({k: v for k, d in message._sent.items() if (v := fields[k]) != d})
-    if len(header) > MAX_HEADER:
+    if len(header) > MAX_HEADER_BYTES:
         header = dumps(_clipped(json.loads(header)))
-    if len(header) > MAX_HEADER:
-        raise PayloadTooLarge(f"{message.kind} header of {len(header)} bytes exceeds {MAX_HEADER}")
+    if len(header) > MAX_HEADER_BYTES:
+        raise PayloadTooLarge(
+            f"{message.kind} header of {len(header)} bytes exceeds {MAX_HEADER_BYTES}"
+        )
     frames = [message.kind.encode(), header]
     if message._carries_body and fields["body"] is not None:
         frames.append(fields["body"])
@@ -583,7 +585,10 @@ def _parsed(text: str) -> object:
 
 
 def _clipped(header: dict[str, Any]) -> dict[str, Any]:
-    return {k: clip(v, _CLIPPED[k]) if k in _CLIPPED else v for k, v in header.items()}
+    return {
+        k: clip(v, _TRUNCATION_LIMITS[k]) if k in _TRUNCATION_LIMITS else v
+        for k, v in header.items()
+    }
 
 
 def decode(frames: Sequence[bytes]) -> Message:
@@ -607,8 +612,8 @@ def decode(frames: Sequence[bytes]) -> Message:
 
 
 def _header(cls: type[Message], frame: bytes) -> dict[str, Any]:
-    if len(frame) > MAX_HEADER:
-        raise ProtocolError(f"{cls.kind} header of {len(frame)} bytes exceeds {MAX_HEADER}")
+    if len(frame) > MAX_HEADER_BYTES:
+        raise ProtocolError(f"{cls.kind} header of {len(frame)} bytes exceeds {MAX_HEADER_BYTES}")
     try:
         header = _parsed(str(frame, "utf-8"))
     except (ValueError, RecursionError) as error:
@@ -632,7 +637,7 @@ def media_type(content_type: str) -> str:
 
 
 #: UTF-8 continuation bytes, which never start a character.
-_CONTINUATION = bytes(range(0x80, 0xC0))
+_CONTINUATION_BYTES = bytes(range(0x80, 0xC0))
 
 
 def clip(text: str, limit: int) -> str:
@@ -661,7 +666,7 @@ def strip_partial_utf8(data: bytes) -> bytes:
 
 def text_of_end(data: bytes) -> str:
     """Decode the tail of some output, which may start in the middle of a UTF-8 sequence."""
-    return data.lstrip(_CONTINUATION).decode(errors="replace")
+    return data.lstrip(_CONTINUATION_BYTES).decode(errors="replace")
 
 
 def short(value: object) -> str:

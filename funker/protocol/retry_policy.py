@@ -19,13 +19,15 @@ from typing import Any, NamedTuple
 from funker.protocol.messages import MAX_BODY, Error
 
 #: Errors that may be transient. All others would recur, or are the caller's fault.
-FAILURES = frozenset({"function_error", "function_crashed", "function_timeout", "replica_lost"})
+TRANSIENT_ERRORS = frozenset(
+    {"function_error", "function_crashed", "function_timeout", "replica_lost"}
+)
 #: Errors that are retried for any call, provided that the function didn't start.
-UNSTARTED = frozenset({"init_failed"}) | FAILURES
+RETRYABLE_IF_UNSTARTED = frozenset({"init_failed"}) | TRANSIENT_ERRORS
 #: Total attempts of an idempotent call whose replicas are lost, unless the policy allows more.
-LOST_TRIES = 3
+REPLICA_LOST_MAX_ATTEMPTS = 3
 #: Policy fields that are left out of the JSON when zero or false. Only canaries have a `share`.
-_RARE = ("share", "record")
+_OMITTED_IF_UNSET = ("share", "record")
 #: Upper bound of the delay between two attempts.
 BACKOFF_MAX_S = 60.0
 
@@ -51,15 +53,15 @@ class CallPolicy(NamedTuple):
         """
         if error.permanent:
             return None
-        unstarted = error.retry_safe and error.code in UNSTARTED
+        unstarted = error.retry_safe and error.code in RETRYABLE_IF_UNSTARTED
         may_repeat = idempotent or self.idempotent
-        if not unstarted and not (error.code in FAILURES and may_repeat):
+        if not unstarted and not (error.code in TRANSIENT_ERRORS and may_repeat):
             return None
         max_attempts = 1 + self.retries
         if error.code == "replica_lost":
             if attempt == 1:
                 return 0.0
-            max_attempts = max(max_attempts, LOST_TRIES)
+            max_attempts = max(max_attempts, REPLICA_LOST_MAX_ATTEMPTS)
         return delay(id, attempt, self.backoff) if attempt < max_attempts else None
 
     @classmethod
@@ -87,7 +89,9 @@ class CallPolicy(NamedTuple):
 
     def to_json(self) -> dict[str, Any]:
         fields = self._asdict()
-        return {name: fields[name] for name in fields if name not in _RARE or fields[name]}
+        return {
+            name: fields[name] for name in fields if name not in _OMITTED_IF_UNSET or fields[name]
+        }
 
 
 def delay(id: str, attempt: int, backoff: float) -> float:

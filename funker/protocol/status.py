@@ -27,7 +27,7 @@ def _reported(missing: object) -> Any:
 
 
 #: The prefix of `problem` if a function has no replicas because the last one failed to start.
-NO_START = "its last replica couldn't start"
+START_FAILURE_PREFIX = "its last replica couldn't start"
 
 
 class _NestedStatus:
@@ -216,7 +216,7 @@ class FunctionStatus:
         return status
 
     def to_json(self) -> dict[str, Any]:
-        fields = {k: v for k, v in vars(self).items() if v is not None or k not in _UNREPORTED}
+        fields = {k: v for k, v in vars(self).items() if v is not None or k not in _OMITTED_IF_NONE}
         fields["replicas"] = [replica.to_json() for replica in self.replicas]
         fields["recent"] = self.recent.to_json()
         if self.crash_loop is not None:
@@ -227,12 +227,12 @@ class FunctionStatus:
 
 
 #: The fields copied unchanged from the reconciler's report, each with its value if omitted.
-REPORTED: Mapping[str, object] = {
+REPORTED_FIELDS: Mapping[str, object] = {
     name: definition.metadata["missing"]
     for name, definition in FunctionStatus.__dataclass_fields__.items()
     if "missing" in definition.metadata
 }
-_UNREPORTED = {*REPORTED, "names", "policy"}
+_OMITTED_IF_NONE = {*REPORTED_FIELDS, "names", "policy"}
 
 
 class HealthReport(NamedTuple):

@@ -16,7 +16,7 @@ from funker.protocol.errors import FunkerError
 log = logging.getLogger(__name__)
 
 #: Seconds before a failed removal is retried.
-RETRY_S = 60.0
+RETRY_DELAY_S = 60.0
 
 
 class Expiry:
@@ -60,4 +60,4 @@ class Expiry:
         except FunkerError as error:
             log.warning("can't remove the expired functions %s: %s", listed, error.message)
         finally:
-            self._retry_at[names] = time.monotonic() + RETRY_S
+            self._retry_at[names] = time.monotonic() + RETRY_DELAY_S

@@ -13,9 +13,9 @@ from funker.protocol.key_permissions import Key
 
 #: Seconds for which the key of a removed function is retained. Long enough for its replicas to
 #: drain, unless the function has an unusually long timeout.
-STAY_S = 120.0
+KEY_RETENTION_S = 120.0
 #: Seconds for which a new router is sent the retained keys. Long enough for replicas to reconnect.
-NEW_ROUTER_S = 20.0
+RECONNECT_WINDOW_S = 20.0
 
 
 class FormerKeys:
@@ -26,14 +26,14 @@ class FormerKeys:
         self._needed_until = -math.inf
 
     def on_new_router(self, now: float) -> None:
-        self._needed_until = now + NEW_ROUTER_S
+        self._needed_until = now + RECONNECT_WINDOW_S
 
     def added_to(self, keys: Sequence[Key], now: float) -> list[Key]:
         """Return `keys`, plus the keys of recently removed functions if the router is new."""
         # If a key with the same name still exists, the old key was rotated and isn't retained.
         names = {key.name for key in keys}
         removed = [key for key in self._present if key.name not in names and _is_function_s(key)]
-        self._former |= {key.public: (key, now + STAY_S) for key in removed}
+        self._former |= {key.public: (key, now + KEY_RETENTION_S) for key in removed}
         self._former = {
             public: (key, until)
             for public, (key, until) in self._former.items()

@@ -48,30 +48,30 @@ from funker.util import process_log
 log = logging.getLogger(__name__)
 
 #: Seconds between observations of the fleet while nothing changes.
-POLL = 2.0
+POLL_INTERVAL_S = 2.0
 #: Maximum seconds between snapshots sent to the router.
 SNAPSHOT_INTERVAL_S = 3.0
 #: Seconds between snapshots while calls are queued, a canary is being evaluated, or the router is
 #: unreachable (its replacement starts without any state).
 URGENT_SNAPSHOT_INTERVAL_S = 0.5
 #: Minimum seconds between observations. Deploying a stack of fifty services causes fifty events.
-GAP = 0.2
+MIN_OBSERVE_INTERVAL_S = 0.2
 #: Initial delay before retrying after a backend error, in seconds. Doubles with each failure.
-RETRY = 0.5
+RETRY_DELAY_S = 0.5
 #: Upper bound of that exponential backoff, in seconds.
-RETRY_MAX = 2.0
+MAX_RETRY_DELAY_S = 2.0
 #: Graceful shutdown timeout for in-flight calls to `funker.fleet`, in seconds.
 SHUTDOWN_TIMEOUT_S = 1.0
 #: Seconds before retrying a rollback that couldn't start.
 REVERT_RETRY_S = 10.0
 #: Maximum concurrent rollbacks. All of a project's functions may crash for the same reason.
-MAX_REVERTS = 4
+MAX_CONCURRENT_REVERTS = 4
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 T = TypeVar("T")
 
 #: Seconds without a report from the job service after which the reconciler diagnoses the cause.
-JOBS_SILENT_S = 6.0
+JOB_SERVICE_REPORT_TIMEOUT_S = 6.0
 
 #: Promotes or aborts a canary. Returns False to request a retry.
 EndCanary = Callable[[ReleaseCanary | WithdrawCanary], bool]
@@ -111,7 +111,9 @@ class Reconciler:
         self._watch_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-watch")
         # Deploys are slow and must not block the loop.
         self._canary_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-canary")
-        self._revert_threads = ThreadPoolExecutor(MAX_REVERTS, thread_name_prefix="funker-revert")
+        self._revert_threads = ThreadPoolExecutor(
+            MAX_CONCURRENT_REVERTS, thread_name_prefix="funker-revert"
+        )
         self._deploy_tasks: set[asyncio.Task[None]] = set()
         #: Whether the fleet needs to be observed again.
         self._changed = False
@@ -132,9 +134,9 @@ class Reconciler:
         """Wake the loop when the fleet changes, and every `POLL_INTERVAL_S` seconds."""
         while True:
             try:
-                await self._run_in(self._watch_thread, self._fleet.wait, POLL)
+                await self._run_in(self._watch_thread, self._fleet.wait, POLL_INTERVAL_S)
             except BackendError:  # the next observation logs the engine's error
-                await asyncio.sleep(RETRY)
+                await asyncio.sleep(RETRY_DELAY_S)
             self._observed.clear()
             self._changed = True
             self._news.set()
@@ -153,7 +155,7 @@ class Reconciler:
         retry_at = 0.0
         sync_at = math.inf
         earliest_observe_at = 0.0
-        delay = RETRY
+        delay = RETRY_DELAY_S
         while True:
             now = time.monotonic()
             if self._demand:
@@ -163,15 +165,15 @@ class Reconciler:
                     sync_at = 0.0
             elif now >= earliest_observe_at and (self._changed or now >= retry_at):
                 self._changed = False
-                earliest_observe_at = now + GAP
+                earliest_observe_at = now + MIN_OBSERVE_INTERVAL_S
                 try:
                     await self._observe()
                     retry_at = math.inf
-                    delay = RETRY
+                    delay = RETRY_DELAY_S
                 except BackendError as error:
                     self._engine.lost(error)
                     retry_at = time.monotonic() + delay
-                    delay = min(delay * 2, RETRY_MAX)
+                    delay = min(delay * 2, MAX_RETRY_DELAY_S)
                 sync_at = time.monotonic() + self._pause()
                 self._observed.set()
             elif now >= sync_at:
@@ -216,7 +218,7 @@ class Reconciler:
         """Diagnose a job service that stopped reporting. Return whether the diagnosis changed."""
         previous = self._planner.jobs_problem
         problem = None
-        if age_s is None or age_s > JOBS_SILENT_S:
+        if age_s is None or age_s > JOB_SERVICE_REPORT_TIMEOUT_S:
             with contextlib.suppress(BackendError):  # the next observation logs the engine's error
                 problem = await self._run_in(self._fleet_thread, self._jobs_problem)
         self._planner.jobs_problem = problem
@@ -286,7 +288,7 @@ class Reconciler:
 
     async def _end_canary_in_thread(self, command: ReleaseCanary | WithdrawCanary) -> None:
         if not await self._run_in(self._canary_thread, self._end_canary, command):
-            await asyncio.sleep(RETRY_MAX)
+            await asyncio.sleep(MAX_RETRY_DELAY_S)
             self._planner.retry_canary(command.name)
 
     async def _put_back(self, name: str, version: str) -> None:

@@ -20,7 +20,7 @@ from funker.backends.route_conflicts import with_owners
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import (
-    NO_START,
+    START_FAILURE_PREFIX,
     FunctionStatus,
     HealthReport,
     RouterStatus,
@@ -39,16 +39,16 @@ from funker.spec.environments import environments, with_environment_names
 from funker.spec.versions import number_in
 
 #: Seconds for which a function must have no problems before they count as resolved.
-STEADY = 10.0
+RESOLVED_AFTER_S = 10.0
 #: Seconds for which the replica count may be wrong before a repair. A one-shot replica is briefly
 #: absent after each call, and a surplus replica may still be busy.
 REPAIR_GRACE_S = 2.0
 #: Initial seconds between repair attempts. Doubles with each attempt, and resets after progress.
-RETRY = 2.0
+REPAIR_DELAY_S = 2.0
 #: Upper bound of that exponential backoff, in seconds.
-RETRY_MAX = 60.0
+MAX_REPAIR_DELAY_S = 60.0
 #: Maximum number of function names in a log message.
-_NAMES = 8
+_MAX_LOGGED_NAMES = 8
 
 
 class Planner:
@@ -241,7 +241,7 @@ class _Revival:
     #: How many replicas were missing or surplus at the last attempt.
     _wrong_then: int = 0
     #: Seconds between the last attempt and the next.
-    _delay: float = RETRY
+    _delay: float = REPAIR_DELAY_S
 
     def is_due(self, function: DeployedFunction, now: float) -> bool:
         """Return whether to repair the function now. If so, an attempt is recorded."""
@@ -258,9 +258,11 @@ class _Revival:
         if now - self._wrong_since < REPAIR_GRACE_S:
             return False
         helped = self._last_try is None or drift < self._wrong_then
-        if self._last_try is not None and now < self._last_try + (RETRY if helped else self._delay):
+        if self._last_try is not None and now < self._last_try + (
+            REPAIR_DELAY_S if helped else self._delay
+        ):
             return False
-        self._delay = RETRY if helped else min(self._delay * 2, RETRY_MAX)
+        self._delay = REPAIR_DELAY_S if helped else min(self._delay * 2, MAX_REPAIR_DELAY_S)
         self._last_try = now
         self._wrong_then = drift
         return True
@@ -321,7 +323,7 @@ class _FunctionState:
             problems.append(f"crash loop: the process {status.crash_loop.how}")
         if problems:
             self.last_problem_at = now
-        elif self.logged_problems and now - self.last_problem_at >= STEADY:
+        elif self.logged_problems and now - self.last_problem_at >= RESOLVED_AFTER_S:
             self.logged_problems.clear()
             return [LogMessage(f"{function.name}: all problems are resolved", function.name)]
         new_problems = [problem for problem in problems if problem not in self.logged_problems]
@@ -359,7 +361,7 @@ class _FunctionState:
     def problem(self) -> str:
         """The function's problem, if any. A start failure persists after scaling to zero."""
         if self.no_start and not self.seen.wanted:
-            return f"{NO_START}: {self.no_start}"
+            return f"{START_FAILURE_PREFIX}: {self.no_start}"
         return self.seen.problem
 
     @property
@@ -424,5 +426,5 @@ def _listed(names: Sequence[str]) -> str:
     if not names:
         return "no functions"
     number = f"{len(names)} function{'' if len(names) == 1 else 's'}"
-    more = ", ..." if len(names) > _NAMES else ""
-    return f"{number}: {', '.join(names[:_NAMES])}{more}"
+    more = ", ..." if len(names) > _MAX_LOGGED_NAMES else ""
+    return f"{number}: {', '.join(names[:_MAX_LOGGED_NAMES])}{more}"

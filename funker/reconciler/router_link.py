@@ -25,7 +25,7 @@ from funker.protocol.messages import Demand, Error, Message, Reply, Snapshot
 
 #: Timeout for the reply to a snapshot, in seconds. The router replies within a millisecond, but the
 #: DNS lookup and the handshake take longer.
-TIMEOUT = 2.0
+REPLY_TIMEOUT_S = 2.0
 
 
 class RouterSilent(FunkerError):
@@ -55,7 +55,7 @@ class Link:
         self._connection.send(Snapshot(number=number, body=body))
         self._read(self._connection.dealer)
         try:
-            async with asyncio.timeout(TIMEOUT):
+            async with asyncio.timeout(REPLY_TIMEOUT_S):
                 return await reply
         except TimeoutError:
             # The router may have moved to another address. Reconnecting also drops the queued

@@ -28,7 +28,7 @@ import zmq
 
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.key_files import RouterKeys
-from funker.protocol.key_permissions import ALL, CONTROL, JOBS, RESERVED, Key
+from funker.protocol.key_permissions import CONTROL, DEFAULT_CALL_GRANTS, JOBS, RESERVED_PREFIX, Key
 from funker.protocol.messages import (
     Call,
     Demand,
@@ -57,15 +57,15 @@ from funker.router.core.events import (
     Unreachable,
     read_event,
 )
-from funker.router.core.functions.access import FINGERPRINT, Access, fingerprint
+from funker.router.core.functions.access import FINGERPRINT_BYTES, Access, fingerprint
 from funker.router.core.functions.catalogue import Catalogue, Reports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import Unrecorded
-from funker.router.core.state.liveness import LATE_S
+from funker.router.core.state.liveness import MAX_SEND_DELAY_S
 from funker.router.core.state.open_calls import Phase
 from funker.router.core.stats.call_log import CallLog
 from funker.router.core.stats.health_reports import JobServiceHealth
-from funker.router.core.stats.outbox import SETTLE_S
+from funker.router.core.stats.outbox import SETTLE_INTERVAL_S
 from funker.router.failover import catalogue_cache
 from funker.router.failover.dispatch_log_file import DispatchLogFile
 from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
@@ -77,22 +77,22 @@ log = logging.getLogger(__name__)
 
 #: Maximum number of messages to read from a socket before sending the resulting ones. Batching
 #: reduces wakeups of ZeroMQ's I/O thread.
-BATCH = 64
+MAX_BATCH_MESSAGES = 64
 #: Maximum size of a CALL header. Below the protocol's limit, because later messages about the call
 #: repeat some of its fields and must fit too.
-MAX_CALL_HEADER = 16 * 1024
+MAX_CALL_HEADER_BYTES = 16 * 1024
 #: Minimum interval between DEMAND messages.
-DEMAND_S = 0.1
+MIN_DEMAND_INTERVAL_S = 0.1
 #: Time limit for reading one batch. Large bodies are slow to read, but a call must be sent within
 #: `MAX_SEND_DELAY_S` of its dispatch.
-BATCH_S = 0.1
+MAX_BATCH_S = 0.1
 #: During graceful shutdown, how long the router keeps forwarding outcomes and returning new calls.
 SHUTDOWN_GRACE_S = 0.3
 #: How long to wait for unsent messages on exit.
 LINGER_MS = 500
 #: Net allocations between garbage collections. High, because calls create no reference cycles, and
 #: collections get slower the more calls are queued.
-GARBAGE = 100_000
+GC_THRESHOLD = 100_000
 
 
 class RouterServer:
@@ -190,7 +190,7 @@ class RouterServer:
         if now >= self._core.long_polls.due_at:
             self._reply_to_long_polls(now)
         if now >= self._settle_at or self._stopping:
-            self._settle_at = now + SETTLE_S
+            self._settle_at = now + SETTLE_INTERVAL_S
             self._log.end_minute(time.time())
             for outbox in self._log.handovers.values():
                 for peer, query, _ in outbox.pop_ready(now):
@@ -219,7 +219,7 @@ class RouterServer:
         """Notify the reconciler of functions that need replicas. Rate limited."""
         if now < self._demand_at:
             return
-        self._demand_at = now + DEMAND_S
+        self._demand_at = now + MIN_DEMAND_INTERVAL_S
         functions = self._core.demanding(now)
         if self._reconciler is None or not functions:
             return
@@ -231,8 +231,8 @@ class RouterServer:
 
     def _receive(self, listener: Listener) -> None:
         started = now = time.monotonic()
-        for _ in range(BATCH):
-            if now > started + BATCH_S:
+        for _ in range(MAX_BATCH_MESSAGES):
+            if now > started + MAX_BATCH_S:
                 return
             try:
                 peer, frames = listener.receive()
@@ -261,7 +261,7 @@ class RouterServer:
         """Handle a message from a caller or a replica. Raises `ProtocolError`, `Unauthorized`."""
         event = read_event(peer, frames)
         if isinstance(event, Received):
-            if isinstance(event.message, Query) and peer[:FINGERPRINT] in self._gateways:
+            if isinstance(event.message, Query) and peer[:FINGERPRINT_BYTES] in self._gateways:
                 self._gateway_at = now
             match event.message:
                 case Query() as query if self._core.long_polls.hold(peer, query, now):
@@ -278,7 +278,7 @@ class RouterServer:
                 case Ready(function=function, image=image, link=0 | 1):  # not a reconnect
                     if self._core.access.may_serve(peer, function):
                         self._log.on_joined(function, image)
-                case Call() as call if len(frames[1]) > MAX_CALL_HEADER:
+                case Call() as call if len(frames[1]) > MAX_CALL_HEADER_BYTES:
                     self._public.send(peer, encode(_too_large(call, len(frames[1]))))
                     return
         self._on_event(event, now)
@@ -330,7 +330,7 @@ class RouterServer:
             if self._ring is not None:
                 for id, peer, completed in dispatches:
                     self._ring.append(id, peer, self._core.stamp, completed=completed)
-            late = time.monotonic() > self._decided_at + LATE_S
+            late = time.monotonic() > self._decided_at + MAX_SEND_DELAY_S
             failures = [
                 Unreachable(peer, call)
                 for peer, message, call in outbox
@@ -357,10 +357,10 @@ class RouterServer:
                 self._on_catalogue(self._reports.learn(body or b"", now), now)
                 self._keep_catalogue(body or b"")
                 return _json_reply(number, self._status(for_reconciler=True).to_json())
-            case Query(number=number, what=takeover.STANDING) if listener is self._control:
+            case Query(number=number, what=takeover.STANDING_QUERY) if listener is self._control:
                 epoch, catalogue_age_s = self.standing()
                 return _json_reply(number, {"epoch": epoch, "told_s": catalogue_age_s})
-            case Query(number=number, what=takeover.CATALOGUE) if listener is self._control:
+            case Query(number=number, what=takeover.CATALOGUE_QUERY) if listener is self._control:
                 cached = catalogue_cache.kept(self._directory) if self._directory else None
                 return Reply(number=number, body=cached or b"")
             case Query(number=number):
@@ -487,8 +487,13 @@ def _static_keys(keys: RouterKeys) -> list[Key]:
     Stack files also use the CLI's key.
     """
     return [
-        Key(CONTROL, keys.public.decode(), call=("*", f"{RESERVED}*"), serve=(f"{RESERVED}*",)),
-        Key("", keys.client.decode(), call=ALL, serve=("*",)),
+        Key(
+            CONTROL,
+            keys.public.decode(),
+            call=("*", f"{RESERVED_PREFIX}*"),
+            serve=(f"{RESERVED_PREFIX}*",),
+        ),
+        Key("", keys.client.decode(), call=DEFAULT_CALL_GRANTS, serve=("*",)),
     ]
 
 
@@ -505,7 +510,7 @@ def _open_ring(settings: RouterSettings, epoch: str) -> DispatchLogFile | None:
 
 
 def _too_large(call: Call, size: int) -> Error:
-    message = f"the header has {size} bytes, the limit is {MAX_CALL_HEADER}"
+    message = f"the header has {size} bytes, the limit is {MAX_CALL_HEADER_BYTES}"
     return Error(id=call.id, code="payload_too_large", message=message, retry_safe=not call.resend)
 
 
@@ -544,7 +549,7 @@ def main() -> None:
     if config.routers > 1:
         standby.watch_for_rivals(others, server.standing, server.stop)
     gc.freeze()
-    gc.set_threshold(GARBAGE)
+    gc.set_threshold(GC_THRESHOLD)
     malloc_trim.give_back()
     endpoints = f"{config.listen}, the reconciler on {config.control}"
     log.info("serving %s, epoch %s", endpoints, server.epoch)

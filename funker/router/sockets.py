@@ -8,7 +8,7 @@ import zmq
 
 from funker.protocol.connection import guard, receive, send
 from funker.protocol.key_files import RouterKeys
-from funker.router.core.functions.access import FINGERPRINT, NO_KEY
+from funker.router.core.functions.access import FINGERPRINT_BYTES, NO_KEY
 
 #: The listen backlog. After a restart, a thousand replicas may connect at once.
 BACKLOG = 4096
@@ -54,7 +54,7 @@ class Listener:
     def send(self, peer: bytes, frames: Sequence[bytes]) -> bool:
         """Send a message. Return False if the peer is disconnected."""
         try:
-            send(self.socket, [peer[FINGERPRINT:], *frames])
+            send(self.socket, [peer[FINGERPRINT_BYTES:], *frames])
         except zmq.ZMQError as error:
             if error.errno in (zmq.EHOSTUNREACH, zmq.EAGAIN):
                 return False

@@ -38,7 +38,7 @@ from funker.protocol.errors import (
     ProtocolError,
     RouterUnavailable,
 )
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.messages import (
     Call,
     Cancel,
@@ -58,11 +58,11 @@ from funker.protocol.messages import (
 #: Maximum number of frames per message. Valid messages have at most 3.
 MAX_FRAMES = 8
 #: Maximum frame size. A lower limit on bodies is enforced elsewhere.
-MAX_FRAME = 1 << 32
+MAX_FRAME_BYTES = 1 << 32
 #: How much of an unrecognized stream is quoted in the error message.
-MAX_TEXT = 2048
+MAX_QUOTED_BYTES = 2048
 #: How long to wait for a replica's reply to a PING.
-PROBE_S = 2.0
+PROBE_TIMEOUT_S = 2.0
 
 #: The chunks of an upload. None marks the end.
 _UploadQueue = queue.SimpleQueue[bytes | Cancelled | None]
@@ -102,7 +102,7 @@ class Unpacker:
         (count,) = _COUNT.unpack_from(data)
         if count > MAX_FRAMES:
             # Docker writes its own error to this stream if it can't start the relay.
-            text = bytes(data[:MAX_TEXT]).decode(errors="backslashreplace").strip()
+            text = bytes(data[:MAX_QUOTED_BYTES]).decode(errors="backslashreplace").strip()
             raise ProtocolError(f"this isn't a relay's stream: {text}")
         frames = []
         offset = _COUNT.size
@@ -110,7 +110,7 @@ class Unpacker:
             if len(data) < offset + _LENGTH.size:
                 return None
             (length,) = _LENGTH.unpack_from(data, offset)
-            if length > MAX_FRAME:
+            if length > MAX_FRAME_BYTES:
                 raise ProtocolError(f"a frame of {length} bytes; this isn't a relay's stream")
             offset += _LENGTH.size
             if len(data) < offset + length:
@@ -231,8 +231,8 @@ class Relay:
         consumed = 0
         window_end = 0
         while True:
-            if consumed + WINDOW // 2 > window_end:
-                window_end = consumed + WINDOW
+            if consumed + WINDOW_BYTES // 2 > window_end:
+                window_end = consumed + WINDOW_BYTES
                 self._write(More(id=id, room=window_end))
             data = chunks.get()
             if data is None:
@@ -285,7 +285,7 @@ class Relay:
 
     def _probe(self, ping: Ping) -> None:
         try:
-            pong = self._direct.probe(ping.function, timeout_s=PROBE_S)
+            pong = self._direct.probe(ping.function, timeout_s=PROBE_TIMEOUT_S)
         except (FunkerError, OSError, zmq.ZMQError) as error:  # reply, or the caller waits 30 s
             pong = Pong(number=0, function=ping.function, state="absent", message=str(error))
         self._write(pong.replace(number=ping.number))

@@ -14,12 +14,12 @@ from __future__ import annotations
 import itertools
 from typing import NamedTuple
 
-from funker.protocol.call_ledger import HOLD_S, CallLedger, Identity, Verdict
-from funker.protocol.heartbeat import ACCEPT_S, BYE_S, NEVER, RouterPresence
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S, CallLedger, Identity, Verdict
+from funker.protocol.heartbeat import ACCEPT_DELAY_S, BYE_ACK_TIMEOUT_S, NEVER, RouterPresence
 from funker.protocol.messages import Ack, Call, Cancel, Error, Message, Ping, Pong, Result
 
 #: Call ids remembered after their outcome is discarded. Equals the capacity of the dispatch log.
-REMEMBERED = 65_536
+MAX_REMEMBERED_CALLS = 65_536
 
 
 class StartHandler(NamedTuple):
@@ -51,7 +51,9 @@ class BuiltinFunctionSession:
         self._slots = slots
         self._max_body = max_body
         self._identity = Identity(function, (function,), replica, session)
-        self._ledger = CallLedger(self._identity, max_body=max_body, remembered=REMEMBERED)
+        self._ledger = CallLedger(
+            self._identity, max_body=max_body, remembered=MAX_REMEMBERED_CALLS
+        )
         self._router = RouterPresence()
         self._calls: dict[str, _Call] = {}
         self._running = 0
@@ -104,11 +106,11 @@ class BuiltinFunctionSession:
         )
         if not isinstance(verdict, Verdict):
             return verdict
-        if verdict is Verdict.SAY_NOTHING:
+        if verdict is Verdict.IGNORE:
             return None
         self._calls[call.id] = _Call(call.replace(body=None))
         self._running += 1
-        self._unsaid[call.id] = now + ACCEPT_S
+        self._unsaid[call.id] = now + ACCEPT_DELAY_S
         return StartHandler(call)
 
     # The handler
@@ -124,7 +126,7 @@ class BuiltinFunctionSession:
         self._calls[id] = self._calls[id]._replace(outcome=outcome)
         self._running -= 1
         self._unsaid.pop(id, None)
-        self._held[id] = now + HOLD_S
+        self._held[id] = now + OUTCOME_RETENTION_S
         return [outcome]
 
     # Shutdown
@@ -132,7 +134,7 @@ class BuiltinFunctionSession:
     def close(self, now: float) -> list[Action]:
         """Stop accepting calls. Running calls continue, and their outcomes are still delivered."""
         self._closed = True
-        self._bye_until = now + BYE_S
+        self._bye_until = now + BYE_ACK_TIMEOUT_S
         return [self._identity.bye(self._calls)]
 
     @property

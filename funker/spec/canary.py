@@ -14,12 +14,12 @@ from typing import NamedTuple
 
 from funker.names.canaries import canary_of
 from funker.spec.function import FunctionSpec
-from funker.spec.parse.values import MAX_NAME, SpecError
+from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
 from funker.spec.policies.triggers import Triggers
 from funker.spec.versions import NO_DEPLOY_INFO, About
 
 #: Number of calls after which a healthy canary is promoted.
-CALLS = 50
+PROMOTION_CALLS = 50
 #: A canary that hasn't received enough calls within this time is aborted.
 CANARY_TIMEOUT_S = 600.0
 
@@ -54,9 +54,9 @@ def parse_weight(text: str) -> float:
 def as_canary(spec: FunctionSpec, weight: float, about: About = NO_DEPLOY_INFO) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
     name = canary_of(spec.name)
-    if len(name) > MAX_NAME:
+    if len(name) > MAX_NAME_CHARS:
         hint = (
-            f"The name of a function with a canary may have {MAX_NAME - len(canary_of(''))} "
+            f"The name of a function with a canary may have {MAX_NAME_CHARS - len(canary_of(''))} "
             "characters."
         )
         raise SpecError("canary", f"the name {spec.name} is too long", hint=hint)

@@ -15,16 +15,16 @@ from typing import Literal, NamedTuple
 Kind = Literal["secret", "config"]
 
 #: Docker Swarm's size limits.
-LIMITS: dict[Kind, int] = {"secret": 500 * 1024 - 1, "config": 1000 * 1024 - 1}
+MAX_CONTENT_BYTES: dict[Kind, int] = {"secret": 500 * 1024 - 1, "config": 1000 * 1024 - 1}
 #: Grace period before an unused revision is removed, because a deploy may be about to use it.
-NEW_S = 3600.0
+UNUSED_GRACE_S = 3600.0
 #: Docker's limit on the name of a secret or config.
-_LENGTH = 64
+_MAX_NAME_CHARS = 64
 #: scrypt's cost factor N. A slow hash makes it expensive to brute-force a short secret.
-_COST = 2**14
+_SCRYPT_COST = 2**14
 #: scrypt's block size r.
-_BLOCK = 8
-_SALT = 16
+_SCRYPT_BLOCK_SIZE = 8
+_SALT_BYTES = 16
 
 
 class StoredContent(NamedTuple):
@@ -37,12 +37,12 @@ class StoredContent(NamedTuple):
     @property
     def name(self) -> str:
         suffix = f".{self.number}"
-        return self.of[: _LENGTH - len(suffix)] + suffix
+        return self.of[: _MAX_NAME_CHARS - len(suffix)] + suffix
 
 
 def digest(content: bytes, salt: bytes | None = None) -> str:
-    salt = os.urandom(_SALT) if salt is None else salt
-    hashed = hashlib.scrypt(content, salt=salt, n=_COST, r=_BLOCK, p=1, dklen=32)
+    salt = os.urandom(_SALT_BYTES) if salt is None else salt
+    hashed = hashlib.scrypt(content, salt=salt, n=_SCRYPT_COST, r=_SCRYPT_BLOCK_SIZE, p=1, dklen=32)
     return f"{salt.hex()}:{hashed.hex()}"
 
 
@@ -83,5 +83,5 @@ def unused_contents(
         revision
         for revision, age in ages.items()
         if revision.name not in used
-        and (revision.number < newest[revision.of] or age > NEW_S or revision.name in gone)
+        and (revision.number < newest[revision.of] or age > UNUSED_GRACE_S or revision.name in gone)
     ]

@@ -19,9 +19,9 @@ from funker.spec.web_defaults import with_server_defaults, without_server_defaul
 
 _UNITS = {setting.field.rpartition(".")[2]: setting.unit for setting in SETTINGS.values()}
 #: Nested fields that hold sizes, in ulimits and mounts.
-_SIZES = {"as", "fsize", "tmpfs_size"}
+_SIZE_FIELDS = {"as", "fsize", "tmpfs_size"}
 #: Nested fields that hold permission bits, which are written in octal.
-_MODES = {"mode", "tmpfs_mode"}
+_MODE_FIELDS = {"mode", "tmpfs_mode"}
 
 
 class Difference(NamedTuple):
@@ -100,9 +100,9 @@ def _fields(value: Value, but: Collection[str] = ()) -> dict[str, Any]:
 def _plain(name: str, value: Any) -> Any:
     if _UNITS.get(name) == "duration":
         return _duration(value)
-    if _UNITS.get(name) == "size" or name in _SIZES:
+    if _UNITS.get(name) == "size" or name in _SIZE_FIELDS:
         return _size(value)
-    if name in _MODES:
+    if name in _MODE_FIELDS:
         return f"{value:04o}"
     if isinstance(value, Secret | Config | Network | Mount):
         return _attachment(value)

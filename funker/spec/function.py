@@ -19,9 +19,9 @@ from pydantic import (
     model_validator,
 )
 
-from funker.protocol.call_ledger import HOLD_S
-from funker.protocol.defaults import MAX_SLOTS, TIMEOUT_S
-from funker.protocol.key_permissions import ALL
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
+from funker.protocol.defaults import DEFAULT_HANDLER_TIMEOUT_S, MAX_SLOTS
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
 from funker.spec.parse.values import (
     MAX_WAIT_S,
@@ -44,17 +44,17 @@ from funker.spec.settings_table import Isolation, Tool
 
 #: Time that a replica gets for graceful shutdown on top of its call timeout: `HOLD_S` for callers
 #: to acknowledge outcomes, and 5 s for everything else.
-GRACE = HOLD_S + 5
+STOP_GRACE_S = OUTCOME_RETENTION_S + 5
 #: Default limit on processes and threads per replica container. It is high enough for libraries
 #: that start a thread per CPU in every slot, and far below the limit of the machine.
-DEFAULT_PIDS = 4096
+DEFAULT_PIDS_LIMIT = 4096
 #: Upper bound for `timeout` and `max_stream`, because every update waits for old replicas to drain.
-MAX_TIMEOUT = 86_400.0
+MAX_TIMEOUT_S = 86_400.0
 #: Default watch period: the time after a deploy in which a crash loop triggers a rollback.
-WATCH_S = 300.0
+DEFAULT_WATCH_S = 300.0
 
-_MIN_MEMORY = 6 * 1024 * 1024  # Docker rejects lower memory limits
-_RESERVED_LABELS = ("funker.", "com.docker.")
+_MIN_MEMORY_BYTES = 6 * 1024 * 1024  # Docker rejects lower memory limits
+_RESERVED_LABEL_PREFIXES = ("funker.", "com.docker.")
 
 
 def _seconds(value: str | float, field: ValidationInfo) -> float:
@@ -95,23 +95,23 @@ class FunctionSettings(Value):
     name: str = ""
     #: Execution timeout of a call, in seconds.
     timeout: Annotated[float, BeforeValidator(_seconds)] = Field(
-        default=TIMEOUT_S, gt=0, le=MAX_TIMEOUT
+        default=DEFAULT_HANDLER_TIMEOUT_S, gt=0, le=MAX_TIMEOUT_S
     )
     #: Idle timeout of a web server's streaming response, in seconds. If None, it is 15 minutes, but
     #: a draining replica only waits for `timeout`.
-    max_stream: Duration = Field(default=None, gt=0, le=MAX_TIMEOUT)
+    max_stream: Duration = Field(default=None, gt=0, le=MAX_TIMEOUT_S)
     #: Number of replicas. With `scale`, only the initial number.
     replicas: int = Field(default=1, ge=0, le=10_000)
     #: Autoscaling policy. None for a fixed number of replicas.
     scale: ScalePolicy | None = None
     #: Seconds after a deploy in which a crash loop triggers a rollback. 0 disables this.
-    watch: Annotated[float, BeforeValidator(parse_watch)] = Field(default=WATCH_S, ge=0)
+    watch: Annotated[float, BeforeValidator(parse_watch)] = Field(default=DEFAULT_WATCH_S, ge=0)
     calls: CallPolicy = CallPolicy()
     triggers: Triggers = Triggers()
     #: Name patterns of the functions that this function may call.
     may_call: Annotated[
         tuple[str, ...], BeforeValidator(lambda value: parse_patterns(value, field="may-call"))
-    ] = ALL
+    ] = DEFAULT_CALL_GRANTS
     #: The port on which a web server receives calls as HTTP requests. None if not a web server.
     port: int | None = Field(default=None, ge=1, le=65535)
     #: Whether each call gets a fresh container, a fresh process, or neither.
@@ -164,7 +164,7 @@ class FunctionSettings(Value):
     #: Linux capabilities, such as `CAP_NET_RAW`. All others are dropped.
     cap_add: Annotated[tuple[str, ...], BeforeValidator(parse_capabilities)] = ()
     #: Limit on processes and threads per replica container. 0 means unlimited.
-    limit_pids: int = Field(default=DEFAULT_PIDS, ge=0)
+    limit_pids: int = Field(default=DEFAULT_PIDS_LIMIT, ge=0)
     #: `module:callable`. If empty, the source or the image determines the handler.
     handler: str = ""
     #: Maximum body size in bytes. None for the protocol's default.
@@ -178,7 +178,7 @@ class FunctionSettings(Value):
     @property
     def stop_grace(self) -> float:
         """Seconds from SIGTERM to SIGKILL."""
-        return max(self.timeout, self.max_stream or 0) + GRACE
+        return max(self.timeout, self.max_stream or 0) + STOP_GRACE_S
 
     @property
     def address(self) -> Address | None:
@@ -193,7 +193,7 @@ class FunctionSettings(Value):
     def _without_default_watch(self, serialize: SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Omit a default `watch`, because earlier releases reject stored specs with this field."""
         fields: dict[str, Any] = serialize(self)
-        if self.watch == WATCH_S:
+        if self.watch == DEFAULT_WATCH_S:
             fields.pop("watch", None)
         return fields
 
@@ -207,7 +207,7 @@ class FunctionSettings(Value):
         for constraint in self.constraints:
             check_constraint(constraint)
         for label in self.labels:
-            if label.startswith(_RESERVED_LABELS):
+            if label.startswith(_RESERVED_LABEL_PREFIXES):
                 raise SpecError(
                     "label",
                     f"{label} is reserved",
@@ -271,7 +271,7 @@ class FunctionSettings(Value):
         limit = self.limit_memory
         reserve = self.reserve_memory
         for field, size in {"limit-memory": limit, "max-memory": self.max_memory}.items():
-            if size is not None and size < _MIN_MEMORY:
+            if size is not None and size < _MIN_MEMORY_BYTES:
                 raise SpecError(
                     field, f"{size} bytes is below the minimum", hint="Give at least 6m."
                 )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from funker.spec.route import Address
 
-_THIS_MACHINE = ("127.0.0.1:", "localhost:", "[::1]:")
+_LOOPBACK_PREFIXES = ("127.0.0.1:", "localhost:", "[::1]:")
 
 
 def urls_of(
@@ -33,6 +33,8 @@ def urls_of(
     port = gateway.rpartition(":")[2]
     if address and not https:
         urls.append(f"http://{address.host}:{port}{address.path}")
-    elif not address and gateway.startswith(_THIS_MACHINE) and f"{name}.localhost" not in hosts:
+    elif (
+        not address and gateway.startswith(_LOOPBACK_PREFIXES) and f"{name}.localhost" not in hosts
+    ):
         urls.append(f"http://{name}.localhost:{port}")
     return [*urls, f"http://{gateway}/function/{name}"]

@@ -21,9 +21,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from funker.protocol.key_permissions import ALL
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Value
-from funker.spec.function import WATCH_S, FunctionSettings, parse_watch
+from funker.spec.function import DEFAULT_WATCH_S, FunctionSettings, parse_watch
 from funker.spec.parse.values import SpecError, is_port
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
@@ -46,16 +46,16 @@ IMAGE_LABEL = "funker.image"
 PINNED_LABEL = "funker.scale.pinned"
 #: The port of a web server. In a stack file, the server's image must set the same port.
 PORT_LABEL = SETTINGS["port"].label
-_SCALE = "funker.scale."
+_SCALE_PREFIX = "funker.scale."
 _MAY_CALL = "funker.may-call"
 _WATCH = SETTINGS["watch"].label
 #: Placeholder for an empty list, because engines drop labels with empty values.
-_NONE = "-"
-_HTTP = "funker.http."
-_ORIGINS = f"{_HTTP}origins"
+_EMPTY_LIST = "-"
+_HTTP_PREFIX = "funker.http."
+_ORIGINS = f"{_HTTP_PREFIX}origins"
 #: The field path of each setting, by label.
 _FIELDS = {setting.label: setting.field for setting in SETTINGS.values() if setting.label}
-_CRONJOB = "swarm.cronjob."
+_CRONJOB_PREFIX = "swarm.cronjob."
 
 P = TypeVar("P", bound=Value)
 
@@ -71,7 +71,7 @@ class Policies:
     calls: CallPolicy = field(default_factory=CallPolicy)
     triggers: Triggers = field(default_factory=Triggers)
     #: Seconds of the watch period after a deploy.
-    watch: float = WATCH_S
+    watch: float = DEFAULT_WATCH_S
     #: An error message with a hint for each invalid label. Affected policies use their defaults.
     problems: tuple[str, ...] = ()
 
@@ -106,9 +106,9 @@ def write_policies(spec: FunctionSettings) -> dict[str, str]:
 def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
     """Return the `public`, `host`, `path`, `port` and `origins` that the labels set."""
     http: dict[str, Any] = {
-        name: value for name in ("host", "path") if (value := labels.get(_HTTP + name))
+        name: value for name in ("host", "path") if (value := labels.get(_HTTP_PREFIX + name))
     }
-    if labels.get(f"{_HTTP}public", "").lower() in ("true", "1", "yes"):
+    if labels.get(f"{_HTTP_PREFIX}public", "").lower() in ("true", "1", "yes"):
         http["public"] = True
     if port := read_port(labels):
         http["port"] = port
@@ -121,14 +121,21 @@ def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
 def read_policies(labels: Mapping[str, str]) -> Policies:
     """Read the policies of any service, including those of stack files."""
     scale = {
-        label: label.removeprefix(_SCALE)
+        label: label.removeprefix(_SCALE_PREFIX)
         for label in labels
-        if label.startswith(_SCALE) and label != PINNED_LABEL
+        if label.startswith(_SCALE_PREFIX) and label != PINNED_LABEL
     }
     calls = _fields("calls.", labels)
     triggers = _fields("triggers.", labels)
-    if "funker.schedule" not in labels and labels.get(f"{_CRONJOB}enable", "").lower() == "true":
-        triggers |= {f"{_CRONJOB}schedule": "schedule"} if f"{_CRONJOB}schedule" in labels else {}
+    if (
+        "funker.schedule" not in labels
+        and labels.get(f"{_CRONJOB_PREFIX}enable", "").lower() == "true"
+    ):
+        triggers |= (
+            {f"{_CRONJOB_PREFIX}schedule": "schedule"}
+            if f"{_CRONJOB_PREFIX}schedule" in labels
+            else {}
+        )
     problems: list[str] = []
     if (version := labels.get(FORMAT_LABEL, FORMAT)) != FORMAT:
         problems.append(
@@ -144,9 +151,9 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
     except SpecError as error:
         problems.append(f"label {_ORIGINS}: {error.problem}. Write it as https://example.com")
     try:
-        watch = parse_watch(labels.get(_WATCH, WATCH_S))
+        watch = parse_watch(labels.get(_WATCH, DEFAULT_WATCH_S))
     except SpecError as error:
-        watch = WATCH_S
+        watch = DEFAULT_WATCH_S
         problems.append(f"label {_WATCH}: {error.problem}. Write it as 5m, or off")
     policy = _read(ScalePolicy, labels, scale, problems) if scale else None
     is_pinned = labels.get(PINNED_LABEL, "false").lower() not in ("false", "0")
@@ -169,8 +176,8 @@ def read_port(labels: Mapping[str, str]) -> int | None:
 def read_may_call(labels: Mapping[str, str]) -> tuple[str, ...]:
     """Return patterns of the functions that the service may call."""
     if _MAY_CALL not in labels:
-        return ALL
-    return tuple(name for name in labels[_MAY_CALL].split(",") if name not in ("", _NONE))
+        return DEFAULT_CALL_GRANTS
+    return tuple(name for name in labels[_MAY_CALL].split(",") if name not in ("", _EMPTY_LIST))
 
 
 def read_settings(labels: Mapping[str, str]) -> dict[str, Any]:
@@ -215,7 +222,7 @@ def _text(value: float | bool | str | tuple[str, ...] | None, *, seconds: bool) 
     if isinstance(value, str):
         return value
     if isinstance(value, tuple):
-        return ",".join(value) or _NONE
+        return ",".join(value) or _EMPTY_LIST
     if isinstance(value, bool):
         return "true" if value else "false"
     # Fixed-point with nanosecond precision, because 1e-05 isn't a valid duration.

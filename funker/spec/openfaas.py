@@ -19,29 +19,29 @@ from funker.spec.policies.triggers import Triggers
 
 Namespace = Literal["", "openfaas-fn"]
 #: The directory from which OpenFaaS functions read their secrets.
-SECRETS = "/var/openfaas/secrets"
+SECRETS_DIR = "/var/openfaas/secrets"
 #: Added to the memory limit for Funker's runtime (measured: 17 MiB), which runs next to the
 #: watchdog. An OpenFaaS limit covers only the function, and may be too small for the runtime alone.
-RUNTIME_MEMORY = 24 * 1024 * 1024
+RUNTIME_MEMORY_BYTES = 24 * 1024 * 1024
 #: Prefix of the OpenFaaS autoscaler's labels.
-SCALE = "com.openfaas.scale."
+SCALE_LABEL_PREFIX = "com.openfaas.scale."
 
-_LOAD = "leave it out: functions scale with the load"
-_READY = "leave it out: replicas report their own readiness"
+_SCALING_ADVICE = "leave it out: functions scale with the load"
+_READINESS_ADVICE = "leave it out: replicas report their own readiness"
 #: Advice for unsupported annotations and labels, by name prefix. The first match wins.
-_INSTEAD = {
+_ADVICE_BY_PREFIX = {
     "annotations.com.openfaas.retry.": "add the labels funker.retries and, if a call may run "
     "twice, funker.idempotent",
-    "annotations.com.openfaas.health.": _READY,
-    "annotations.com.openfaas.ready.": _READY,
-    "labels.com.openfaas.scale.": _LOAD,
+    "annotations.com.openfaas.health.": _READINESS_ADVICE,
+    "annotations.com.openfaas.ready.": _READINESS_ADVICE,
+    "labels.com.openfaas.scale.": _SCALING_ADVICE,
     "annotations.com.openfaas.": "leave it out: Funker has nothing like it",
     "labels.com.openfaas.": "leave it out: Funker has nothing like it",
 }
 #: Annotations and labels that are translated into settings.
-_FOLLOWED = {
+_TRANSLATED = {
     *(
-        f"{field}.{SCALE}{name}"
+        f"{field}.{SCALE_LABEL_PREFIX}{name}"
         for field in ("annotations", "labels")
         for name in ("min", "max", "zero", "zero-duration")
     ),
@@ -49,9 +49,9 @@ _FOLLOWED = {
     "annotations.topic",
 }
 #: The topic with which OpenFaaS's cron connector marks scheduled functions.
-_CRON = "cron-function"
+_CRON_TOPIC = "cron-function"
 #: Fields of a stack file that only affect the image build.
-_BUILD = {
+_BUILD_FIELDS = {
     "lang",
     "handler",
     "skip_build",
@@ -107,7 +107,7 @@ def settings_of(deployment: FunctionDeployment) -> dict[str, Any]:
         "env": env,
         "constraints": deployment.constraints or [],
         "secrets": [
-            {"source": name, "target": f"{SECRETS}/{name}"} for name in deployment.secrets or []
+            {"source": name, "target": f"{SECRETS_DIR}/{name}"} for name in deployment.secrets or []
         ],
         "scale": _policy((deployment.annotations or {}) | (deployment.labels or {})),
     }
@@ -129,11 +129,13 @@ def settings_of(deployment: FunctionDeployment) -> dict[str, Any]:
 def _policy(labels: Mapping[str, str]) -> dict[str, Any]:
     """Translate the replica range and scale to zero. Funker's autoscaler needs no other labels."""
     policy: dict[str, Any] = {
-        key: labels[SCALE + key] for key in ("min", "max") if SCALE + key in labels
+        key: labels[SCALE_LABEL_PREFIX + key]
+        for key in ("min", "max")
+        if SCALE_LABEL_PREFIX + key in labels
     }
-    if labels.get(f"{SCALE}zero", "").lower() == "true":
+    if labels.get(f"{SCALE_LABEL_PREFIX}zero", "").lower() == "true":
         policy["min"] = "0"
-        if idle := labels.get(f"{SCALE}zero-duration"):
+        if idle := labels.get(f"{SCALE_LABEL_PREFIX}zero-duration"):
             policy["idle"] = idle
     return policy
 
@@ -141,7 +143,7 @@ def _policy(labels: Mapping[str, str]) -> dict[str, Any]:
 def _with_runtime(memory: str) -> int | str:
     """Return the memory limit in bytes, plus the overhead of Funker's runtime."""
     try:
-        return parse_size(memory) + RUNTIME_MEMORY
+        return parse_size(memory) + RUNTIME_MEMORY_BYTES
     except SpecError:
         return memory  # `FunctionConfig` rejects it, and names the field
 
@@ -253,7 +255,7 @@ def _config(
         label: text
         for field, texts in (("annotations", function.annotations), ("labels", function.labels))
         for label, text in _texts(texts).items()
-        if f"{field}.{label}" not in _FOLLOWED and not _instead(f"{field}.{label}")
+        if f"{field}.{label}" not in _TRANSLATED and not _instead(f"{field}.{label}")
     }
     triggers = _triggers(_texts(function.annotations))
     return FunctionConfig(**settings_of(deployment), triggers=triggers, labels=labels)
@@ -264,14 +266,14 @@ def _triggers(annotations: Mapping[str, str]) -> Triggers:
     topics = annotations.get("topic", "").split(",")
     return Triggers(
         schedule=annotations.get("schedule", ""),
-        subscribe=tuple(topic for topic in topics if topic.strip() != _CRON),
+        subscribe=tuple(topic for topic in topics if topic.strip() != _CRON_TOPIC),
     )
 
 
 def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[str, str]]:
     """Yield each field that can't be translated, with advice on what to do instead."""
     for field in fields:
-        if field in _BUILD:
+        if field in _BUILD_FIELDS:
             yield field, "keep building images with `faas-cli build`"
         elif field == "namespace":
             yield field, "deploy each namespace's functions as a separate stack"
@@ -287,12 +289,14 @@ def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[
     for field in ("annotations", "labels"):
         for name in getattr(function, field):
             path = f"{field}.{name}"
-            if path not in _FOLLOWED and (advice := _instead(path)):
+            if path not in _TRANSLATED and (advice := _instead(path)):
                 yield path, advice
 
 
 def _instead(field: str) -> str:
-    return next((advice for prefix, advice in _INSTEAD.items() if field.startswith(prefix)), "")
+    return next(
+        (advice for prefix, advice in _ADVICE_BY_PREFIX.items() if field.startswith(prefix)), ""
+    )
 
 
 def _is_constraint(text: str) -> bool:

@@ -18,13 +18,13 @@ from funker.spec.route import Address
 #: The built-in environment, which needs no entry in funker.yaml.
 PREVIEW = "preview"
 #: Time from a preview's last deploy to its removal, unless funker.yaml sets `expires`.
-LIFE_S = 14 * 86_400
+DEFAULT_TTL_S = 14 * 86_400
 #: Suffix of a preview's host names. A deploy replaces it with the operator's preview domain.
-HERE = ".localhost"
+PLACEHOLDER_DOMAIN = ".localhost"
 #: A function name, including the slug and a canary's `--next`, has at most 63 characters.
-LONGEST = 24
+MAX_SLUG_CHARS = 24
 #: Hex digits of the hash in a truncated slug.
-_DIGITS = 6
+_HASH_DIGITS = 6
 #: The expiry time is rounded up to a multiple of TTL / this number. Otherwise every deploy would
 #: change the label of every function.
 _EXPIRY_STEPS = 14
@@ -38,15 +38,15 @@ def slug(branch: str) -> str:
     """
     ascii_name = unicodedata.normalize("NFKD", branch).encode("ascii", "ignore").decode().lower()
     cleaned = re.sub(r"[^a-z0-9]+", "-", ascii_name).strip("-")
-    if cleaned and len(cleaned) <= LONGEST:
+    if cleaned and len(cleaned) <= MAX_SLUG_CHARS:
         return cleaned
-    digest = hashlib.sha256(branch.encode(errors="replace")).hexdigest()[:_DIGITS]
-    return f"{cleaned[: LONGEST - _DIGITS - 1].strip('-')}-{digest}".lstrip("-")
+    digest = hashlib.sha256(branch.encode(errors="replace")).hexdigest()[:_HASH_DIGITS]
+    return f"{cleaned[: MAX_SLUG_CHARS - _HASH_DIGITS - 1].strip('-')}-{digest}".lstrip("-")
 
 
 def placeholder_host(function: str) -> str:
     """Return the host name of a preview's function, under the placeholder domain."""
-    return re.sub("[^a-z0-9]", "-", function.lower()) + HERE
+    return re.sub("[^a-z0-9]", "-", function.lower()) + PLACEHOLDER_DOMAIN
 
 
 def host_setting(
@@ -77,7 +77,11 @@ def at(address: Address | None, domain: str = "") -> dict[str, Any]:
 
 def below(domain: str, host: str) -> str:
     """Replace a host's placeholder domain with `domain` (`funker up --preview-host`), if given."""
-    return f"{host.removesuffix(HERE)}.{domain}" if domain and host.endswith(HERE) else host
+    return (
+        f"{host.removesuffix(PLACEHOLDER_DOMAIN)}.{domain}"
+        if domain and host.endswith(PLACEHOLDER_DOMAIN)
+        else host
+    )
 
 
 def end_of(ttl_s: float, now: float) -> int:

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from funker.spec.function import FunctionSettings
-from funker.spec.parse.text_files import MAX_SETTINGS, TextError, read_text
+from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_text
 from funker.spec.parse.values import SpecError
-from funker.spec.reserved_variables import RESERVED, SETTING_VARIABLES
+from funker.spec.reserved_variables import RESERVED_VARIABLES, SETTING_VARIABLES
 from funker.spec.settings_table import SETTINGS
 
 #: Holds the function's image, which replicas report in call records.
@@ -54,7 +54,7 @@ _SEPARATORS = {"ulimits": ",", "writable": ":"}
 
 def settings_of(variables: Mapping[str, str]) -> dict[str, Any]:
     """Parse replica variables back into spec fields. The inverse of `environment`."""
-    internal = RESERVED.keys() | SETTING_VARIABLES.keys()
+    internal = RESERVED_VARIABLES.keys() | SETTING_VARIABLES.keys()
     fields: dict[str, Any] = {
         "env": {name: text for name, text in variables.items() if name not in internal}
     }
@@ -98,7 +98,7 @@ def parse_env_file(
     Compose would parse differently.
     """
     try:
-        text = read_text(path, limit=MAX_SETTINGS)
+        text = read_text(path, limit=MAX_SETTINGS_BYTES)
     except TextError as error:
         hint = error.hint or "Give a readable file with one NAME=VALUE on each line."
         raise SpecError("env-file", error.message, hint=hint) from error

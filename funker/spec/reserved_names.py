@@ -13,13 +13,13 @@ from funker.spec.parse.values import SpecError
 
 #: A function's name is also its key name and its DNS name. A function with one of these names would
 #: get the controller's permissions, or traffic meant for the controller.
-_FUNCTIONS = {
+_RESERVED_FUNCTIONS = {
     CONTROL: "the name of the controller's key",
     GATEWAY: "the gateway's host name",
     ROUTER_NAME: "the router's host name",
 }
 #: `funker up` uses the secrets with these names if they exist.
-SECRETS = frozenset(
+RESERVED_SECRETS = frozenset(
     {
         "funker-caddy-key",
         "funker-client-key",
@@ -29,14 +29,14 @@ SECRETS = frozenset(
     }
 )
 #: Labels that assign a function to a project or environment, or mark it as a canary.
-LABELS = frozenset({"io.funker.canary", "io.funker.environment", "io.funker.project"})
+RESERVED_LABELS = frozenset({"io.funker.canary", "io.funker.environment", "io.funker.project"})
 
 
 def check_function_name(name: str, *, exists: bool) -> tuple[str, ...]:
     """Raise `SpecError` for a reserved name, or return a warning if the function already exists."""
-    if name not in _FUNCTIONS:
+    if name not in _RESERVED_FUNCTIONS:
         return ()
-    problem = f"{name} is reserved: it is {_FUNCTIONS[name]}"
+    problem = f"{name} is reserved: it is {_RESERVED_FUNCTIONS[name]}"
     if exists:
         return (f"{problem}. Deploy the function under another name, and remove this one",)
     raise SpecError("name", problem, hint="Choose another name.")
@@ -44,7 +44,7 @@ def check_function_name(name: str, *, exists: bool) -> tuple[str, ...]:
 
 def check_secret_name(name: str) -> None:
     """Raise `SpecError` if the name is reserved for one of the controller's secrets."""
-    if name in SECRETS:
+    if name in RESERVED_SECRETS:
         raise SpecError(
             "name", f"{name} is reserved for the controller", hint="Choose another name."
         )
@@ -52,6 +52,6 @@ def check_secret_name(name: str) -> None:
 
 def check_user_labels(labels: Iterable[str]) -> None:
     """Raise `SpecError` for a label that only a deploy may set."""
-    if reserved := LABELS.intersection(labels):
+    if reserved := RESERVED_LABELS.intersection(labels):
         hint = "Leave it out. Funker sets it for projects, environments and canaries."
         raise SpecError("label", f"{min(reserved)} is reserved", hint=hint)

@@ -14,7 +14,7 @@ SETTING_VARIABLES = {
     setting.variable: f"use `{setting.flag}`" for setting in SETTINGS.values() if setting.variable
 }
 #: Variables that only a deploy may set, each with the hint for users who try.
-RESERVED = {
+RESERVED_VARIABLES = {
     "FUNKER_FUNCTION": "the function's name is the name of its service",
     "FUNKER_FUNCTION_IMAGE": "each deploy sets it to the function's image",
     "FUNKER_NODE": "each replica gets the name of its node",
@@ -28,7 +28,7 @@ RESERVED = {
 def check_variables(variables: Mapping[str, str]) -> None:
     """Raise `SpecError` for a reserved or invalid environment variable."""
     for name, value in variables.items():
-        if name in RESERVED:
-            raise SpecError("env", f"{name} is reserved", hint=RESERVED[name])
+        if name in RESERVED_VARIABLES:
+            raise SpecError("env", f"{name} is reserved", hint=RESERVED_VARIABLES[name])
         if not name or "=" in name or "\0" in name + value:
             raise SpecError("env", f"{name!r} can't be the name of a variable")

@@ -13,15 +13,15 @@ from typing import Any, NamedTuple
 #: Outside the reserved `funker.` prefix, so earlier releases preserve it as a user label.
 LABEL = "io.funker.parameters"
 #: Longer docstrings are truncated.
-MAX_DOC = 4000
+MAX_DOC_CHARS = 4000
 #: To fit, a label loses most of its docstring first, then its types, then its parameters.
-MAX_LABEL = 8192
+MAX_LABEL_CHARS = 8192
 #: Length to which the docstring is truncated if the label is too long.
-_SHORT_DOC = 1000
+_SHORT_DOC_CHARS = 1000
 #: Annotations with which a handler receives the body as a file object.
-FILES = ("BinaryIO", "typing.BinaryIO", "IO[bytes]", "typing.IO[bytes]")
+FILE_ANNOTATIONS = ("BinaryIO", "typing.BinaryIO", "IO[bytes]", "typing.IO[bytes]")
 #: Annotations with which a handler receives the raw body, as bytes or a file object.
-BODIES = ("bytes", *FILES)
+BODY_ANNOTATIONS = ("bytes", *FILE_ANNOTATIONS)
 
 
 class Parameter(NamedTuple):
@@ -56,11 +56,14 @@ class Signature(NamedTuple):
         """Return the signature as a label, shortened to fit, or {} if the signature is empty."""
         if not self.doc and self.parameters is None:
             return {}
-        full = self._replace(doc=self.doc[:MAX_DOC])
-        short = self._replace(doc=self.doc[:_SHORT_DOC])
+        full = self._replace(doc=self.doc[:MAX_DOC_CHARS])
+        short = self._replace(doc=self.doc[:_SHORT_DOC_CHARS])
         untyped = short._replace(types={})
         for candidate in (full, short, untyped, untyped._replace(parameters=None)):
-            if len(text := json.dumps(candidate.to_json(), separators=(",", ":"))) <= MAX_LABEL:
+            if (
+                len(text := json.dumps(candidate.to_json(), separators=(",", ":")))
+                <= MAX_LABEL_CHARS
+            ):
                 return {LABEL: text}
         return {}
 

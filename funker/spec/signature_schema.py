@@ -12,7 +12,7 @@ Schema = dict[str, Any]
 #: Schemas of the classes and type aliases that a module defines, by name.
 Types = Mapping[str, Schema]
 
-_KINDS = {
+_NAMES_BY_JSON_TYPE = {
     "integer": "int",
     "number": "float Decimal",
     "boolean": "bool",
@@ -20,8 +20,12 @@ _KINDS = {
     "array": "list List tuple Tuple set Set frozenset Sequence Iterable Collection",
     "object": "dict Dict Mapping MutableMapping",
 }
-_PLAIN: dict[str, Schema] = {
-    **{name: {"type": kind} for kind, names in _KINDS.items() for name in names.split()},
+_BUILTIN_SCHEMAS: dict[str, Schema] = {
+    **{
+        name: {"type": kind}
+        for kind, names in _NAMES_BY_JSON_TYPE.items()
+        for name in names.split()
+    },
     **{name: {"type": "string", "format": name.lower()} for name in ("date", "time", "UUID")},
     "datetime": {"type": "string", "format": "date-time"},
 }
@@ -36,7 +40,7 @@ _KEYWORDS = {
     "description": "description",
 }
 #: Number of passes over a module, which limits how deeply forward references are resolved.
-_DEPTH = 4
+_RESOLUTION_PASSES = 4
 
 
 def of_annotation(annotation: str, types: Types) -> Schema:
@@ -48,7 +52,7 @@ def of_annotation(annotation: str, types: Types) -> Schema:
 
 
 def of_value(value: object) -> Schema:
-    return dict(_PLAIN.get(type(value).__name__, {}))
+    return dict(_BUILTIN_SCHEMAS.get(type(value).__name__, {}))
 
 
 def without_null(schema: Schema) -> Schema:
@@ -61,7 +65,9 @@ def without_null(schema: Schema) -> Schema:
 def module_types(module: ast.Module, annotations_text: Sequence[str]) -> dict[str, Schema]:
     """Return the schemas of the module's classes and aliases that the annotations refer to."""
     types: dict[str, Schema] = {}
-    for node in module.body * _DEPTH:  # several passes, because a class may refer to a later one
+    for node in (
+        module.body * _RESOLUTION_PASSES
+    ):  # several passes, because a class may refer to a later one
         match node:
             case ast.ClassDef(name):
                 types[name] = _of_class(
@@ -118,14 +124,14 @@ def _of(node: ast.expr, types: Types) -> Schema:
         case ast.Subscript(generic, inner):
             items = inner.elts if isinstance(inner, ast.Tuple) else [inner]
             return _of_generic(_name(generic), items, types)
-    return dict(types.get(_name(node)) or _PLAIN.get(_name(node), {}))
+    return dict(types.get(_name(node)) or _BUILTIN_SCHEMAS.get(_name(node), {}))
 
 
 def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     if name == "Literal":
         return _one_of(items)
     inner = [_of(item, types) for item in items]
-    schema = dict(_PLAIN.get(name, {}))
+    schema = dict(_BUILTIN_SCHEMAS.get(name, {}))
     if name in ("Optional", "Union"):
         return _any_of([*inner, _NULL] if name == "Optional" else inner)
     if name in ("Annotated", "Required", "NotRequired"):

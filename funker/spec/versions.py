@@ -24,18 +24,18 @@ from funker.spec.labels import is_internal_label
 from funker.spec.parse.values import SpecError
 
 #: Number of versions to retain per function.
-KEPT = 10
+MAX_VERSIONS = 10
 #: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
 FORMAT = 1
 #: Longer deploy messages are truncated when stored.
-MAX_MESSAGE = 500
+MAX_MESSAGE_CHARS = 500
 #: Service label with the number of the running version. Outside the reserved `funker.` prefix, so
 #: earlier releases preserve it as a user label.
 NUMBER_LABEL = "io.funker.version"
 #: Service label with the running version's metadata as JSON, without the spec.
 DEPLOY_LABEL = "io.funker.deploy"
 #: Matches the tag of an image built by Funker, which is a content hash.
-_BUILT = re.compile(r":[0-9a-f]{12}$")
+_CONTENT_TAG = re.compile(r":[0-9a-f]{12}$")
 
 
 class NoVersion(FunkerError):
@@ -57,9 +57,9 @@ class About:
 
 NO_DEPLOY_INFO = About()
 #: Placeholder metadata for a running version that no deploy has recorded.
-_FOUND = About(message="found running")
+_FOUND_RUNNING = About(message="found running")
 #: The fields of a version in `DEPLOY_LABEL`.
-_DESCRIPTION = ("at", "by", "message", "commit", "repeats", "gives_up")
+_DEPLOY_LABEL_FIELDS = ("at", "by", "message", "commit", "repeats", "gives_up")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +85,7 @@ class Version:
             "number": self.number,
             "at": self.at,
             "by": self.about.by,
-            "message": self.about.message[:MAX_MESSAGE],
+            "message": self.about.message[:MAX_MESSAGE_CHARS],
             "commit": self.about.commit,
             "repeats": self.repeats,
             "gives_up": self.gives_up,
@@ -125,7 +125,7 @@ def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
 def _essence(spec: FunctionSpec) -> FunctionSpec:
     labels = {name: text for name, text in spec.labels.items() if not is_internal_label(name)}
     # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
-    is_built = _BUILT.search(spec.image_name)
+    is_built = _CONTENT_TAG.search(spec.image_name)
     image = f"sha256:{spec.image_name}" if is_built else spec.image
     replicas = spec.replicas if spec.scale is None else 1
     return spec.changed(labels=labels, image=image, replicas=replicas, platform="")
@@ -144,7 +144,7 @@ def numbered(
     else:
         version = next_version(versions, spec, about, back_to=back_to)
     fields = version.to_json()
-    text = json.dumps({name: fields[name] for name in _DESCRIPTION}, separators=(",", ":"))
+    text = json.dumps({name: fields[name] for name in _DEPLOY_LABEL_FIELDS}, separators=(",", ":"))
     labels = {NUMBER_LABEL: str(version.number), DEPLOY_LABEL: text}
     return spec.changed(labels={**spec.labels, **labels})
 
@@ -156,7 +156,9 @@ def version_in(spec: FunctionSpec, changed_at: float) -> Version:
     """
     if version := described_in(spec.labels):
         return replace(version, spec=spec)
-    return Version(number=number_in(spec.labels) or 1, at=changed_at, spec=spec, about=_FOUND)
+    return Version(
+        number=number_in(spec.labels) or 1, at=changed_at, spec=spec, about=_FOUND_RUNNING
+    )
 
 
 def described_in(labels: Mapping[str, str]) -> Version | None:
@@ -186,7 +188,7 @@ def with_running(
         (version.number for version in versions if _is_same_but_scaled(version.spec, running)), 0
     )
     return [
-        replace(next_version(versions, running, _FOUND, back_to=restored), at=changed_at),
+        replace(next_version(versions, running, _FOUND_RUNNING, back_to=restored), at=changed_at),
         *versions,
     ]
 

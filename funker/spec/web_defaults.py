@@ -7,7 +7,7 @@ from typing import Any
 
 #: Docker's default capabilities. Images that start as root need them to chown files and switch
 #: user.
-CAPABILITIES = (
+DOCKER_CAPABILITIES = (
     "CAP_AUDIT_WRITE",
     "CAP_CHOWN",
     "CAP_DAC_OVERRIDE",
@@ -34,7 +34,7 @@ def with_server_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
         settings.setdefault("read_only", False)
     user = str(settings.get("user") or "").partition(":")[0]
     if user and is_root(user):
-        settings["cap_add"] = (*CAPABILITIES, *(settings.get("cap_add") or ()))
+        settings["cap_add"] = (*DOCKER_CAPABILITIES, *(settings.get("cap_add") or ()))
     return settings
 
 

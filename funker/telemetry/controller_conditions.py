@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from funker.protocol.status import HealthReport, RouterStatus
-from funker.telemetry.function_conditions import STOPPED_S, one_line
+from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, one_line
 
 
 class ControllerCondition(NamedTuple):
@@ -50,7 +50,7 @@ def diagnose_controller(status: RouterStatus) -> list[ControllerCondition]:
 
 
 #: The status message and hint for each component that has stopped reporting.
-_SILENT: Mapping[str, tuple[str, str]] = {
+_DOWN_MESSAGES: Mapping[str, tuple[str, str]] = {
     "reconciler": (
         "the reconciler isn't responding, so replicas neither start nor stop",
         "`funker up` restarts it",
@@ -74,20 +74,20 @@ def _silence(
     `age_s` is the age of its last report, or None if it hasn't reported since the router started.
     """
     silent_s = status.uptime_s if age_s is None else age_s
-    if silent_s > STOPPED_S:
-        yield ControllerCondition(component, *_SILENT[component], silent_s)
+    if silent_s > DOWN_THRESHOLD_S:
+        yield ControllerCondition(component, *_DOWN_MESSAGES[component], silent_s)
 
 
 def _about(report: HealthReport) -> ControllerCondition | None:
     reason = one_line(report.why)
     if report.kind == "start":
         return ControllerCondition("jobs", f"the job service can't start: {reason}", "see its log")
-    if report.kind == "store" and report.age_s >= STOPPED_S:
+    if report.kind == "store" and report.age_s >= DOWN_THRESHOLD_S:
         remedy = "check the disk or the database that stores the jobs"
         return ControllerCondition(
             "store", f"jobs aren't stored, and don't run: {reason}", remedy, report.age_s
         )
-    if report.kind == "node" and report.age_s >= STOPPED_S:
+    if report.kind == "node" and report.age_s >= DOWN_THRESHOLD_S:
         message = f"the node {reason} is down, and its replicas don't count"
         remedy = f"start it, or remove it: `docker node rm {reason}`"
         return ControllerCondition("node", message, remedy, report.age_s)

@@ -11,31 +11,31 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 
-from funker.protocol.status import NO_START, FunctionStatus, HealthReport
+from funker.protocol.status import START_FAILURE_PREFIX, FunctionStatus, HealthReport
 from funker.telemetry.latency_regression import (
     MIN_SAMPLES,
-    QUEUE,
+    QUEUE_KEY,
     UNKNOWN,
     Latency,
     is_failing,
     is_over,
 )
-from funker.telemetry.rollups import START
+from funker.telemetry.rollups import COLD_START_KEY
 
 #: Severities, worst first. `bad`: calls fail. `slow`: latency is high. `note`: informational.
 LEVELS = ("bad", "slow", "note")
 #: Queued calls are reported after waiting this long, which is about the time to start a replica.
 QUEUE_WAIT_THRESHOLD_S = 1.0
 #: A component or activity counts as down after this long. A controller restart takes up to 20 s.
-STOPPED_S = 30.0
+DOWN_THRESHOLD_S = 30.0
 #: A function is reported as unused after this long without calls.
-QUIET_S = 3600.0
+UNUSED_THRESHOLD_S = 3600.0
 #: How long the call history is kept. Beyond it, "never called" can't be established.
 HISTORY_RETENTION_S = 7 * 86_400.0
 #: Kinds of conditions in which work has stopped entirely.
-STOPPED = ("start", "crash", "circle", "schedule", "due")
+OUTAGE_KINDS = ("start", "crash", "circle", "schedule", "due")
 #: Why calls are queued, by the autoscaler's `limit`.
-_LIMITS = {
+_QUEUE_REASONS = {
     "max": "because --max is {max}",
     "engine": "because replicas can't start faster",
     "machine": "because the machine is at capacity",
@@ -88,7 +88,7 @@ def diagnose_functions(
     awaiting: Mapping[str, int] = {},
 ) -> dict[str, list[Condition]]:
     """Return the conditions of each function, worst first."""
-    reports = [report for report in reports if report.function and report.age_s >= STOPPED_S]
+    reports = [report for report in reports if report.function and report.age_s >= DOWN_THRESHOLD_S]
     failing = {
         name: state
         for name, state in functions.items()
@@ -127,7 +127,7 @@ def diagnose_functions(
 def broken(state: FunctionStatus) -> str:
     """Return why no replica can serve calls, or "" if some can."""
     problem = state.problem or ""
-    is_missing = state.wanted or problem.startswith(NO_START)
+    is_missing = state.wanted or problem.startswith(START_FAILURE_PREFIX)
     # With container isolation, a healthy function may have no replica between two calls.
     starved = is_missing and not (state.running or state.replicas or state.warned)
     return state.failing or (problem if starved else "")
@@ -221,7 +221,7 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Condition]:
     is_explained = broken(state) or state.circle
     if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
-        reason = _LIMITS.get(scaling.get("limit", ""), "").format_map(scaling)
+        reason = _QUEUE_REASONS.get(scaling.get("limit", ""), "").format_map(scaling)
         if is_stopped(state):
             reason = "because the function is stopped"
         waiting = "1 call waits" if state.queued == 1 else f"{state.queued} calls wait"
@@ -252,7 +252,7 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[C
     """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
     router_idle_s = now if state.last_call_s is None else state.last_call_s
     idle_s = min(now - (last_at or state.created or 0.0), router_idle_s)
-    if idle_s < QUIET_S or state.inflight or state.queued:
+    if idle_s < UNUSED_THRESHOLD_S or state.inflight or state.queued:
         return
     hours = int(idle_s // 3600)
     message = f"No calls for {hours} h" if hours < 48 else f"No calls for {hours // 24} days"
@@ -272,8 +272,8 @@ def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Cond
         since = latency.slower_since
         when = f" since version {since}" if since else ""
         reasons = {
-            QUEUE: ", because calls wait for a free replica",
-            START: ", because calls wait for cold starts",
+            QUEUE_KEY: ", because calls wait for a free replica",
+            COLD_START_KEY: ", because calls wait for cold starts",
         }
         message = f"Slow{when}{reasons.get(bottleneck, '')}"
         yield Condition("slow", "slow", message, "", since, median_ms, baseline_ms)

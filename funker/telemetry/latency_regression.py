@@ -12,33 +12,33 @@ from collections.abc import Iterable, Mapping
 from math import sqrt
 from typing import NamedTuple, Self
 
-from funker.telemetry.rollups import START, Rollup, milliseconds, quantile_ms
+from funker.telemetry.rollups import COLD_START_KEY, Rollup, milliseconds, quantile_ms
 
 #: Minimum number of calls for a comparison.
 MIN_SAMPLES = 20
 #: A function is slow if its p50 latency significantly exceeds the baseline times this factor.
-TIMES = 1.6
+SLOWDOWN_FACTOR = 1.6
 #: The p50 latency must also exceed the baseline by at least this much.
-MORE_MS = 10
+MIN_SLOWDOWN_MS = 10
 #: Hysteresis: a slow function stays slow down to this fraction of the threshold's margin, so that
 #: an hour of low traffic doesn't count as a recovery.
-STAYS = 0.5
+HYSTERESIS_FRACTION = 0.5
 #: Significance level: a run of successes less likely than this means that the failures have ended.
-NEVER = 0.001
+SIGNIFICANCE_LEVEL = 0.001
 #: Standard deviations required to report a function as slow.
-SURE = 2.0
+SLOW_Z_SCORE = 2.0
 #: Standard deviations required to report a function as failing.
-VERY_SURE = 3.5
+FAILING_Z_SCORE = 3.5
 #: Minimum number of errors to report a function as failing.
-ERRORS = 3
+MIN_ERRORS = 3
 #: The error rate above which a function counts as failing.
-FAILING = 0.01
+MAX_ERROR_RATE = 0.01
 #: The fraction of the total time from which a callee, the queue or cold starts are the bottleneck.
-BLAME = 0.6
+BOTTLENECK_FRACTION = 0.6
 #: The key in `spent` for the function's own work. The other keys are mostly names of callees.
 OWN_KEY = ""
 #: The key in `spent` for time in the queue. It isn't a valid function name.
-QUEUE = "+queue"
+QUEUE_KEY = "+queue"
 
 
 class Counts(NamedTuple):
@@ -61,8 +61,8 @@ class Counts(NamedTuple):
             calls = calls + rollup.calls
             errors = errors + rollup.errors
             took.update(rollup.took)
-            start_ms = rollup.others.get(START, 0)
-            spent[QUEUE] += rollup.queue_ms - start_ms
+            start_ms = rollup.others.get(COLD_START_KEY, 0)
+            spent[QUEUE_KEY] += rollup.queue_ms - start_ms
             spent[OWN_KEY] += max(0, rollup.run_ms + start_ms - sum(rollup.others.values()))
             spent.update(rollup.others)
         return cls(calls, errors, dict(took), dict(spent))
@@ -96,7 +96,11 @@ class Latency(NamedTuple):
     def bottleneck(self) -> str:
         """The key in `spent` with at least `BOTTLENECK_FRACTION` of the time, or else `OWN_KEY`."""
         key = max(self.spent, key=self.spent.__getitem__, default=OWN_KEY)
-        return key if self.spent.get(key, 0) >= BLAME * sum(self.spent.values()) else OWN_KEY
+        return (
+            key
+            if self.spent.get(key, 0) >= BOTTLENECK_FRACTION * sum(self.spent.values())
+            else OWN_KEY
+        )
 
 
 UNKNOWN = Latency()
@@ -110,7 +114,7 @@ def compare_latency(
     `before` has the calls of the previous version, and `earlier` the older calls of this `version`.
     `last` is the previous result for this version, for hysteresis.
     """
-    margin_factor = STAYS if last.is_slower else 1.0
+    margin_factor = HYSTERESIS_FRACTION if last.is_slower else 1.0
     slower = _is_slower(now, before, margin_factor)
     since = version
     baseline = before
@@ -133,13 +137,13 @@ def compare_latency(
 
 def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
     """Whether the error rate is significantly above both `baseline_rate` and `MAX_ERROR_RATE`."""
-    if errors < ERRORS:
+    if errors < MIN_ERRORS:
         return False
     # The lower bound of the Wilson score interval.
     rate = errors / calls
-    z2 = VERY_SURE**2 / calls
-    spread = VERY_SURE * sqrt(rate * (1 - rate) / calls + z2 / calls / 4)
-    return (rate + z2 / 2 - spread) / (1 + z2) > max(FAILING, usual)
+    z2 = FAILING_Z_SCORE**2 / calls
+    spread = FAILING_Z_SCORE * sqrt(rate * (1 - rate) / calls + z2 / calls / 4)
+    return (rate + z2 / 2 - spread) / (1 + z2) > max(MAX_ERROR_RATE, usual)
 
 
 def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:
@@ -151,7 +155,7 @@ def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -
 
 def is_over(errors: int, calls: int, good: int) -> bool:
     """Whether a function has stopped failing, given that its last `good` calls all succeeded."""
-    return good >= MIN_SAMPLES and (1 - errors / calls) ** good < NEVER
+    return good >= MIN_SAMPLES and (1 - errors / calls) ** good < SIGNIFICANCE_LEVEL
 
 
 def _is_slower(now: Counts, before: Counts, margin_factor: float) -> bool | None:
@@ -159,9 +163,11 @@ def _is_slower(now: Counts, before: Counts, margin_factor: float) -> bool | None
     baseline_ms = quantile_ms(before.took, 0.5)
     if baseline_ms is None or calls < MIN_SAMPLES or sum(before.took.values()) < MIN_SAMPLES:
         return None
-    threshold_ms = baseline_ms + max(baseline_ms * (TIMES - 1), MORE_MS) * margin_factor
+    threshold_ms = (
+        baseline_ms + max(baseline_ms * (SLOWDOWN_FACTOR - 1), MIN_SLOWDOWN_MS) * margin_factor
+    )
     slow_calls = sum(
         count for bucket, count in now.took.items() if milliseconds(bucket) > threshold_ms
     )
     # A sign test: significantly more than half of the calls exceed the threshold.
-    return slow_calls > calls / 2 + SURE * sqrt(calls) / 2
+    return slow_calls > calls / 2 + SLOW_Z_SCORE * sqrt(calls) / 2

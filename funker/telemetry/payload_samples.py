@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Self
 from funker.protocol.messages import strip_partial_utf8
 
 #: Size limit of a sampled input or result. Tracebacks are limited to as many characters.
-BEGINNING = 4096
+MAX_SAMPLE_BYTES = 4096
 
 
 class CallContents(NamedTuple):
@@ -38,7 +38,7 @@ class CallContents(NamedTuple):
 
 def beginning(body: bytes) -> str | None:
     """Return the first `MAX_SAMPLE_BYTES` as text, or None if they aren't valid UTF-8."""
-    prefix = body if len(body) <= BEGINNING else strip_partial_utf8(body[:BEGINNING])
+    prefix = body if len(body) <= MAX_SAMPLE_BYTES else strip_partial_utf8(body[:MAX_SAMPLE_BYTES])
     try:
         return prefix.decode()
     except UnicodeDecodeError:
@@ -47,6 +47,6 @@ def beginning(body: bytes) -> str | None:
 
 def middle_cut(text: str) -> str:
     """Truncate a traceback in the middle, keeping the call site at its start and the error."""
-    if len(text) <= BEGINNING:
+    if len(text) <= MAX_SAMPLE_BYTES:
         return text
-    return f"{text[: BEGINNING // 4]}\n…\n{text[-3 * BEGINNING // 4 :]}"
+    return f"{text[: MAX_SAMPLE_BYTES // 4]}\n…\n{text[-3 * MAX_SAMPLE_BYTES // 4 :]}"

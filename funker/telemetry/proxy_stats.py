@@ -17,10 +17,10 @@ from funker.protocol.messages import clip
 #: The error code of a replica that doesn't accept leases. The gateway then falls back to calls.
 NO_LEASES = "no_visits"
 #: Error messages are truncated to this length.
-MESSAGE = 500
+MAX_MESSAGE_LENGTH = 500
 #: The status of a protocol upgrade, such as to a WebSocket. The duration of such a request is no
 #: measure of load.
-SWITCHING = 101
+SWITCHING_PROTOCOLS = 101
 
 
 class RequestRecord(NamedTuple):
@@ -63,7 +63,8 @@ class ServedRequests:
     def to_json(self) -> bytes:
         counts = [(status, took_ms, number) for (status, took_ms), number in self.counts.items()]
         records = [
-            record._replace(message=clip(record.message, MESSAGE)) for record in self.records
+            record._replace(message=clip(record.message, MAX_MESSAGE_LENGTH))
+            for record in self.records
         ]
         return json.dumps({"counts": counts, "receipts": records}).encode()
 
@@ -76,7 +77,7 @@ class ServedRequests:
             for status, took_ms, number in fields["counts"]:
                 stats.counts[_count(status), _count(took_ms)] = _count(number)
             for id, status, took_ms, code, message, *sizes in fields["receipts"]:
-                texts = (str(text)[:MESSAGE] for text in (id, code, message))
+                texts = (str(text)[:MAX_MESSAGE_LENGTH] for text in (id, code, message))
                 id, code, message = texts
                 numbers = (_count(size) for size in sizes[:3])
                 stats.records.append(

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple, Self
 BUCKET_COUNT = 104
 MINUTE_S = 60
 #: Complete minutes that count as recent, in addition to the current minute.
-RECENT_MIN = 5
+RECENT_MINUTES = 5
 #: The key in `Rollup.others` for time spent waiting for cold starts. It isn't a valid function
 #: name.
-START = "+start"
+COLD_START_KEY = "+start"
 
 
 class Rollup(NamedTuple):

@@ -11,7 +11,7 @@ import threading
 import time
 
 #: Interval between `malloc_trim` calls. Releasing 300 MB takes 50 ms.
-PAUSE_S = 5.0
+TRIM_INTERVAL_S = 5.0
 
 
 def give_back() -> None:
@@ -27,5 +27,5 @@ def _run() -> None:
 
     libc = ctypes.CDLL(None)
     while hasattr(libc, "malloc_trim"):
-        time.sleep(PAUSE_S)
+        time.sleep(TRIM_INTERVAL_S)
         libc.malloc_trim(0)

@@ -34,7 +34,7 @@ VARIABLES: dict[str, tuple[str, ...]] = {
 DEFAULTS: dict[str, object] = {"FUNKER_ROUTER_WAIT": ROUTER_WAIT_S}
 
 #: Global options.
-ANYWHERE = tuple(main._ANYWHERE)
+ANYWHERE = tuple(main._GLOBAL_OPTIONS)
 #: Option groups, in the order of `--help`.
 GROUPS = grouped_help.GROUPS
 #: Options of many commands.

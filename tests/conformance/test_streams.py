@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import BYTES, Cancel, Error, Message, More, Part, Result
 from tests.conformance.peers import Dial, Start
@@ -22,7 +22,7 @@ def taken(caller: Caller, *, until: type[Message] = Result) -> tuple[list[bytes]
         assert message.at == seen
         seen += len(message.body or b"")
         parts += reader.chunks(message.body or b"")
-        caller.send(More(id=message.id, seen=seen, room=seen + WINDOW))
+        caller.send(More(id=message.id, seen=seen, room=seen + WINDOW_BYTES))
     if isinstance(message, Result):
         assert message.end == seen
     return parts, message
@@ -30,7 +30,7 @@ def taken(caller: Caller, *, until: type[Message] = Result) -> tuple[list[bytes]
 
 def test_each_part_comes_as_soon_as_it_is_made(replica: Replica, caller: Caller) -> None:
     go = replica.directory / "go"
-    call = caller.call("parts", count=3, file=str(go), _stream=WINDOW)
+    call = caller.call("parts", count=3, file=str(go), _stream=WINDOW_BYTES)
     first = caller.receive(Part)
     assert ChunkReader().chunks(first.body) == [b"part 0\n"]
     assert first.replica == "act.1"
@@ -62,7 +62,7 @@ def test_a_replica_streams_only_as_far_as_the_caller_has_room(caller: Caller) ->
 def test_values_come_one_by_one(caller: Caller, runtime: Runtime) -> None:
     if not runtime.typed:
         pytest.skip("a program's output is always bytes")
-    caller.call("items", count=3, _stream=WINDOW)
+    caller.call("items", count=3, _stream=WINDOW_BYTES)
     parts, _ = taken(caller)
     assert [json.loads(part) for part in parts] == [{"n": 0}, {"n": 1}, {"n": 2}]
 
@@ -77,7 +77,7 @@ def test_values_are_the_items_of_an_array(caller: Caller, runtime: Runtime) -> N
 
 
 def test_an_error_follows_the_parts_so_far(caller: Caller) -> None:
-    caller.call("parts", count=2, fail=True, _stream=WINDOW)
+    caller.call("parts", count=2, fail=True, _stream=WINDOW_BYTES)
     parts, error = taken(caller, until=Error)
     assert b"".join(parts) == b"part 0\npart 1\n"
     assert isinstance(error, Error)

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from funker.gateway.http.parser import REQUEST_S
+from funker.gateway.http.parser import READ_TIMEOUT_S
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.integration.local.test_https import Https
 
@@ -131,7 +131,9 @@ def test_a_chat_stays_silent_and_goes_on(address, page):
     for each, pattern in zip(pages, [*AT_A_HOST_NAME, BELOW_FUNCTION], strict=True):
         each.goto(address("chat", pattern))
         expect(each).to_have_title("websocket")
-    page.wait_for_timeout(1000 * (2 * REQUEST_S + 5))  # also longer than the default `--timeout`
+    page.wait_for_timeout(
+        1000 * (2 * READ_TIMEOUT_S + 5)
+    )  # also longer than the default `--timeout`
     for number, each in enumerate(pages):
         each.get_by_role("textbox").fill(str(number))
         each.get_by_role("textbox").press("Enter")

@@ -17,7 +17,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from funker.reconciler.autoscaling.autoscaler import start_capacity
-from funker.reconciler.autoscaling.recommender import WINDOW, ScaleHistory, Stats, decide
+from funker.reconciler.autoscaling.recommender import (
+    STABILIZATION_WINDOW_S,
+    ScaleHistory,
+    Stats,
+    decide,
+)
 from funker.spec import ScalePolicy
 
 #: CPU seconds of a start, and cores. Together they limit the starts per second.
@@ -227,7 +232,7 @@ def test_loads_that_go_on_and_off_wait_hardly_more_than_with_a_fixed_pool(seed: 
 def test_at_a_constant_rate_the_number_changes_rarely(seed: int) -> None:
     world = World(ScalePolicy(min=1, max=40), service=0.5)
     world.run(poisson(FLOOR * 0.5, 0, 600, random.Random(seed)), until=600)
-    settled = world.sizes[int(2 * WINDOW / STEP) :]
+    settled = world.sizes[int(2 * STABILIZATION_WINDOW_S / STEP) :]
     changes = sum(a != b for a, b in itertools.pairwise(settled))
     assert changes <= 30
     assert max(settled) - min(settled) <= 10
@@ -252,7 +257,7 @@ def test_every_call_is_served_and_then_the_pool_is_as_before(
     world = World(ScalePolicy(min=low, max=20, idle=30), service=service)
     arrivals = [at for at, number in bursts for _ in range(number)]
     world.run(arrivals, until=60)
-    world.run([], until=world.now + 2 * WINDOW + 30)
+    world.run([], until=world.now + 2 * STABILIZATION_WINDOW_S + 30)
     assert len(world.waits) == len(arrivals)
     assert max(world.sizes) <= 20
     assert world.wanted == low

@@ -32,7 +32,7 @@ from funker.protocol.messages import (
 )
 from funker.router.core.events import Action, Received, Send, Tick, Unreachable
 from funker.router.core.router import Router
-from funker.router.core.scheduling.deadlocks import STILL_S
+from funker.router.core.scheduling.deadlocks import STUCK_AFTER_S
 from tests.effort import tries
 from tests.simulation.simulated import Time
 
@@ -262,7 +262,7 @@ def test_functions_that_call_each_other_go_on_after_a_few_errors(
     world.load(lambda random: both_ways(random, calls=calls), callers=20, seconds=20)
     assert len(world.outcomes) > 100
     assert 1 <= errors(world) <= most
-    assert world.slowest_s < 2 * STILL_S
+    assert world.slowest_s < 2 * STUCK_AFTER_S
     assert world.router.status(world.now)["order"].circle == ("order", "price")
 
 
@@ -286,7 +286,7 @@ def test_a_chain_that_needs_more_slots_than_there_are_ends_soon() -> None:
     world.load(lambda _: ring("order", "price", calls=3), callers=1, seconds=1)
     (outcome,) = world.outcomes
     assert isinstance(outcome, Error)
-    assert world.now < STILL_S + 1
+    assert world.now < STUCK_AFTER_S + 1
 
 
 @given(
@@ -302,7 +302,7 @@ def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
     world = World(seed, dict.fromkeys(FUNCTIONS, depth + spare))
     world.load(lambda random: any_plan(random, depth=depth), callers=callers, seconds=8)
     assert world.ended <= 3 * (depth + spare)
-    assert world.still_s < STILL_S + 1
+    assert world.still_s < STUCK_AFTER_S + 1
     circles = [world.router.status(world.now)[name].circle for name in ("shop", "log")]
     assert circles == [(), ()]
 
@@ -347,9 +347,9 @@ def test_callers_may_name_any_parent() -> None:
 def test_a_function_need_not_wait_for_its_jobs() -> None:
     """So a job that can't start yet keeps no call from going on."""
     world = World(1, {"order": 1})
-    world.call(Plan("order", work_s=3 * STILL_S), lambda _: None, id="1" * 32)
+    world.call(Plan("order", work_s=3 * STUCK_AFTER_S), lambda _: None, id="1" * 32)
     world.call(Plan("order"), lambda _: None, "1" * 32, keep_ms=60_000)
-    world.load(lambda _: Plan("order"), callers=1, seconds=4 * STILL_S)
+    world.load(lambda _: Plan("order"), callers=1, seconds=4 * STUCK_AFTER_S)
     assert (errors(world), world.ended, world.router.status(world.now)["order"].circle) == (
         0,
         0,

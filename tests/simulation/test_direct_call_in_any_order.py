@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from funker.client.transport.direct_call import (
-    GRACE_S,
+    GRACE_PERIOD_S,
     Action,
     CallerCancelled,
     ConnectedTo,
@@ -195,7 +195,7 @@ def test_whatever_it_sees_it_ends_once_in_time_and_never_gives_a_call_to_two(
     for seconds, event in storm:
         witness.wait(seconds)
         witness.see(event)
-    witness.wait(DEADLINE_S + GRACE_S + 0.001)
+    witness.wait(DEADLINE_S + GRACE_PERIOD_S + 0.001)
     assert witness.finished is not None
     assert witness.machine.on(Tick(), witness.now + 100) == []
 

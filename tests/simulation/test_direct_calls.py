@@ -264,7 +264,7 @@ def test_each_call_has_one_outcome_and_runs_at_most_once_whatever_the_network_do
         assert len(caller.outcomes) == 1
         outcome = caller.outcomes[0]
         starts = world.started[caller.call.id]
-        assert caller.ended_at <= 1 + 8.0 + direct_call.GRACE_S + 0.01
+        assert caller.ended_at <= 1 + 8.0 + direct_call.GRACE_PERIOD_S + 0.01
         assert caller.call.idempotent or starts <= 1
         if isinstance(outcome, Result):
             assert outcome.body == caller.call.id.encode()

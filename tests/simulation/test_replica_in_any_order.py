@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from funker.protocol.call_ledger import Identity
-from funker.protocol.heartbeat import HOLD_S
+from funker.protocol.heartbeat import OUTCOME_RETENTION_S
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -40,10 +40,10 @@ from funker_runtime.events import (
     Terminate,
     Tick,
 )
-from funker_runtime.idle_peers import BYE_S, PROBE_S
-from funker_runtime.replica import FAILED_S, Replica, State
+from funker_runtime.idle_peers import BYE_ACK_TIMEOUT_S, IDLE_PEER_TTL_S
+from funker_runtime.replica import LOAD_FAILURE_DELAY_S, Replica, State
 from funker_runtime.settings import Settings
-from funker_runtime.slot import DEATH_S, REFILL_S
+from funker_runtime.slot import REFILL_TIMEOUT_S, WORKER_EXIT_TIMEOUT_S
 
 SESSION = "5e55" * 8
 TIMEOUT_S = 60.0
@@ -142,7 +142,7 @@ class Witness:
         for action in actions:
             self.check(event, action)
         if before is State.IDLE is not self.replica.state:
-            late = [p for p, at in self.told_idle.items() if self.now - at <= PROBE_S]
+            late = [p for p, at in self.told_idle.items() if self.now - at <= IDLE_PEER_TTL_S]
             assert not late, "some were told idle, and not told that it is over"
         return actions
 
@@ -208,7 +208,13 @@ def test_after_sigterm_it_exits_in_time_whatever_it_has_seen_and_if_the_worker_n
             witness.see(Died("was killed by SIGKILL", ""))
         if witness.exited:
             return
-    witness.wait(max(TIMEOUT_S + 2 * DEATH_S + HOLD_S + BYE_S, FAILED_S) + 0.001)
+    witness.wait(
+        max(
+            TIMEOUT_S + 2 * WORKER_EXIT_TIMEOUT_S + OUTCOME_RETENTION_S + BYE_ACK_TIMEOUT_S,
+            LOAD_FAILURE_DELAY_S,
+        )
+        + 0.001
+    )
     assert witness.exited
 
 
@@ -266,7 +272,9 @@ class SlotWitness(Witness):
                 case Send(peer, Bye()):
                     self.told_idle.pop(peer, None)
                 case Exit():
-                    late = [p for p, at in self.told_idle.items() if self.now - at <= PROBE_S]
+                    late = [
+                        p for p, at in self.told_idle.items() if self.now - at <= IDLE_PEER_TTL_S
+                    ]
                     booted = self.replica.state is State.DRAINING
                     assert not (booted and late), "some were told idle, and not that it is over"
                     self.exited = True
@@ -291,5 +299,12 @@ def test_with_slots_each_worker_has_one_call_and_after_sigterm_it_exits_in_time(
         witness.see(event)
         if witness.exited:
             return
-    witness.wait(max(TIMEOUT_S + 2 * DEATH_S + HOLD_S + BYE_S, FAILED_S) + REFILL_S + 0.001)
+    witness.wait(
+        max(
+            TIMEOUT_S + 2 * WORKER_EXIT_TIMEOUT_S + OUTCOME_RETENTION_S + BYE_ACK_TIMEOUT_S,
+            LOAD_FAILURE_DELAY_S,
+        )
+        + REFILL_TIMEOUT_S
+        + 0.001
+    )
     assert witness.exited

@@ -29,8 +29,8 @@ from funker.names.canaries import canary_of
 from funker.protocol.messages import Error, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.takeover import (
-    HEAD_START_S,
-    SILENCE_S,
+    TAKEOVER_STAGGER_S,
+    UNREACHABLE_TIMEOUT_S,
     ControlPort,
     ServingRouter,
     Standby,
@@ -347,7 +347,7 @@ def test_after_any_fault_one_of_two_routers_soon_serves_again(seed: int) -> None
         lost.die()
         while not turns.serving:
             world.run(until=world.now + 0.05)
-        assert world.now < at + SILENCE_S + HEAD_START_S + 1
+        assert world.now < at + UNREACHABLE_TIMEOUT_S + TAKEOVER_STAGGER_S + 1
         world.run(until=world.now + 5)
 
 

@@ -35,7 +35,7 @@ from funker.router.core import events
 from funker.router.core.functions.catalogue import Catalogue, Reports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
-from funker.router.core.state.liveness import LATE_S
+from funker.router.core.state.liveness import MAX_SEND_DELAY_S
 from funker.router.core.state.open_calls import Phase
 from funker.spec import CallPolicy, ScalePolicy
 from funker_runtime import events as served
@@ -448,7 +448,7 @@ class SimulatedRouter:
             given = Dispatch(note.peer, self.world.now, note.completed)
             self._noted[note.id] = ABANDONED if note.peer == ABANDONED.peer else given
         self._notes = []
-        late = self.world.now > self._decided_at + LATE_S
+        late = self.world.now > self._decided_at + MAX_SEND_DELAY_S
         self._pause()
         wait = max(0.0, self._sleeps_until - self.world.now)
         self.world.after(wait, lambda: self._deliver(outbox, late))
@@ -845,7 +845,9 @@ class SimulatedCaller:
                     assert outcome.retry_safe
                     if outcome.code == "router_unavailable":
                         self.given_back.add(id)
-                is_late = self.world.now > self._deadlines[id] + router_session.GRACE_S + 0.01
+                is_late = (
+                    self.world.now > self._deadlines[id] + router_session.GRACE_PERIOD_S + 0.01
+                )
                 if is_late and not self.world.received[id] and id not in self._given:
                     self.late.append(id)
             case router_session.Reconnect():
@@ -927,7 +929,7 @@ def check(world: World) -> None:
             outcomes, starts = caller.outcomes[id], world.started[id]
             rules = world.has_rules(call)
             assert rules.idempotent or starts <= 1, (id, starts)
-            tries = max(1 + rules.retries, retry_policy.LOST_TRIES)
+            tries = max(1 + rules.retries, retry_policy.REPLICA_LOST_MAX_ATTEMPTS)
             assert starts <= tries * world.lives, "tried again and again"
             assert len(outcomes) == (1 if caller.alive else len(outcomes)) <= 1, (id, outcomes)
             for outcome in outcomes:

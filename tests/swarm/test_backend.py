@@ -259,7 +259,7 @@ def test_trials_of_killed_deploys_are_removed(
         leave()
         preflight.remove_abandoned_preflights(connection)
         assert len(left()) == 1  # the trial's deploy may still run
-        monkeypatch.setattr(preflight, "_ABANDONED_S", 0.0)
+        monkeypatch.setattr(preflight, "_ABANDONED_AGE_S", 0.0)
         preflight.remove_abandoned_preflights(connection)
         assert left() == []
         leave()

@@ -17,7 +17,7 @@ from docker import DockerClient
 from docker.models.containers import Container
 from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMode
 
-from funker.reconciler.rollout.auto_rollback import PROVEN_S
+from funker.reconciler.rollout.auto_rollback import STABLE_AFTER_S
 from tests.swarm.conftest import task_of
 
 PROGRAMS = Path(__file__).parent / "programs"
@@ -286,7 +286,7 @@ def test_a_stack_s_version_that_can_t_be_loaded_is_taken_back(
     call = ("call", f"{stack}_add", "x=2", "y=3")
     docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=good))
     served_since = None
-    while served_since is None or time.monotonic() < served_since + 2 * PROVEN_S:
+    while served_since is None or time.monotonic() < served_since + 2 * STABLE_AFTER_S:
         assert funker.ok(*call).stdout == "5\n"
         served_since = served_since or time.monotonic()
     docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=bad))

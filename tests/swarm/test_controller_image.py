@@ -66,7 +66,7 @@ def test_the_published_image_is_pulled_and_without_its_registry_one_is_built(
     assert provided() == published
     assert said == [f"pulling {published}"]
     registry.pause()
-    monkeypatch.setattr(controller_image, "SILENCE_S", 1.0)
+    monkeypatch.setattr(controller_image, "PULL_IDLE_TIMEOUT_S", 1.0)
     assert provided() == published
     assert said == []
     engine.images.remove(published)

@@ -16,7 +16,7 @@ from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.gateway import server as gateway
 from funker.images import unused_images
 from funker.jobs import retention
-from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.router import settings as router_settings
 from funker.spec import FunctionConfig, ScalePolicy, parse_duration
 from funker.spec.parse.values import parse_size
@@ -38,7 +38,7 @@ VARIABLES: list[tuple[ModuleType, str, float]] = [
     (router_settings, "FUNKER_MAX_BODY", ROUTER.body),
     (router_settings, "FUNKER_QUEUE_LIMIT", ROUTER.queue),
     (router_settings, "FUNKER_QUEUE_BYTES", ROUTER.queued_bytes),
-    (gateway, "FUNKER_HTTP_TIMEOUT", DEADLINE_S),
+    (gateway, "FUNKER_HTTP_TIMEOUT", DEFAULT_CALL_DEADLINE_S),
     (retention, "FUNKER_JOBS_KEEP", KEPT.done_s),
     (retention, "FUNKER_JOBS_KEEP_SIZE", KEPT.done_bytes),
     (retention, "FUNKER_JOBS_KEEP_DEAD", KEPT.dead_s),

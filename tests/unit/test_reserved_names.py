@@ -9,14 +9,18 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.control_plane import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.spec import canary, environments, reserved_names
-from funker.telemetry.latency_regression import QUEUE, Counts
+from funker.telemetry.latency_regression import QUEUE_KEY, Counts
 from funker.telemetry.rollups import Rollup
 
 
 def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
     own = {getattr(secrets, name) for name in dir(secrets) if name.endswith("_SECRET")}
-    assert own | {CLIENT_SECRET} == reserved_names.SECRETS
-    assert {canary.LABEL, environments.LABEL, environments.PROJECT_LABEL} == reserved_names.LABELS
+    assert own | {CLIENT_SECRET} == reserved_names.RESERVED_SECRETS
+    assert {
+        canary.LABEL,
+        environments.LABEL,
+        environments.PROJECT_LABEL,
+    } == reserved_names.RESERVED_LABELS
 
 
 def test_time_in_a_function_called_queue_isn_t_time_in_the_queue() -> None:
@@ -24,7 +28,7 @@ def test_time_in_a_function_called_queue_isn_t_time_in_the_queue() -> None:
         "shop", 1, 0, calls=1, errors=0, queue_ms=5, run_ms=100, took={}, others={"queue": 90}
     )
     spent = Counts.of([minute]).spent
-    assert (spent[QUEUE], spent["queue"]) == (5, 90)
+    assert (spent[QUEUE_KEY], spent["queue"]) == (5, 90)
 
 
 def test_a_function_called_controller_has_a_log_of_its_own(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ from funker.util import process_log
 log = logging.getLogger("funker.backends.local.agent")  # this module runs as `__main__`
 
 #: How often to check on the processes that a previous agent left behind.
-STRAYS_S = 0.2
+ORPHAN_POLL_INTERVAL_S = 0.2
 
 
 class Agent:
@@ -133,7 +133,7 @@ class Agent:
         deadlines = [self._supervisor.wakeup(), self._server.wakeup()]
         deadlines += [process.due for process in self._controller]
         if self._leftovers:
-            deadlines.append(time.monotonic() + STRAYS_S)
+            deadlines.append(time.monotonic() + ORPHAN_POLL_INTERVAL_S)
         return min(deadlines)
 
     def _on_signals(self, _: int) -> None:

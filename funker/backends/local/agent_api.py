@@ -44,16 +44,16 @@ from funker.backends.errors import NoController
 from funker.backends.local.state import StateDirectory
 
 #: The largest request contains a function's spec, with all its environment variables.
-_MAX_REQUEST = 4 * 1024 * 1024
+_MAX_REQUEST_BYTES = 4 * 1024 * 1024
 #: Bytes per read.
-_CHUNK = 65536
+_READ_BYTES = 65536
 #: How long to wait for the agent's response, in addition to the duration of a long poll.
 _REQUEST_TIMEOUT_S = 10.0
 #: The maximum duration of a long poll for the next status.
 _LONG_POLL_S = 30.0
 
 #: The counters that `wait` accepts. An unknown name raises `KeyError`, which closes the connection.
-_NUMBERS = {"generation": "generation", "edition": "edition"}
+_COUNTERS = {"generation": "generation", "edition": "edition"}
 
 Request = dict[str, Any]
 Status = dict[str, Any]
@@ -147,17 +147,17 @@ class Server:
             self._drop(connection)  # disconnected, or an invalid request
 
     def _receive(self, connection: _Connection) -> None:
-        data = connection.sock.recv(_CHUNK)
+        data = connection.sock.recv(_READ_BYTES)
         connection.received += data
         line, newline, connection.received = connection.received.partition(b"\n")
-        if not data or len(line) > _MAX_REQUEST:
+        if not data or len(line) > _MAX_REQUEST_BYTES:
             self._drop(connection)
         elif not newline:
             connection.received = line
         else:
             request = json.loads(line)
             if request["do"] == "wait":
-                connection.number = _NUMBERS[request["of"]]
+                connection.number = _COUNTERS[request["of"]]
                 connection.since = int(request["since"])
                 connection.until = time.monotonic() + float(request["seconds"])
             else:

@@ -46,7 +46,7 @@ from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
-_NO_IMAGES = "Images require a swarm. A local function is deployed from its source."
+_NO_IMAGES_HINT = "Images require a swarm. A local function is deployed from its source."
 
 
 class Local(StoreBackend):
@@ -404,5 +404,5 @@ def _require_caddy(options: UpOptions, environ: Mapping[str, str]) -> None:
         )
 
 
-def _refuse(option: str, hint: str = _NO_IMAGES) -> NoReturn:
+def _refuse(option: str, hint: str = _NO_IMAGES_HINT) -> NoReturn:
     raise Unsupported("local", option, hint=hint)

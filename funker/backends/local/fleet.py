@@ -22,7 +22,7 @@ from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_policies, write_policies
 
 #: Delay before the next request to an agent that doesn't respond.
-_RETRY_S = 0.5
+_RETRY_DELAY_S = 0.5
 
 
 class LocalFleet:
@@ -92,7 +92,7 @@ class LocalFleet:
             )
         except NoController:  # the agent is exiting, and this process will follow
             remaining_s = seconds - (time.monotonic() - started)
-            time.sleep(min(max(remaining_s, 0.0), _RETRY_S))
+            time.sleep(min(max(remaining_s, 0.0), _RETRY_DELAY_S))
 
     def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
         errors: dict[str, FunkerError] = {}

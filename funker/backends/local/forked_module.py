@@ -26,10 +26,10 @@ from typing import Any
 
 #: Time from SIGTERM to SIGKILL. A router exits within half a second, or a few seconds on a busy
 #: machine. Killing a router leaves a gap in the call history.
-GRACE_S = 10.0
+GRACE_PERIOD_S = 10.0
 
 #: The signals that the agent handles, with the default handlers to restore in the child.
-_SIGNALS: Mapping[signal.Signals, Any] = {
+_DEFAULT_SIGNAL_HANDLERS: Mapping[signal.Signals, Any] = {
     signal.SIGTERM: signal.SIG_DFL,
     signal.SIGINT: signal.default_int_handler,
     signal.SIGCHLD: signal.SIG_DFL,
@@ -50,7 +50,7 @@ def start(
         target=_run, args=[module, environment, agent_files], name=module, daemon=True
     )
     # Block signals: the child starts with the agent's handlers, which would wake the agent.
-    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+    signal.pthread_sigmask(signal.SIG_BLOCK, _DEFAULT_SIGNAL_HANDLERS)
     try:
         process.start()
     except OSError:  # multiprocessing leaves its pipes open
@@ -59,7 +59,7 @@ def start(
                 os.close(descriptor)
         raise
     finally:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _DEFAULT_SIGNAL_HANDLERS)
     return process
 
 
@@ -84,9 +84,9 @@ def _run(
                 os.close(descriptor)
     os.setsid()
     signal.set_wakeup_fd(-1)
-    for signum, handler in _SIGNALS.items():
+    for signum, handler in _DEFAULT_SIGNAL_HANDLERS.items():
         signal.signal(signum, handler)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _DEFAULT_SIGNAL_HANDLERS)
     logging.getLogger("funker").handlers.clear()
     os.environ.clear()
     os.environ.update(environment)
@@ -112,5 +112,5 @@ def _watch() -> None:
     assert agent is not None
     agent.join()
     os.kill(os.getpid(), signal.SIGTERM)
-    time.sleep(GRACE_S)
+    time.sleep(GRACE_PERIOD_S)
     os.kill(os.getpid(), signal.SIGKILL)

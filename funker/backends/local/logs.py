@@ -17,16 +17,16 @@ from typing import IO, Literal
 
 from funker.backends.log_lines import unwrapped
 from funker.backends.models import LogLine
-from funker.protocol.defaults import LOG_LINE
+from funker.protocol.defaults import MAX_LOG_LINE_BYTES
 from funker.protocol.messages import strip_partial_utf8
 from funker.spec.parse.values import rfc3339
 
 #: The size at which a log file is rotated. A function has at most two files.
-MAX_SIZE = 4 * 1024 * 1024
+MAX_LOG_BYTES = 4 * 1024 * 1024
 #: How often to poll for new lines. There is no portable notification for them.
-POLL_S = 0.1
+POLL_INTERVAL_S = 0.1
 #: Lines of output to include in the error of a failed deploy or preflight.
-ERROR_LINES = 20
+ERROR_TAIL_LINES = 20
 
 Stream = Literal["stdout", "stderr"]
 
@@ -51,8 +51,8 @@ class Lines:
 def _pieces(line: bytes) -> list[bytes]:
     """Split a line into chunks that fit the line length limit, at UTF-8 character boundaries."""
     chunks = []
-    while len(line) > LOG_LINE:
-        chunks.append(strip_partial_utf8(line[:LOG_LINE]))
+    while len(line) > MAX_LOG_LINE_BYTES:
+        chunks.append(strip_partial_utf8(line[:MAX_LOG_LINE_BYTES]))
         line = line[len(chunks[-1]) :]
     return [*chunks, line]
 
@@ -73,7 +73,7 @@ class Journal:
         with contextlib.suppress(OSError):
             file = self._open(function)
             file.write(b"".join(prefix + line + b"\n" for line in lines))
-            if file.tell() > MAX_SIZE:
+            if file.tell() > MAX_LOG_BYTES:
                 self._close(function)
                 path = path_of(self._directory, function)
                 path.replace(_rolled(path))
@@ -156,7 +156,7 @@ def _lines(
                 continue
             if latest_file:
                 latest_file.close()
-            time.sleep(POLL_S)
+            time.sleep(POLL_INTERVAL_S)
     finally:
         if file:
             file.close()

@@ -8,14 +8,14 @@ import shutil
 import signal
 import time
 
-from funker.backends.local.forked_module import GRACE_S
+from funker.backends.local.forked_module import GRACE_PERIOD_S
 from funker.backends.local.paths import CADDY, GATEWAY
 from funker.backends.local.process import ProcessFiles, kill_group
 from funker.backends.local.state import StateDirectory
 
 #: How often to poll. There is no portable notification for the exit of a process that isn't a
 #: child.
-POLL_S = 0.05
+POLL_INTERVAL_S = 0.05
 
 
 class LeftoverProcesses:
@@ -34,7 +34,7 @@ class LeftoverProcesses:
             files = ProcessFiles(state, name)
             grace = float(files.stored_pids().get("grace", 0.0))
             if "." not in name:  # a controller process
-                grace = GRACE_S
+                grace = GRACE_PERIOD_S
             self._left[name] = files, now + grace
         self.check()
 
@@ -68,7 +68,7 @@ class LeftoverProcesses:
     def wait(self, *, but_busy: bool = False) -> None:
         """Wait until all processes have exited. `skip_draining` ignores those that serve calls."""
         while any(not (but_busy and _finishes_calls(name)) for name in self._left):
-            time.sleep(POLL_S)
+            time.sleep(POLL_INTERVAL_S)
             self.check()
 
 

@@ -14,9 +14,9 @@ from collections.abc import Mapping
 GATEWAY = "gateway"
 CADDY = "caddy"
 #: Maximum length of a Unix socket's path on macOS. Linux allows 107 bytes.
-MAX_SOCKET_PATH = 103
+MAX_SOCKET_PATH_BYTES = 103
 #: Length of the longest socket file name, including the slash.
-_LONGEST = len("/replica-0123456789ab")
+_MAX_SOCKET_NAME_BYTES = len("/replica-0123456789ab")
 
 
 def root(environ: Mapping[str, str]) -> str:
@@ -40,7 +40,7 @@ def sockets(root: str) -> str:
     Local replicas use Unix sockets, because any user of the machine could connect to a TCP port.
     """
     preferred = f"{root}/sockets"
-    if len(os.fsencode(preferred)) + _LONGEST <= MAX_SOCKET_PATH:
+    if len(os.fsencode(preferred)) + _MAX_SOCKET_NAME_BYTES <= MAX_SOCKET_PATH_BYTES:
         return preferred
     root_hash = hashlib.sha256(os.fsencode(root)).hexdigest()[:12]
     return f"/tmp/funker-{os.getuid()}-{root_hash}"  # noqa: S108 - the agent checks the owner

@@ -44,7 +44,7 @@ def try_out(
     except NoController as error:
         raise Unverified(spec.name, error.message, hint=error.hint) from error
     except DeployFailed as error:
-        error.output_tail = logs.tail(state.logs, spec.name, logs.ERROR_LINES, since=started)
+        error.output_tail = logs.tail(state.logs, spec.name, logs.ERROR_TAIL_LINES, since=started)
         raise
     finally:
         with contextlib.suppress(NoController):

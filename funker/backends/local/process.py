@@ -24,7 +24,7 @@ from funker.backends.local.logs import Journal, Lines, Stream
 from funker.backends.local.state import StateDirectory
 
 #: Bytes per read, equal to the capacity of a pipe.
-_CHUNK = 65536
+_READ_BYTES = 65536
 
 
 class ReplicaProcess:
@@ -100,7 +100,7 @@ class ReplicaProcess:
         """Return new messages from the replica. Updates `is_disconnected`."""
         messages = []
         try:
-            while data := self.link.recv(_CHUNK):
+            while data := self.link.recv(_READ_BYTES):
                 self._received += data
             self.is_disconnected = True
         except BlockingIOError:
@@ -120,7 +120,7 @@ class ReplicaProcess:
     def log_output(self, fd: int, journal: Journal) -> bool:
         """Move output from a pipe to the log. Return False when the replica has closed the pipe."""
         try:
-            data = os.read(fd, _CHUNK)
+            data = os.read(fd, _READ_BYTES)
         except BlockingIOError:
             return True
         self._log(fd, data, journal)
@@ -162,7 +162,7 @@ class ReplicaProcess:
         self._kill_worker()
         for fd in self.streams:
             with contextlib.suppress(BlockingIOError):
-                while data := os.read(fd, _CHUNK):
+                while data := os.read(fd, _READ_BYTES):
                     self._log(fd, data, journal)
             self._log(fd, b"", journal)
         for stream in (self.popen.stdout, self.popen.stderr):

@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 #: Restart delay after the second consecutive failed start in a slot. Doubles with each failure.
-BACKOFF_S = 0.1
+INITIAL_BACKOFF_S = 0.1
 #: Upper limit of the restart delay.
-BACKOFF_MAX_S = 5.0
+MAX_BACKOFF_S = 5.0
 #: How long a replica must have been ready for a crash not to count as a failed start.
-STEADY_S = 1.0
+MIN_STABLE_UPTIME_S = 1.0
 #: Consecutive failed starts after which a revision is reported as failed.
 MAX_FAILED_STARTS = 3
 
@@ -187,7 +187,9 @@ class Pool:
         self._retry_now.discard(id)
         if replica.state == "stopping" or replica.revision != self.target:
             return
-        if replica.ready_at is not None and (not how or now - replica.ready_at >= STEADY_S):
+        if replica.ready_at is not None and (
+            not how or now - replica.ready_at >= MIN_STABLE_UPTIME_S
+        ):
             return
         self.start_failed(replica.slot, how or "exited before it was ready", now, replica.failure)
 
@@ -196,7 +198,9 @@ class Pool:
         state = self._slots.setdefault(slot, _Slot())
         state.failures += 1
         if state.failures > 1:
-            state.due = now + min(BACKOFF_S * 2 ** min(state.failures - 2, 16), BACKOFF_MAX_S)
+            state.due = now + min(
+                INITIAL_BACKOFF_S * 2 ** min(state.failures - 2, 16), MAX_BACKOFF_S
+            )
         if state.failures >= MAX_FAILED_STARTS and self.failure is None:
             self.failure = failure or Failure(self.target, f"its process {how}")
 

@@ -22,7 +22,7 @@ from funker.protocol.errors import FunkerError
 from funker_runtime.parent_pipe import open_parent_pipe
 
 #: How long to wait before exiting after a failure, which delays the next attempt.
-RETRY_S = 30.0
+RETRY_DELAY_S = 30.0
 
 
 def command(name: str) -> list[str]:
@@ -43,7 +43,7 @@ def main() -> None:
         _print(error)
         if (link := open_parent_pipe(os.environ)) is not None:
             link.send({"state": "failed", "message": str(error), "traceback": ""})
-            select.select([link.fd], [], [], RETRY_S)  # returns early if the agent exits
+            select.select([link.fd], [], [], RETRY_DELAY_S)  # returns early if the agent exits
         sys.exit(1)
 
 

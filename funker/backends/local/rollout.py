@@ -199,7 +199,9 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             raise DeployFailed(
                 f"{name}: {function_status['failure']['message']}",
                 traceback=function_status["failure"]["traceback"],
-                output_tail=logs.tail(state.logs, name, logs.ERROR_LINES, since=record.updated),
+                output_tail=logs.tail(
+                    state.logs, name, logs.ERROR_TAIL_LINES, since=record.updated
+                ),
             )
         # The autoscaler may have scaled down in the meantime.
         desired = min(record.spec.replicas, current.spec.replicas)

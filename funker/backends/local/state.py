@@ -62,7 +62,7 @@ _FIELDS = {
 }
 _SETTINGS = FunctionSpec.model_fields.keys()
 #: An upper bound on the granularity of file modification times (one kernel clock tick).
-_CLOCK_NS = 50_000_000
+_MTIME_GRANULARITY_NS = 50_000_000
 
 
 class StateUnusable(BackendError):
@@ -263,7 +263,7 @@ class StateDirectory:
         parsed = cached[2] if cached is not None and cached[1] == text else _parse(name, text)
         # Don't trust the identity of a fresh file: a write in the same clock tick may not change
         # it.
-        is_settled = time.time_ns() > file_stat.st_mtime_ns + _CLOCK_NS
+        is_settled = time.time_ns() > file_stat.st_mtime_ns + _MTIME_GRANULARITY_NS
         self._cache[name] = identity if is_settled else None, text, parsed
         return parsed
 

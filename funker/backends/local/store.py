@@ -28,7 +28,7 @@ from funker.backends.local.state import StateDirectory
 from funker.spec.content import Kind
 from funker.spec.labels import KEY_LABEL
 
-_PENDING = "pending"
+_PENDING_DIRECTORY = "pending"
 
 
 class FileStore:
@@ -98,7 +98,7 @@ class FileStore:
                 yield Item(kind, file.stem, {KEY_LABEL: file.stem}, file.read_bytes())
 
     def _pending(self, kind: Kind, function: str) -> Iterator[Item]:
-        for file in (self._state.root / _PENDING).glob(function):
+        for file in (self._state.root / _PENDING_DIRECTORY).glob(function):
             with contextlib.suppress(FileNotFoundError):  # just removed
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
@@ -116,7 +116,7 @@ class FileStore:
         if key := labels.get(KEY_LABEL):
             return self._state.keys / f"{key}.json"
         if function := labels.get(PENDING_LABEL):
-            return self._state.root / _PENDING / function
+            return self._state.root / _PENDING_DIRECTORY / function
         return self._state.contents(kind) / name
 
     def _write_versions(self, function: str, versions: Mapping[str, Any]) -> None:

@@ -35,10 +35,10 @@ from funker.spec.replica_env import IMAGE_VARIABLE, environment
 log = logging.getLogger(__name__)
 
 #: How often to check for files that changed without a notification to the agent.
-SCAN_S = 2.0
+SCAN_INTERVAL_S = 2.0
 #: How long a starting replica counts against the limit on concurrent starts. This keeps slow
 #: starts, such as loading a large model, from blocking others.
-_START_S = 3.0
+_START_THROTTLE_S = 3.0
 
 
 @dataclass(slots=True)
@@ -140,7 +140,7 @@ class Supervisor:
         """
         if time.monotonic() < self._next_scan and not now:
             return
-        self._next_scan = time.monotonic() + SCAN_S
+        self._next_scan = time.monotonic() + SCAN_INTERVAL_S
         self._renew_without_dependencies()
         for id, preflight in self._preflights.items():
             if self._shutting_down or not _is_alive(preflight.owner_pid):
@@ -173,7 +173,7 @@ class Supervisor:
         used = {record.snapshot for function in self._all() for record in function.records.values()}
         if used != self._used or time.monotonic() >= self._next_pruning:
             self._used = used
-            self._next_pruning = time.monotonic() + snapshot.KEEP_S
+            self._next_pruning = time.monotonic() + snapshot.UNUSED_SNAPSHOT_TTL_S
             self._cleaner.do(lambda: snapshot.prune(self._state, used))
         self._generation += 1
 
@@ -248,7 +248,9 @@ class Supervisor:
             for replica in pool.replicas.values()
             if replica.state == "starting"
         )
-        deadlines = (self._processes[replica.id].started_at + _START_S for replica in replicas)
+        deadlines = (
+            self._processes[replica.id].started_at + _START_THROTTLE_S for replica in replicas
+        )
         return [deadline for deadline in deadlines if deadline > now]
 
     # Replicas

@@ -44,22 +44,22 @@ from funker.protocol.key_permissions import Key
 
 #: How long replicas may be missing before `observe` fetches their tasks to find the reason. A
 #: one-shot replica is briefly missing after each call.
-_MISSING_S = 2.0
+_MISSING_GRACE_S = 2.0
 #: Interval between task requests for a function whose replicas are still missing.
-_REASON_S = 5.0
+_TASK_POLL_INTERVAL_S = 5.0
 #: How long the list of nodes is cached. Nodes rarely change.
-_NODES_S = 30.0
+_NODE_CACHE_TTL_S = 30.0
 #: Interval between cleanups of abandoned preflights, unused keys and finished pruning jobs.
-_TIDY_S = 60.0
+_CLEANUP_INTERVAL_S = 60.0
 #: Minimum age at which a key without a function is removed. Until then, the function's first deploy
 #: may still be in progress.
-_UNUSED_KEY_S = 600.0
+_UNUSED_KEY_MIN_AGE_S = 600.0
 #: Delay from startup until unused images are pruned for the first time.
-_PRUNE_FIRST_S = 600.0
+_FIRST_PRUNE_DELAY_S = 600.0
 #: Interval between runs of the image pruning job.
-_PRUNE_S = 86_400.0
+_PRUNE_INTERVAL_S = 86_400.0
 #: Service specs kept for each function of a stack: the current one, and one to roll back to.
-_VERSIONS = 2
+_MAX_STORED_VERSIONS = 2
 
 
 class SwarmFleet:
@@ -80,7 +80,7 @@ class SwarmFleet:
         self._next_nodes = 0.0
         self._observations: dict[str, _Observation] = {}
         self._next_tidying = 0.0
-        self._next_pruning = time.monotonic() + _PRUNE_FIRST_S
+        self._next_pruning = time.monotonic() + _FIRST_PRUNE_DELAY_S
 
     def observe(self) -> list[DeployedFunction]:
         """Read all services at once, and the tasks of each function that lacks replicas.
@@ -157,11 +157,11 @@ class SwarmFleet:
         if time.monotonic() >= self._next_tidying:
             jobs_node.label_node_unattended(self._engine)
             remove_abandoned_preflights(self._engine)
-            function_keys.remove_unused(self._engine, self._seen, _UNUSED_KEY_S)
+            function_keys.remove_unused(self._engine, self._seen, _UNUSED_KEY_MIN_AGE_S)
             if pruning_job.clear(self._engine) and time.monotonic() >= self._next_pruning:
                 pruning_job.start(self._engine)
-                self._next_pruning = time.monotonic() + _PRUNE_S
-            self._next_tidying = time.monotonic() + _TIDY_S
+                self._next_pruning = time.monotonic() + _PRUNE_INTERVAL_S
+            self._next_tidying = time.monotonic() + _CLEANUP_INTERVAL_S
 
     def _observed(self, name: str, service: Service) -> DeployedFunction:
         function = deployed_function(service)
@@ -185,11 +185,11 @@ class SwarmFleet:
 
     def _why_missing(self, name: str, service: Service) -> str:
         now = time.monotonic()
-        missing = self._missing.setdefault(name, _Missing(now + _MISSING_S))
+        missing = self._missing.setdefault(name, _Missing(now + _MISSING_GRACE_S))
         if now >= missing.next_poll_at:
             with self._engine.errors():
                 tasks = self._services.tasks(service)
-            missing.next_poll_at = now + _REASON_S
+            missing.next_poll_at = now + _TASK_POLL_INTERVAL_S
             missing.reason = why_missing(service["Spec"], tasks)
             missing.ending = why_ending(tasks)
         return missing.reason
@@ -206,7 +206,7 @@ class SwarmFleet:
         specs = self._versions.setdefault(name, {})
         specs.pop(version, None)
         specs[version] = service["Spec"]
-        while len(specs) > _VERSIONS:
+        while len(specs) > _MAX_STORED_VERSIONS:
             del specs[next(iter(specs))]
         return version
 
@@ -214,7 +214,7 @@ class SwarmFleet:
         if time.monotonic() >= self._next_nodes:
             with self._engine.errors():
                 self._nodes = self._engine.api.nodes()
-            self._next_nodes = time.monotonic() + _NODES_S
+            self._next_nodes = time.monotonic() + _NODE_CACHE_TTL_S
 
     def _read_networks(self, services: Sequence[Service]) -> None:
         used = {network_id for service in services for network_id in networks_of(service["Spec"])}
@@ -251,7 +251,7 @@ class _Missing:
 
 
 #: Delay before a broken event stream is reopened.
-_PAUSE_S = 1.0
+_RECONNECT_DELAY_S = 1.0
 
 
 class Changes:
@@ -284,7 +284,7 @@ class Changes:
             # `observe` reports an unreachable engine.
             with contextlib.suppress(BackendError):
                 self._read()
-            self._closing.wait(_PAUSE_S)
+            self._closing.wait(_RECONNECT_DELAY_S)
 
     def _read(self) -> None:
         with self._engine.errors():

@@ -23,12 +23,12 @@ from funker.backends.swarm.services.store import SwarmStore
 #: Marks a secret of `funker secret`. The value is the name under which users refer to the secret.
 _LABEL = "funker.secret"
 #: Marks a secret that was set with a key for `funker.fleet`, not by an operator.
-_OF_DEPLOYERS = "funker.secret.of-deployers"
+_DEPLOYER_LABEL = "funker.secret.of-deployers"
 #: The value of `funker.secret` in releases that couldn't replace secrets. It stands for the
 #: secret's own name.
-_ITSELF = "true"
+_LEGACY_LABEL_VALUE = "true"
 #: Marks the staged secret of a replacement. Its `funker.secret` label is a name, even if "true".
-_STAGED = "funker.secret.staged"
+_STAGED_LABEL = "funker.secret.staged"
 
 
 def made(engine: Engine) -> dict[str, list[Item]]:
@@ -36,7 +36,7 @@ def made(engine: Engine) -> dict[str, list[Item]]:
     by_name: dict[str, list[Item]] = {}
     for item in SwarmStore(engine).items("secret", _LABEL):
         name = item.labels[_LABEL]
-        if name == _ITSELF and _STAGED not in item.labels:
+        if name == _LEGACY_LABEL_VALUE and _STAGED_LABEL not in item.labels:
             name = item.name
         by_name.setdefault(name, []).append(item)
     return by_name
@@ -48,7 +48,7 @@ def names(engine: Engine, *, of_deployers: bool) -> list[str]:
     return sorted(
         name
         for name, items in entries
-        if not of_deployers or all(_OF_DEPLOYERS in item.labels for item in items)
+        if not of_deployers or all(_DEPLOYER_LABEL in item.labels for item in items)
     )
 
 
@@ -63,11 +63,11 @@ def put(
 ) -> None:
     """Create or replace a secret. See `Backend.set_secret`."""
     old = made(engine).get(name, []) if replace else []
-    labels = {_LABEL: name} | ({_OF_DEPLOYERS: "true"} if of_deployers else {})
+    labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if of_deployers else {})
     with engine.errors():
         if old:
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
-            staged = _create(engine, staged_name, value, labels | {_STAGED: "true"})
+            staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
             try:
                 edits = _edits(engine, old, staged)
                 with restarts.old_value_stays(name):

@@ -21,13 +21,13 @@ from funker.backends.swarm.services.temporary_service import once_per_node, runn
 from funker.progress_log import report_progress
 
 #: The controller's global service. It runs on every node that can pull the controller's image.
-_ANCHOR = "funker_anchor"
+_ANCHOR_SERVICE = "funker_anchor"
 #: Timeout of the pull check. A node that is still pulling by then counts as having access.
 _CHECK_TIMEOUT_S = 20.0
 #: States of tasks whose image hasn't been pulled yet.
-_BEFORE = ("new", "pending", "assigned", "accepted", "preparing")
+_PULLING_STATES = ("new", "pending", "assigned", "accepted", "preparing")
 #: The name of the temporary service of `pull_on_nodes`.
-_PULL = "funker-pull"
+_PULL_SERVICE = "funker-pull"
 #: How long `pull_on_nodes` waits for all nodes to pull the image.
 _PULL_TIMEOUT_S = 600.0
 
@@ -46,7 +46,7 @@ def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label
         node["ID"]: hostname(node) for node in able(template, nodes) if node["ID"] != here
     }
     if unverified:
-        filters = {"name": [f"{_ANCHOR}.", f"{name}."], "desired-state": "running"}
+        filters = {"name": [f"{_ANCHOR_SERVICE}.", f"{name}."], "desired-state": "running"}
         for node in proven(template, engine.api.tasks(filters=filters)):
             unverified.pop(node, None)
     if not unverified:
@@ -56,7 +56,7 @@ def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label
     )
 
     def have_pulled_or_failed(tasks: Sequence[Task]) -> bool:
-        return {task.get("NodeID") for task in tasks if state_of(task) not in _BEFORE} >= {
+        return {task.get("NodeID") for task in tasks if state_of(task) not in _PULLING_STATES} >= {
             *unverified
         }
 
@@ -86,7 +86,7 @@ def pull_on_nodes(
     nodes = engine.api.nodes()
     names = {node["ID"]: hostname(node) for node in nodes}
     spec = once_per_node(
-        _PULL,
+        _PULL_SERVICE,
         labels,
         ContainerSpec={"Image": image, "Command": ["true"]},
         Placement={"Constraints": [f"node.id!={node}" for node in names if node not in node_ids]},
@@ -94,7 +94,7 @@ def pull_on_nodes(
 
     def still_pulling(tasks: Sequence[Task]) -> set[str]:
         available = {node["ID"] for node in engine.api.nodes() if node_state(node) == "ready"}
-        done = {task.get("NodeID") for task in tasks if state_of(task) not in _BEFORE}
+        done = {task.get("NodeID") for task in tasks if state_of(task) not in _PULLING_STATES}
         return {node for node in node_ids if node in available and node not in done}
 
     hostnames = ", ".join(sorted(names[node] for node in names if node in node_ids))

@@ -21,9 +21,9 @@ from funker.images.source.reader import Source
 from funker.progress_log import report_progress
 
 #: Length of Docker's short image IDs. A shorter reference is treated as a name.
-_ID_DIGITS = 12
+_SHORT_ID_LENGTH = 12
 #: The name prefix of locally built images. Images are pushed under other names.
-_BUILT_HERE = "funker/"
+_LOCAL_BUILD_PREFIX = "funker/"
 
 
 def runtime_versions(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
@@ -139,7 +139,7 @@ def pullable(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
     name = next((name for name in names if name.startswith(f"{repository}@")), "")
     if not name.endswith(f"@{image['Id']}"):
         return name
-    if repository.startswith(_BUILT_HERE):
+    if repository.startswith(_LOCAL_BUILD_PREFIX):
         return ""
     try:
         with engine.errors():
@@ -207,7 +207,7 @@ def _find(engine: Engine, reference: str) -> Image | None:
         for name in image.get("RepoTags") or [""]
         if name in names
         or repository_of(name) in names
-        or (len(digits) >= _ID_DIGITS and image["Id"].startswith(f"sha256:{digits}"))
+        or (len(digits) >= _SHORT_ID_LENGTH and image["Id"].startswith(f"sha256:{digits}"))
     ]
     if not matches:
         return None

@@ -25,9 +25,9 @@ from funker.backends.swarm.services.service_reader import (
     stack_of,
 )
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.services.tasks import OVER, state_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
 from funker.backends.swarm.services.temporary_service import (
-    FEW_RESOURCES,
+    ONE_OFF_RESOURCES,
     available_name,
     once_per_node,
 )
@@ -36,7 +36,7 @@ from funker.images.unused_images import hashes
 #: The name of the service and of its config.
 NAME = "funker-prune"
 #: Where the config with the list of images in use is mounted in the container.
-_NEEDED = "/needed"
+_IN_USE_LIST_PATH = "/needed"
 #: Docker's size limit for configs. Swarms with more than 35,000 images exceed it and aren't pruned.
 _MAX_CONFIG_BYTES = 500_000
 _SOCKET = "/var/run/docker.sock"
@@ -63,7 +63,7 @@ def clear(engine: Engine) -> bool:
     with engine.errors():
         for service in _jobs(engine):
             tasks = services.tasks(service)
-            if not tasks or any(state_of(task) not in OVER for task in tasks):
+            if not tasks or any(state_of(task) not in TERMINAL_STATES for task in tasks):
                 return False
         remove(engine)
     return True
@@ -102,14 +102,14 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
     variables = [
         variable for variable in container["Env"] if variable.startswith("FUNKER_IMAGES_KEEP=")
     ]
-    file = {"Name": _NEEDED, "UID": "0", "GID": "0", "Mode": 0o444}
+    file = {"Name": _IN_USE_LIST_PATH, "UID": "0", "GID": "0", "Mode": 0o444}
     return once_per_node(
         NAME,
         reconciler["Spec"]["Labels"],
         ContainerSpec={
             "Image": container["Image"],
             "Command": ["python3", "-m", "funker.images.unused_images"],
-            "Env": [*variables, f"FUNKER_NEEDED={_NEEDED}"],
+            "Env": [*variables, f"FUNKER_NEEDED={_IN_USE_LIST_PATH}"],
             "User": container["User"],
             "Init": True,
             "ReadOnly": True,
@@ -122,5 +122,5 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
                 constraint for constraint in constraints if constraint != "node.role==manager"
             ]
         },
-        Resources=FEW_RESOURCES,
+        Resources=ONE_OFF_RESOURCES,
     )

@@ -21,7 +21,7 @@ import typer
 
 from funker.cli import options, output, router_address
 from funker.cli.call_body import (
-    NOTHING,
+    EMPTY_PAYLOAD,
     Payload,
     from_body,
     from_bytes,
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 #: Seconds without input before the command prints that it is waiting for stdin.
 _STDIN_NOTICE_DELAY_S = 1.0
 #: Seconds to wait for a cancelled call to finish.
-CANCEL_S = 3.0
+CANCEL_TIMEOUT_S = 3.0
 
 
 def call(
@@ -209,7 +209,7 @@ def payload(arguments: list[str], data: str | None, content_type: str | None) ->
         piped_body = from_body(sys.stdin.buffer, content_type=explicit_type)
         if piped_body.body or piped_body.rest:
             return piped_body
-    return from_bytes(b"", content_type=explicit_type) if explicit_type else NOTHING
+    return from_bytes(b"", content_type=explicit_type) if explicit_type else EMPTY_PAYLOAD
 
 
 def _is_piped() -> bool:
@@ -356,7 +356,7 @@ def run(
     finally:
         cancel.set()
         for thread in callers:
-            thread.join(CANCEL_S)
+            thread.join(CANCEL_TIMEOUT_S)
 
 
 def as_lines(summary: Summary) -> list[str]:

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.call_history import DIGITS, open_history
+from funker.cli.call_history import SHORT_ID_LENGTH, open_history
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render, size
 from funker.cli.session import Session
@@ -20,7 +20,7 @@ from funker.cli.views.call_tree import drawn
 from funker.protocol.call_record import CallRecord
 
 #: Maximum length of a function name (Docker's limit for service names).
-NAME = 63
+MAX_NAME_LENGTH = 63
 
 _COLUMNS = columns_of(
     "id",
@@ -44,7 +44,7 @@ _ROLLUP_COLUMNS = {
     "P95": "p95",
 }
 #: Default range of `--by-minute`, in seconds: the longest range with one-minute resolution.
-_RECENT_S = 3 * 3600.0
+_DEFAULT_ROLLUP_RANGE_S = 3 * 3600.0
 
 
 class Order(StrEnum):
@@ -109,7 +109,7 @@ def calls(
         if failed or sort is not Order.TIME or after:
             raise UsageError("--by-minute counts all calls", hint="Leave out the other options.")
         with open_history(ctx.obj, name, router) as history:
-            minutes = history.rollups(since=start or now - _RECENT_S)[:last]
+            minutes = history.rollups(since=start or now - _DEFAULT_ROLLUP_RANGE_S)[:last]
         if output_format is Format.TABLE:
             minutes = [_rollup_row(rollup) for rollup in minutes]
         output.data(render(minutes, output_format, columns=_ROLLUP_COLUMNS, key="at"))
@@ -161,7 +161,7 @@ def _computed(cpu_us: int | None) -> str:
 def _named(function: str) -> str:
     """Truncate a function name and escape control characters. The name is untrusted input."""
     name = function if function.isprintable() else ascii(function)[1:-1]
-    return name if len(name) <= NAME else f"{name[: NAME - 1]}…"
+    return name if len(name) <= MAX_NAME_LENGTH else f"{name[: MAX_NAME_LENGTH - 1]}…"
 
 
 def _rollup_row(rollup: Mapping[str, Any]) -> dict[str, object]:
@@ -176,7 +176,7 @@ def _rollup_row(rollup: Mapping[str, Any]) -> dict[str, object]:
 
 def _row(record: CallRecord, *, now: float) -> dict[str, object]:
     return {
-        "id": record.id[:DIGITS],
+        "id": record.id[:SHORT_ID_LENGTH],
         "function": _named(record.function),
         "outcome": record.outcome,
         "queued": milliseconds(record.queue_ms),

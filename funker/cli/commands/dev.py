@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
 #: Debounce interval: milliseconds without a change after which a batch of changes is complete.
 #: Editors write a file in several steps, and `git switch` changes many files.
-_QUIET_MS = 100
+_DEBOUNCE_MS = 100
 #: Maximum milliseconds for which changes are collected into one batch.
-_BURST_MS = 1_600
+_MAX_BATCH_MS = 1_600
 #: Milliseconds until the initial check, which detects changes made before the watcher started.
 _INITIAL_CHECK_MS = 500
 
@@ -153,8 +153,8 @@ def _versions(
         # Editors replace files instead of modifying them, so watch the parent directory.
         *{entry.path if entry.path.is_dir() else entry.path.resolve().parent for entry in watched},
         watch_filter=None,  # comparing the sources filters out irrelevant changes
-        debounce=_BURST_MS,
-        step=_QUIET_MS,
+        debounce=_MAX_BATCH_MS,
+        step=_DEBOUNCE_MS,
         rust_timeout=_INITIAL_CHECK_MS,
         yield_on_timeout=True,
         recursive=any(entry.path.is_dir() for entry in watched),

@@ -43,10 +43,12 @@ _LIVE_COLUMNS = {
 #: Additional columns for `-o wide`.
 _WIDE_COLUMNS = columns_of("url", "image", "age")
 #: Maximum line length of the table, in characters. Most terminals are wider.
-_WIDTH = 100
-_CUT_OFF = "no router is reachable, so calls can't be served: `funker up` starts or diagnoses it"
+_MAX_TABLE_WIDTH = 100
+_NO_ROUTER_WARNING = (
+    "no router is reachable, so calls can't be served: `funker up` starts or diagnoses it"
+)
 #: Counters from the router's function status that are included in JSON and YAML output.
-_COUNTS = ("free", "busy", "starting", "queued", "calls", "errors")
+_COUNTER_FIELDS = ("free", "busy", "starting", "queued", "calls", "errors")
 #: The other status fields in that output. See docs/internals/protocol.md.
 _STATUS_FIELDS = (
     "inflight",
@@ -114,7 +116,9 @@ def list_functions(
         columns["STATUS"] = columns.pop("STATUS")
     is_truncated = output_format is Format.TABLE and status is not None
     output.data(
-        render(rows, output_format, columns=columns, width=_WIDTH if is_truncated else None)
+        render(
+            rows, output_format, columns=columns, width=_MAX_TABLE_WIDTH if is_truncated else None
+        )
     )
 
 
@@ -252,7 +256,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
     warnings = [*cast("list[str]", item.get("warnings", []))]
     failing = (status.failing or "").splitlines()
     live_warnings = (
-        _CUT_OFF if state.cut_off else "",
+        _NO_ROUTER_WARNING if state.cut_off else "",
         f"the function can't serve calls: {failing[0]}" if failing else "",
         status.problem if status.problem not in warnings else "",
         state.remedy,
@@ -323,7 +327,7 @@ def _warnings(states: Sequence[Live]) -> list[str]:
                 f"directly; `funker inspect {name}` shows details"
             )
     if any(state.cut_off for state in states):
-        lines.append(_CUT_OFF)
+        lines.append(_NO_ROUTER_WARNING)
     waiting = [
         state.function.name
         for state in states
@@ -385,7 +389,7 @@ def _fields(state: Live) -> dict[str, object]:
         "troubles": [condition.to_json() for condition in state.conditions],
         "outdated": state.outdated,
         **function.policies(),
-        **{key: live_fields.get(key) for key in (*_COUNTS, *_STATUS_FIELDS)},
+        **{key: live_fields.get(key) for key in (*_COUNTER_FIELDS, *_STATUS_FIELDS)},
     }
 
 

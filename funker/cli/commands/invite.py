@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from funker.backends.models import DeployedFunction
 
 #: Seconds for which a sign-in link is valid.
-LINK_S = 7 * 86_400
+LINK_TTL_S = 7 * 86_400
 
 
 def invite(
@@ -51,10 +51,10 @@ def invite(
     NAME` revokes the access.
     """
     from funker.deploy.keys import create_key
-    from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
+    from funker.spec.parse.values import MAX_TTL_S, parse_duration, parse_patterns
 
     output_format = options.chosen(format, json, default=Format.TABLE)
-    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_LIFE_S)
+    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S)
     backend = backend_of(ctx)
     existing_keys = backend.keys()
     key = next((existing for existing in existing_keys if existing.name == name), None)
@@ -77,7 +77,7 @@ def invite(
     links = [
         {"name": app.name, "url": f"{url}#{code}"}
         for app, url, code in zip(
-            apps, sign_in_urls, codes(backend, key, len(apps), LINK_S), strict=True
+            apps, sign_in_urls, codes(backend, key, len(apps), LINK_TTL_S), strict=True
         )
     ]
     if output_format is Format.TABLE:

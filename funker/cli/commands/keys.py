@@ -103,9 +103,9 @@ def create(
     """
     output_format = options.chosen(format, json, default=Format.TABLE)
     from funker.deploy.keys import create_key, replace_key
-    from funker.spec.parse.values import MAX_LIFE_S, parse_duration
+    from funker.spec.parse.values import MAX_TTL_S, parse_duration
 
-    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_LIFE_S) if expires else None
+    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S) if expires else None
     backend = backend_of(ctx)
     call = call and _for_this_project(call)
 

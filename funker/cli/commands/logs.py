@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from funker.backends.models import LogLine
 
 #: Tolerated clock skew between a node and the controller, in seconds.
-CLOCKS_S = 60.0
+MAX_CLOCK_SKEW_S = 60.0
 
 
 def logs(
@@ -112,7 +112,7 @@ def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) ->
     since = None
     if record and record.at is not None and record.run_ms is not None:
         duration_ms = (record.queue_ms or 0) + (record.start_ms or 0) + record.run_ms
-        since = record.at - duration_ms / 1000 - CLOCKS_S
+        since = record.at - duration_ms / 1000 - MAX_CLOCK_SKEW_S
     id_prefix = record.id if record else id
     lines = [
         line

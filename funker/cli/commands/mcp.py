@@ -19,7 +19,7 @@ from funker.cli.session import Session
 from funker.protocol.key_permissions import covers
 
 #: The heading printed above each client's configuration.
-_CLIENTS = {
+_CLIENT_HEADINGS = {
     "claude": "Claude Code: run",
     "vscode": "VS Code: run",
     "cursor": "Cursor: open this address",
@@ -58,7 +58,7 @@ def mcp(
     Prints the configuration to paste into an MCP client. It contains the token of a new key, which
     may call only these functions.
     """
-    from funker.spec.parse.values import MAX_LIFE_S, parse_duration, parse_patterns
+    from funker.spec.parse.values import MAX_TTL_S, parse_duration, parse_patterns
     from funker.spec.signature import read
 
     session: Session = ctx.obj
@@ -82,12 +82,13 @@ def mcp(
         output.warn(f"no tools: {', '.join(non_tools)}. They need `--description` or `--parameter`")
     # Some clients resolve `localhost` only to ::1.
     url = f"{dashboard_url(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
-    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_LIFE_S)
+    lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S)
     created = new_key(backend, "model-", call, lifetime_s)
     name = created.key.name
     configs = _lines(url, created.token)
     all_configs = "".join(
-        f"# {_CLIENTS[client_name]}\n{config}\n\n" for client_name, config in configs.items()
+        f"# {_CLIENT_HEADINGS[client_name]}\n{config}\n\n"
+        for client_name, config in configs.items()
     )
     fields = {"name": name, "url": url, "token": created.token, "clients": configs}
     output.data(

@@ -13,7 +13,7 @@ from funker import packaged
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
 
-_HANDLER = '''\
+_HANDLER_TEMPLATE = '''\
 """The function `{name}`. Each call runs in a fresh container and returns one result."""
 
 
@@ -35,9 +35,9 @@ def handle(name: str = "world") -> str:
 
 
 #: Templates that are web apps. They get no example call, since `funker deploy` prints their URL.
-_APPS = ("express", "fastapi")
+_WEB_APP_TEMPLATES = ("express", "fastapi")
 #: Arguments of the example call, by language. The other templates convert Markdown to HTML.
-_CALLS = {"bash": "name=Ada", "java": "name=Ada"}
+_EXAMPLE_ARGUMENTS = {"bash": "name=Ada", "java": "name=Ada"}
 
 
 class Language(StrEnum):
@@ -76,7 +76,7 @@ def new(
 
     directory = Path(path).expanduser()
     name = check_name(directory.resolve().name)
-    files = {"handler.py": _HANDLER.format(name=name).encode()}
+    files = {"handler.py": _HANDLER_TEMPLATE.format(name=name).encode()}
     if language is not None:
         template_dir = packaged.directory("languages") / language
         files = {
@@ -102,9 +102,9 @@ def new(
         raise UsageError(f"can't write {error.filename}: {error.strerror}") from error
     output.data("".join(f"{directory / file}\n" for file in files))
     output.note("Next:")
-    if language in _APPS:
+    if language in _WEB_APP_TEMPLATES:
         output.note(f"  funker deploy --public {shlex.quote(path)}")
         return
-    call = _CALLS.get(language, "-d '# Hello'") if language else "name=Ada"
+    call = _EXAMPLE_ARGUMENTS.get(language, "-d '# Hello'") if language else "name=Ada"
     output.note(f"  funker deploy {shlex.quote(path)}")
     output.note(f"  funker call {name} {call}")

@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from funker.deploy.keys import NewKey
 
 #: Name prefix of the keys generated for browser sessions.
-_PREFIX = "page-"
+_SESSION_KEY_PREFIX = "page-"
 #: Lifetime of a browser session's key, in seconds.
-_LASTS_S = 12 * 3600
+_SESSION_TTL_S = 12 * 3600
 #: Seconds for which a web app's sign-in link is valid.
-_CODE_S = 60
+_SIGN_IN_CODE_TTL_S = 60
 
 
 def open_page(
@@ -78,7 +78,10 @@ def _of_app(name: str, backend: Backend) -> str:
         if host and function.http.get("host") == host
     ]
     (code,) = invite.codes(
-        backend, new_key(backend, _PREFIX, [app.name, *same_host], _LASTS_S).key, 1, _CODE_S
+        backend,
+        new_key(backend, _SESSION_KEY_PREFIX, [app.name, *same_host], _SESSION_TTL_S).key,
+        1,
+        _SIGN_IN_CODE_TTL_S,
     )
     return f"{sign_in_url}#now={code}"
 
@@ -145,7 +148,7 @@ def new_key(backend: Backend, prefix: str, call: Sequence[str], lifetime_s: floa
 
 def _code(backend: Backend) -> str:
     """Create a dashboard key, and return the code that the browser exchanges for its token."""
-    created = new_key(backend, _PREFIX, ("*", JOBS, FLEET), _LASTS_S)
+    created = new_key(backend, _SESSION_KEY_PREFIX, ("*", JOBS, FLEET), _SESSION_TTL_S)
     request = dashboard_api.invite(created.token)
     with backend.controller() as controller:
         return request.result(controller.run(request.call()))["code"]

@@ -15,7 +15,7 @@ from funker.cli.projects import project_of
 from funker.cli.session import Session, backend_of
 from funker.protocol.errors import FunkerError
 
-_HEAD = """\
+_FILE_HEADER = """\
 # The functions that `funker deploy` deploys. `funker config` shows them with all defaults.
 # `funker config --schema` lists all settings.
 """
@@ -107,7 +107,7 @@ def init(
         hint = "`funker new hello` creates one."
         raise UsageError(f"there are no functions in {directory.absolute()}", hint=hint)
     try:
-        file.write_text(_HEAD + as_yaml(content), "utf-8")
+        file.write_text(_FILE_HEADER + as_yaml(content), "utf-8")
     except OSError as error:
         raise UsageError(f"can't write {file}: {error.strerror}") from None
     output.data(f"{file}\n")

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from funker.spec import FunctionConfig
 
 #: Default timeout of a replay. It is long because the user is watching and can press Ctrl-C.
-_TIMEOUT = "1h"
+_DEFAULT_TIMEOUT = "1h"
 
 
 def replay(
@@ -32,7 +32,7 @@ def replay(
         ),
     ],
     env: options.Environment = None,
-    timeout: options.Timeout = _TIMEOUT,
+    timeout: options.Timeout = _DEFAULT_TIMEOUT,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
@@ -46,7 +46,7 @@ def replay(
     output_format = options.chosen(format, json, default=Format.TABLE)
     job = send_request(ctx, None, jobs_admin_api.replay(id))
     backend = ctx.obj.backend()
-    config = config_of(backend, job, env or [], timeout or _TIMEOUT)
+    config = config_of(backend, job, env or [], timeout or _DEFAULT_TIMEOUT)
     with foreground.opened(ctx.obj, [config], [None], join=True) as (function,):
         _deploy(function, job)
         call = request(

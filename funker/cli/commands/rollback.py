@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 _COLUMNS = columns_of("version", "age", "by", "commit", "image", "note")
 #: Maximum line length of the table, in characters.
-_WIDTH = 120
+_MAX_TABLE_WIDTH = 120
 
 
 def versions(
@@ -45,7 +45,7 @@ def versions(
             _row(version, now=now, is_rolled_back=version.number in rolled_back)
             for version in history
         ]
-        output.data(render(rows, output_format, columns=_COLUMNS, width=_WIDTH))
+        output.data(render(rows, output_format, columns=_COLUMNS, width=_MAX_TABLE_WIDTH))
         return
     items = [
         {**version.to_json(), "given_up": version.number in rolled_back} for version in history

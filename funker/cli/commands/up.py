@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 #: A validation regex and an example, by variable. The first two values end up in a Caddyfile, where
 #: spaces and braces are syntax. NAME.localhost is reserved for functions.
-_VALID = {
+_VALUE_PATTERNS = {
     "FUNKER_EMAIL": (r"[^\s@{}]+@[^\s@{}]+\.[^\s@{}]+", "ada@example.com"),
     "FUNKER_ACME": (r"https?://[^\s{}]+", "https://ca.example.com/acme/directory"),
     "FUNKER_PAGE_HOST": (r"(?ai)(?!.*\.localhost$)[\w.-]+", "funker.example.com"),
@@ -127,7 +127,7 @@ def _check(variables: Mapping[str, str]) -> None:
             raise UsageError(
                 "--with-registry and --registry exclude each other", hint="Choose one registry."
             )
-    for variable, (pattern, example) in _VALID.items():
+    for variable, (pattern, example) in _VALUE_PATTERNS.items():
         value = variables.get(variable) or os.environ.get(variable)
         if value and not re.fullmatch(pattern, value):
             flag = CONTROLLER_SETTINGS[variable].flag

@@ -9,7 +9,7 @@ from funker.cli.output import milliseconds
 from funker.protocol.call_record import CallRecord
 
 #: Width of the waterfall chart, in characters.
-_WIDTH = 30
+_BAR_WIDTH = 30
 
 
 def connected(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
@@ -75,8 +75,8 @@ def _rows(
 
 def _bar(offset_s: float, record: CallRecord, total_s: float) -> str:
     """Draw a call's timeline bar: dots for the time in the queue, a line for the rest."""
-    scale = _WIDTH / total_s
-    start = min(round(offset_s * scale), _WIDTH - 1)
-    length = max(1, min(round(record.took_ms / 1000 * scale), _WIDTH - start))
+    scale = _BAR_WIDTH / total_s
+    start = min(round(offset_s * scale), _BAR_WIDTH - 1)
+    length = max(1, min(round(record.took_ms / 1000 * scale), _BAR_WIDTH - start))
     waiting = min(round((record.queue_ms or 0) / 1000 * scale), length - 1)
-    return (" " * start + "·" * waiting + "━" * (length - waiting)).ljust(_WIDTH)
+    return (" " * start + "·" * waiting + "━" * (length - waiting)).ljust(_BAR_WIDTH)

@@ -9,7 +9,7 @@ from funker.cli.views.function_status import Live
 from funker.spec.environments import EnvironmentLabel, read
 
 #: `funker ls` warns about environments that expire within this many seconds.
-SOON_S = 2 * 86_400
+EXPIRY_WARNING_S = 2 * 86_400
 
 
 def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
@@ -45,7 +45,7 @@ def warnings(states: Sequence[Live], now: float) -> list[str]:
         f"{environment.qualified_name} expires in {age(environment.expires - now)} "
         "unless it is redeployed"
         for environment, _ in _environments(states)
-        if now < environment.expires < now + SOON_S
+        if now < environment.expires < now + EXPIRY_WARNING_S
     ]
 
 

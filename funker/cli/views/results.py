@@ -39,10 +39,10 @@ def print_stream(
     from funker.client.call_encoding import result_of
     from funker.client.transport.stream import ChunkDecoder
     from funker.client.transport.stream_reader import StreamReader
-    from funker.protocol.flow_control import WINDOW
+    from funker.protocol.flow_control import WINDOW_BYTES
     from funker.protocol.framing import ChunkReader
 
-    response = transport.begin(call.replace(stream=WINDOW), body=body)
+    response = transport.begin(call.replace(stream=WINDOW_BYTES), body=body)
     if not isinstance(response, StreamReader):
         result = result_of(response)
         if result.items:

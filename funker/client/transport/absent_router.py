@@ -6,13 +6,13 @@ import os
 import time
 
 from funker.client.transport.direct_call import after
-from funker.protocol.key_permissions import OF_JOBS
+from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS
 from funker.protocol.messages import Call, Error, Result
 
 #: File name of the local controller's agent socket, which is next to the router's socket.
 _AGENT_SOCKET = "agent"
 #: A clock that counts from boot. Linux's monotonic clock stops while the machine is suspended.
-_SINCE_BOOT = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def found_no_router(outcome: Result | Error) -> bool:
@@ -40,7 +40,7 @@ def call_to_wait(
             return None  # the controller was stopped, so no router will come
     # `funker.fleet` calls don't wait: with deadlines of many minutes, a wrong address would go
     # unreported for too long.
-    return after(call, spent_s) if call.upload or call.function in OF_JOBS else None
+    return after(call, spent_s) if call.upload or call.function in JOB_SERVICE_FUNCTIONS else None
 
 
 def _is_local_controller_expected(router_socket: str) -> bool:
@@ -53,4 +53,4 @@ def _is_local_controller_expected(router_socket: str) -> bool:
         created_at = os.stat(f"{directory}/{_AGENT_SOCKET}").st_mtime  # noqa: PTH116 - as above
     except OSError:
         return False
-    return created_at > time.time() - time.clock_gettime(_SINCE_BOOT)
+    return created_at > time.time() - time.clock_gettime(_BOOT_CLOCK)

@@ -19,7 +19,7 @@ from funker.client.transport.router_session import (
     QuerySubmitted,
     Submitted,
 )
-from funker.client.transport.stream_reader import SIGNAL_S, Outcome, StreamReader
+from funker.client.transport.stream_reader import INTERRUPT_POLL_INTERVAL_S, Outcome, StreamReader
 from funker.client.transport.upload import BodyPump
 from funker.protocol.errors import ProtocolError, RouterUnavailable
 from funker.protocol.messages import (
@@ -33,11 +33,11 @@ from funker.protocol.messages import (
 )
 
 #: Default duration of a long poll for changes at the router.
-NEWS_S = 5.0
+LONG_POLL_S = 5.0
 #: Interval at which a waiting thread checks its `cancel` event.
-CANCEL_S = 0.05
+CANCEL_POLL_INTERVAL_S = 0.05
 #: How long to wait for a call's outcome after cancelling it.
-CANCELLED_S = 5.0
+CANCEL_TIMEOUT_S = 5.0
 
 
 class Transport(Protocol):
@@ -79,7 +79,7 @@ class RouterQueries:
         return json_value(self.send_query(query))
 
     def news(
-        self, what: str, *, function: str = "", limit: int = 0, wait_s: float = NEWS_S
+        self, what: str, *, function: str = "", limit: int = 0, wait_s: float = LONG_POLL_S
     ) -> Iterator[Any]:
         """Long-poll the router forever, yielding the current value and then each change.
 
@@ -172,12 +172,14 @@ class BlockingTransport(RouterQueries, Transport):
         timeout_code = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
         try:
             self._post(event)
-            while not waiter.done.acquire(timeout=SIGNAL_S if cancel is None else CANCEL_S):
+            while not waiter.done.acquire(
+                timeout=INTERRUPT_POLL_INTERVAL_S if cancel is None else CANCEL_POLL_INTERVAL_S
+            ):
                 if cancel is not None and cancel.is_set():
                     cancel = None
                     assert isinstance(key, str)
                     self._post(CancelRequested(key))
-                    deadline = time.monotonic() + CANCELLED_S
+                    deadline = time.monotonic() + CANCEL_TIMEOUT_S
                     timeout_code = "cancelled"
                 if time.monotonic() >= deadline:
                     return Error(code=timeout_code, message="timed out waiting for a response")

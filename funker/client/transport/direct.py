@@ -33,17 +33,17 @@ from funker.protocol.messages import (
 )
 
 #: TCP connect timeout. Connecting to a dead container's address hangs instead of failing.
-CONNECT_MS = 300
+CONNECT_TIMEOUT_MS = 300
 #: How long to keep flushing the last message (an ACK) after the call.
 LINGER_MS = 1000
 #: ZeroMQ's reconnect interval, set so high that it never reconnects during a call: another replica
 #: may have the address by then. -1 would also disable reconnects, but like the IMMEDIATE option it
 #: drops messages that the caller hasn't read yet when the replica exits.
-RECONNECT_MS = 7 * 86_400_000
+RECONNECT_INTERVAL_MS = 7 * 86_400_000
 #: Interval at which a call checks its `cancel` event.
-CANCEL_POLL_S = 0.1
+CANCEL_POLL_INTERVAL_S = 0.1
 #: How long the full name that a short name resolved to is cached.
-MEANT_S = 60.0
+NAME_CACHE_TTL_S = 60.0
 #: A function's overall state is the first of these that any of its replicas is in.
 STATE_PRIORITY = ("failed", "idle", "busy", "boot")
 
@@ -85,7 +85,7 @@ class Direct:
                 self._act(machine.on(direct_call.CallerCancelled(), time.monotonic()), links)
                 raise
         if stack_names and machine.function:
-            self._meant[name] = machine.function, time.monotonic() + MEANT_S
+            self._meant[name] = machine.function, time.monotonic() + NAME_CACHE_TTL_S
         elif not machine.function:
             self._meant.pop(name, None)  # the function may be gone
         return outcome
@@ -116,7 +116,7 @@ class Direct:
                 if (outcome := self._act(actions, links)) is not None:
                     return outcome
             wait_s = machine.wakeup() - time.monotonic()
-            events = links.poll(wait_s if cancel is None else min(wait_s, CANCEL_POLL_S))
+            events = links.poll(wait_s if cancel is None else min(wait_s, CANCEL_POLL_INTERVAL_S))
             events = events or [direct_call.Tick()]
 
     def _act(self, actions: list[direct_call.Action], links: _Links) -> Result | Error | None:
@@ -218,8 +218,8 @@ class _Links:
     def connect(self, address: str) -> None:
         self.disconnect(address)
         dealer = self._direct.context.socket(zmq.DEALER)
-        dealer.setsockopt(zmq.RECONNECT_IVL, RECONNECT_MS)
-        dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_MS)
+        dealer.setsockopt(zmq.RECONNECT_IVL, RECONNECT_INTERVAL_MS)
+        dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_TIMEOUT_MS)
         guard(dealer, self._direct.max_body)
         # A refused connection ends with CLOSED, an open one with DISCONNECTED.
         monitor = dealer.get_monitor_socket(

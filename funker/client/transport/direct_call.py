@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum
 
-from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.heartbeat import NEVER
 from funker.protocol.messages import (
     Accept,
@@ -42,38 +42,38 @@ from funker.util.frozen_record import Record
 
 #: How long a name may have no address before the function counts as not found. Longer than it takes
 #: to replace a function's only replica.
-NAME_S = 10.0
+NAME_TIMEOUT_S = 10.0
 #: How long to wait for the caller's own stack before a short name may match another stack.
 OWN_STACK_WAIT_S = 3.0
 #: Maximum number of candidate stacks derived from a service name.
-STACKS = 3
+MAX_STACKS = 3
 #: Initial interval between DNS lookups. It grows with exponential backoff.
 INITIAL_LOOKUP_INTERVAL_S = 0.03
 #: Maximum interval between DNS lookups.
 MAX_LOOKUP_INTERVAL_S = 0.25
 #: Delay before retrying an address that refused the connection. The replica may still be starting.
-RETRY_S = 0.03
+RETRY_DELAY_S = 0.03
 #: Delay before retrying an address that belongs to another function, or whose replica failed.
-STRANGER_S = 1.0
+BAD_ADDRESS_RETRY_DELAY_S = 1.0
 #: Timeout for connecting, and for the PONG to a probe.
-CONNECT_S = 1.0
+PROBE_TIMEOUT_S = 1.0
 #: Interval between probes of a replica that is starting.
-BOOT_PROBE_S = 0.03
+BOOT_PROBE_INTERVAL_S = 0.03
 #: Interval between probes of a replica that is busy or has failed.
-BUSY_PROBE_S = 0.25
+BUSY_PROBE_INTERVAL_S = 0.25
 #: How long to try to reconnect to the replica that has the call.
 RECONNECT_TIMEOUT_S = 1.5
 #: A replica that sends no message for this long counts as lost.
-SILENCE_S = 8.0
+HEARTBEAT_TIMEOUT_S = 8.0
 #: Grace period for the router or replica to end a call after its deadline or cancellation.
-GRACE_S = 0.5
+GRACE_PERIOD_S = 0.5
 
 # Events
 
 
 def time_budget_s(call: Call) -> float:
     """Return the seconds from sending a call until its deadline."""
-    return DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
+    return DEFAULT_CALL_DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
 
 
 def after(call: Call, spent_s: float) -> Call | None:
@@ -85,7 +85,7 @@ def after(call: Call, spent_s: float) -> Call | None:
 def stacks_of(service: str) -> tuple[str, ...]:
     """Return the possible stacks of a service, likeliest first: `a_b_` and `a_` for `a_b_c`."""
     stacks = [service[: index + 1] for index, char in enumerate(service) if char == "_" and index]
-    return tuple(stacks[: -STACKS - 1 : -1])
+    return tuple(stacks[: -MAX_STACKS - 1 : -1])
 
 
 def names_in_stack(name: str, service: str) -> tuple[str, ...]:
@@ -250,15 +250,15 @@ class DirectCall:
     def wakeup(self) -> float:
         """Return the latest time at which to call `on(Tick(), …)`."""
         if self.state is DirectCallState.SEEKING:
-            name_deadline = NEVER if self._has_resolved else self._started_at + NAME_S
+            name_deadline = NEVER if self._has_resolved else self._started_at + NAME_TIMEOUT_S
             probes = (peer.since + _PEER_TIMEOUTS_S[peer.state] for peer in self._peers.values())
             due = min(
                 self._deadline, self._lookup_at, name_deadline, self._own_stack_until, *probes
             )
         elif self.state is DirectCallState.RECONNECTING:
-            due = min(self._deadline + GRACE_S, self._reconnect_deadline, self._reconnect_at)
+            due = min(self._deadline + GRACE_PERIOD_S, self._reconnect_deadline, self._reconnect_at)
         else:
-            due = min(self._deadline + GRACE_S, self._last_seen_at + SILENCE_S)
+            due = min(self._deadline + GRACE_PERIOD_S, self._last_seen_at + HEARTBEAT_TIMEOUT_S)
         return min(due, self._cancel_by)
 
     # Finding a replica
@@ -301,7 +301,7 @@ class DirectCall:
             self._fail("function_not_found", message, safe=True)
             return
         if self._call.function not in pong.names:
-            self._drop(address, now + STRANGER_S)
+            self._drop(address, now + BAD_ADDRESS_RETRY_DELAY_S)
         elif pong.state in _PEER_TIMEOUTS_S:
             peer.record_state(pong.state, now)
             peer.pong = pong
@@ -416,7 +416,7 @@ class DirectCall:
             case Error(id=id, code="init_failed" | "function_not_found") if (
                 is_from_holder and id == self._call.id and not self._accepted
             ):  # the replica compares sessions first, so the call didn't start
-                self._drop(address, now + STRANGER_S)
+                self._drop(address, now + BAD_ADDRESS_RETRY_DELAY_S)
                 self._seek(now)
             case Result(id=id) | Error(id=id) if is_from_holder and id in (self._call.id, None):
                 self._actions.append(SendTo(address, Ack(id=self._call.id)))
@@ -432,11 +432,11 @@ class DirectCall:
                 self._reconnect_deadline = now + RECONNECT_TIMEOUT_S
                 self._reconnect_at = now
             else:  # still no reply: back off, and keep the original reconnect deadline
-                self._reconnect_at = now + RETRY_S
+                self._reconnect_at = now + RETRY_DELAY_S
         elif address == self._address and self.state is DirectCallState.RECONNECTING:
-            self._reconnect_at = now + RETRY_S
+            self._reconnect_at = now + RETRY_DELAY_S
         elif self._peers.pop(address, None) is not None:
-            self._avoid[address] = now + RETRY_S
+            self._avoid[address] = now + RETRY_DELAY_S
             self._silent.discard(address)
             if self.state is DirectCallState.SEEKING:
                 self._choose(now)
@@ -464,7 +464,7 @@ class DirectCall:
     # Failures, timeouts and completion
 
     def _lost(self, reason: str, now: float) -> None:
-        self._drop(self._address, now + STRANGER_S)
+        self._drop(self._address, now + BAD_ADDRESS_RETRY_DELAY_S)
         if self._call.idempotent:
             self._call = self._call.replace(attempt=self._call.attempt + 1)
             self._seek(now)
@@ -473,7 +473,7 @@ class DirectCall:
 
     def _on_cancel(self, now: float) -> None:
         if self.state in (DirectCallState.SENT, DirectCallState.RUNNING):
-            self._cancel_by = now + GRACE_S
+            self._cancel_by = now + GRACE_PERIOD_S
             self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
         else:
             safe = self.state is DirectCallState.SEEKING
@@ -486,7 +486,7 @@ class DirectCall:
             self._fail("cancelled", "cancelled by the caller")
         elif self.state is DirectCallState.SEEKING:
             self._seek_on(now)
-        elif now >= self._deadline + GRACE_S:
+        elif now >= self._deadline + GRACE_PERIOD_S:
             if self.state is not DirectCallState.RECONNECTING:
                 self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
             self._fail("deadline_exceeded", "the deadline passed while the call was running")
@@ -496,12 +496,12 @@ class DirectCall:
             elif now >= self._reconnect_at:
                 self._reconnect_at = NEVER
                 self._actions += [DisconnectFrom(self._address), ConnectTo(self._address)]
-        elif now >= self._last_seen_at + SILENCE_S:
-            self._lost(f"no heartbeat for {SILENCE_S:g} s", now)
+        elif now >= self._last_seen_at + HEARTBEAT_TIMEOUT_S:
+            self._lost(f"no heartbeat for {HEARTBEAT_TIMEOUT_S:g} s", now)
 
     def _seek_on(self, now: float) -> None:
         name = self._call.function
-        if not self._has_resolved and now >= min(self._started_at + NAME_S, self._deadline):
+        if not self._has_resolved and now >= min(self._started_at + NAME_TIMEOUT_S, self._deadline):
             self._fail(
                 "function_not_found",
                 f"no function {name!r} on this network",
@@ -533,7 +533,7 @@ class DirectCall:
                 continue
             if peer.state in ("connecting", "asked"):
                 self._silent.add(address)
-                self._drop(address, now + RETRY_S)
+                self._drop(address, now + RETRY_DELAY_S)
                 self._choose(now)
                 if self.state is not DirectCallState.SEEKING:
                     return
@@ -561,10 +561,10 @@ class DirectCall:
 
 #: Seconds after which a replica in each state is probed again, or dropped if it hasn't replied.
 _PEER_TIMEOUTS_S = {
-    "connecting": CONNECT_S,
-    "asked": CONNECT_S,
-    "idle": CONNECT_S,
-    "boot": BOOT_PROBE_S,
-    "busy": BUSY_PROBE_S,
-    "failed": BUSY_PROBE_S,
+    "connecting": PROBE_TIMEOUT_S,
+    "asked": PROBE_TIMEOUT_S,
+    "idle": PROBE_TIMEOUT_S,
+    "boot": BOOT_PROBE_INTERVAL_S,
+    "busy": BUSY_PROBE_INTERVAL_S,
+    "failed": BUSY_PROBE_INTERVAL_S,
 }

@@ -23,7 +23,7 @@ from funker.client.caller_settings import max_body, router_address, router_wait,
 from funker.client.transport import pool
 from funker.client.transport.absent_router import call_to_wait
 from funker.client.transport.async_stream_reader import AsyncStreamReader
-from funker.client.transport.base import NEWS_S, json_value
+from funker.client.transport.base import LONG_POLL_S, json_value
 from funker.client.transport.direct_call import Tick
 from funker.client.transport.fallback import call_for_replicas, call_for_router, explained
 from funker.client.transport.pending import PendingCalls
@@ -48,7 +48,7 @@ from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, 
 from funker.protocol.status import HealthReport, RouterStatus
 
 #: Minimum interval between two statuses from `statuses`.
-STATUS_S = 1.0
+MIN_STATUS_INTERVAL_S = 1.0
 
 #: The body of an upload. Synchronous iterables are read in a thread.
 Chunks = Iterable[bytes] | AsyncIterable[bytes]
@@ -213,7 +213,7 @@ class LoopTransport:
 
     async def news(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
         """Long-poll the router: yield the current value and each change, like `RouterQueries`."""
-        wait_ms = round(NEWS_S * 1000)
+        wait_ms = round(LONG_POLL_S * 1000)
         query = Query(number=0, what=what, function=function, limit=limit, wait_ms=wait_ms)
         while True:
             reply = await self._send_query(query)
@@ -229,8 +229,8 @@ class LoopTransport:
             with contextlib.suppress(CallError):  # retry with the next router
                 async for status in self.news("status"):
                     yield RouterStatus.from_json(status)
-                    await asyncio.sleep(STATUS_S)
-            await asyncio.sleep(STATUS_S)
+                    await asyncio.sleep(MIN_STATUS_INTERVAL_S)
+            await asyncio.sleep(MIN_STATUS_INTERVAL_S)
 
     @property
     def is_attached(self) -> bool:

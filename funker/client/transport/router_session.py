@@ -23,12 +23,12 @@ import math
 from collections import OrderedDict
 from typing import NamedTuple
 
-from funker.client.transport.direct_call import GRACE_S, Tick, time_budget_s
-from funker.protocol.defaults import LONGEST_STREAM_S
+from funker.client.transport.direct_call import GRACE_PERIOD_S, Tick, time_budget_s
+from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.flow_control import Inflow, Outflow
 from funker.protocol.heartbeat import (
-    PING_S,
-    SILENCE_S,
+    PING_INTERVAL_S,
+    SILENCE_TIMEOUT_S,
     Connected,
     ConnectionChange,
     Disconnected,
@@ -58,44 +58,44 @@ from funker.protocol.messages import (
 
 #: How long PINGs continue after the last call, so that the router can dispatch the next call
 #: without waiting for a fresh echo.
-KEEP_S = 5.0
+IDLE_KEEPALIVE_S = 5.0
 #: Interval between PINGs during that time.
-KEEP_PING_S = 0.4
+IDLE_PING_INTERVAL_S = 0.4
 #: Minimum time between a router's last PONG and resending its calls to another router.
-ELSEWHERE_S = 2.0
+FAILOVER_DELAY_S = 2.0
 #: Age at which an echoed stamp is too old for the router to dispatch this session's calls.
-STALE_S = 1.0
+MAX_ECHO_AGE_S = 1.0
 #: Interval between batched ACKs while calls are open. The first ACK is sent immediately, because a
 #: replica with one container per call waits for it. So is the last, because the process may exit.
-TOGETHER_S = 0.005
+ACK_BATCH_INTERVAL_S = 0.005
 #: Maximum number of calls that one ACK acknowledges.
-TOGETHER = 32
+MAX_ACK_BATCH_SIZE = 32
 #: How long a sent ACK is remembered for resending, because it can be lost if the router fails.
-ACKED_S = 5.0
+ACK_HISTORY_TTL_S = 5.0
 #: Maximum number of sent ACKs that are remembered.
-ACKED = 1024
+MAX_ACK_HISTORY = 1024
 #: How many previous routers are remembered, in case the session reconnects to one of them.
 MAX_KNOWN_EPOCHS = 16
 #: Extra time to read queued messages when a timer fires late because this process was busy.
-READING_S = 0.01
+LATE_TIMER_GRACE_S = 0.01
 #: How long unsent calls wait for a router. A call with a short deadline waits for half of it, to
 #: leave time for a direct call.
 ROUTER_WAIT_S = 3.0
 #: How long unsent calls wait for a router in callers that have no fallback. Covers a failover.
 TAKEOVER_WAIT_S = 8.0
 #: Minimum wait for a router, even after a long outage, because one may be about to start.
-RETURN_S = 1.0
+MIN_ROUTER_WAIT_S = 1.0
 #: Timeout for the reply to a QUERY, in addition to the duration of its long poll.
-QUERY_S = 5.0
+QUERY_TIMEOUT_S = 5.0
 #: A stream fails if there is no router for this long.
-BROKEN_S = 60.0
+STREAM_RECONNECT_TIMEOUT_S = 60.0
 #: This many consecutive aborted handshakes are reported as a key mismatch. A dying router also
 #: aborts a few.
-HANG_UPS = 3
+MAX_ABORTED_HANDSHAKES = 3
 #: Maximum gap between two aborted handshakes that count as consecutive.
-HANG_UP_S = 2.5
+ABORTED_HANDSHAKE_WINDOW_S = 2.5
 
-HINT = "is the control plane up? `funker up`; `docker service ls`"
+NO_ROUTER_HINT = "is the control plane up? `funker up`; `docker service ls`"
 KEY_HINT = "`funker up` creates the keys; give this process the current funker-client-key"
 
 
@@ -380,7 +380,9 @@ class RouterSession:
                 self._detach(now)
                 self._on_refused(reason)
             case HungUp():
-                self._hang_ups = 1 + (self._hang_ups if now < self._hung_up_at + HANG_UP_S else 0)
+                self._hang_ups = 1 + (
+                    self._hang_ups if now < self._hung_up_at + ABORTED_HANDSHAKE_WINDOW_S else 0
+                )
                 self._hung_up_at = now
             case Unsendable(Call(id=id, resend=resend), reason) if id in self._open:
                 self._fail(id, "payload_too_large", reason, safe=not resend)
@@ -412,7 +414,7 @@ class RouterSession:
         self._on_time(now)
         if self._late_acks and (self.idle or now >= self._acks_by):
             self._actions.append(SendToRouter(self.last_ack()))
-            self._acks_by = now + TOGETHER_S
+            self._acks_by = now + ACK_BATCH_INTERVAL_S
         return self._actions
 
     def last_ack(self) -> Ack:
@@ -445,7 +447,7 @@ class RouterSession:
             return
         if self._attached:
             self._check_at(pending, pending.deadline)
-            if now - self._echoed_at > STALE_S:
+            if now - self._echoed_at > MAX_ECHO_AGE_S:
                 self._ping(now)
             self._send_call(pending, now)
         elif waits:
@@ -461,13 +463,13 @@ class RouterSession:
             self._send_query(query, now)
 
     def _router_wait_deadline(self, now: float) -> float:
-        return max(self._detached_since + self._wait, now + min(self._wait, RETURN_S))
+        return max(self._detached_since + self._wait, now + min(self._wait, MIN_ROUTER_WAIT_S))
 
     def _wake_up(self, now: float) -> None:
         if self.idle:
             self._last_seen_at = now  # a router may be silent while the session is idle
         if self._attached:
-            self._ping_at = min(self._ping_at, now + PING_S)
+            self._ping_at = min(self._ping_at, now + PING_INTERVAL_S)
         elif self._refused:
             # The router is up, and may accept the key by now, so restart the wait.
             self._refused = ""
@@ -475,7 +477,7 @@ class RouterSession:
             self._actions.append(Reconnect())
 
     def _send_query(self, query: Query, now: float) -> None:
-        self._queries[query.number] = (query, now + QUERY_S + query.wait_ms / 1000)
+        self._queries[query.number] = (query, now + QUERY_TIMEOUT_S + query.wait_ms / 1000)
         self._actions.append(SendToRouter(query))
 
     def _detach(self, since: float) -> None:
@@ -485,10 +487,10 @@ class RouterSession:
             self._late_acks = []  # resent by `_attach`
             for pending in self._open.values():
                 if pending.is_under_way and not pending.cancelled:
-                    self._check_at(pending, since + BROKEN_S)
+                    self._check_at(pending, since + STREAM_RECONNECT_TIMEOUT_S)
             # Without a router, a long poll times out as soon as any other query.
             self._queries = {
-                number: (query, min(at, since + QUERY_S))
+                number: (query, min(at, since + QUERY_TIMEOUT_S))
                 for number, (query, at) in self._queries.items()
             }
         self._first_ping = self._last_ping + 1  # a late PONG must not reattach the session
@@ -561,7 +563,7 @@ class RouterSession:
                     ):
                         message = message.replace(retry_safe=False)
                     self._actions.append(EndCall(id, message))
-                    self._in_touch_until = now + KEEP_S
+                    self._in_touch_until = now + IDLE_KEEPALIVE_S
                     if finished.call.keep_ms:
                         self._unsettled.add(id)
                 # Acknowledge duplicate outcomes too, because the replica waits for the ACK.
@@ -618,9 +620,11 @@ class RouterSession:
         pending.missing_since = None
         if pending.call.firm:
             return
-        pending.deadline = now + LONGEST_STREAM_S
+        pending.deadline = now + MAX_STREAM_DURATION_S
         if not pending.cancelled:
-            self._check_at(pending, pending.deadline if self._attached else now + BROKEN_S)
+            self._check_at(
+                pending, pending.deadline if self._attached else now + STREAM_RECONNECT_TIMEOUT_S
+            )
 
     def _request_retransmission(self, pending: _PendingCall) -> None:
         """Request retransmission from the first missing chunk, once per gap."""
@@ -669,13 +673,13 @@ class RouterSession:
     def _acknowledge(self, id: str, now: float) -> None:
         if self._many_acks and self._attached:
             self._late_acks.append(id)
-            if len(self._late_acks) == TOGETHER:
+            if len(self._late_acks) == MAX_ACK_BATCH_SIZE:
                 self._acks_by = now
         else:
             self._actions.append(SendToRouter(Ack(id=id)))
         self._acked[id] = now
-        cutoff = (now if self._attached else self._detached_since) - ACKED_S
-        while len(self._acked) > ACKED or next(iter(self._acked.values())) < cutoff:
+        cutoff = (now if self._attached else self._detached_since) - ACK_HISTORY_TTL_S
+        while len(self._acked) > MAX_ACK_HISTORY or next(iter(self._acked.values())) < cutoff:
             self._acked.popitem(last=False)
 
     def _on_pong(self, pong: Pong, now: float) -> None:
@@ -699,12 +703,12 @@ class RouterSession:
             self._refuse_large()
         if not self._attached:
             self._attach(now)
-        if not self.idle and now - self._echoed_at > STALE_S and self._resend_at > now:
+        if not self.idle and now - self._echoed_at > MAX_ECHO_AGE_S and self._resend_at > now:
             self._ping(now)
 
     def _move(self, epoch: str, last_pong_at: float, now: float) -> None:
         if self._epoch:
-            self._elsewhere_at = max(self._elsewhere_at, last_pong_at + ELSEWHERE_S)
+            self._elsewhere_at = max(self._elsewhere_at, last_pong_at + FAILOVER_DELAY_S)
         for pending in self._open.values():
             if pending.sent:
                 pending.left |= {self._epoch}
@@ -725,7 +729,7 @@ class RouterSession:
         self._attached = True
         self._detached_s += now - self._detached_since
         for id, at in self._acked.items():
-            if at >= self._detached_since - ACKED_S:
+            if at >= self._detached_since - ACK_HISTORY_TTL_S:
                 self._actions.append(SendToRouter(Ack(id=id)))
         for pending in list(self._open.values()):
             if not pending.sent:
@@ -735,7 +739,7 @@ class RouterSession:
 
     def _ping(self, now: float) -> None:
         self._last_ping += 1
-        self._ping_at = now + PING_S
+        self._ping_at = now + PING_INTERVAL_S
         withheld = self._returned and self._resend_at < float("inf")
         echo = 0 if withheld else self._stamp
         if echo:
@@ -794,7 +798,7 @@ class RouterSession:
             return
         if pending.sent:
             pending.cancelled = True
-            self._check_at(pending, min(pending.deadline, now) + GRACE_S)
+            self._check_at(pending, min(pending.deadline, now) + GRACE_PERIOD_S)
             self._actions.append(SendToRouter(Cancel(id=id)))
         else:
             self._fail(id, "cancelled", "cancelled by the caller", safe=True)
@@ -804,9 +808,9 @@ class RouterSession:
             at, id = heapq.heappop(self._checks)
             if (pending := self._open.get(id)) is not None and pending.check_at == at:
                 # After a stall, read first: the outcome may already be queued.
-                pending.was_late = now > at + GRACE_S and not pending.was_late
+                pending.was_late = now > at + GRACE_PERIOD_S and not pending.was_late
                 if pending.was_late:
-                    self._check_at(pending, now + READING_S)
+                    self._check_at(pending, now + LATE_TIMER_GRACE_S)
                 else:
                     self._check(pending, now)
         for number in [number for number, (_, at) in self._queries.items() if at <= now]:
@@ -833,7 +837,7 @@ class RouterSession:
             self._ping_at = float("inf")
         elif now >= self._ping_at:
             self._ping(now)
-            self._ping_at = now + KEEP_PING_S
+            self._ping_at = now + IDLE_PING_INTERVAL_S
 
     def _check(self, pending: _PendingCall, now: float) -> None:
         id = pending.call.id
@@ -843,33 +847,36 @@ class RouterSession:
             if self._attached:
                 self._check_at(pending, pending.deadline)
             else:
-                message = f"the stream broke off: no router at {self._router} for {BROKEN_S:g} s"
-                self._fail(id, "router_unavailable", message, hint=HINT)
-        elif pending.sent and now < pending.deadline + GRACE_S:
-            self._check_at(pending, pending.deadline + GRACE_S)
-        elif self._attached and now - self._pong_at < SILENCE_S:
+                message = f"the stream broke off: no router at {self._router} for {STREAM_RECONNECT_TIMEOUT_S:g} s"
+                self._fail(id, "router_unavailable", message, hint=NO_ROUTER_HINT)
+        elif pending.sent and now < pending.deadline + GRACE_PERIOD_S:
+            self._check_at(pending, pending.deadline + GRACE_PERIOD_S)
+        elif self._attached and now - self._pong_at < SILENCE_TIMEOUT_S:
             message = "the deadline passed without a response from the router"
             self._fail(id, "deadline_exceeded", message)
         elif pending.sent:
             message = f"{self._router} had the call, but no router responded before the deadline"
-            self._fail(id, "router_unavailable", message, hint=HINT)
+            self._fail(id, "router_unavailable", message, hint=NO_ROUTER_HINT)
         else:
             error = self._no_router(now)
             self._fail(id, error.code, error.message, hint=error.hint, safe=True)
 
     def _no_router(self, now: float) -> Error:
-        if self._hang_ups >= HANG_UPS and now < self._hung_up_at + HANG_UP_S:
+        if (
+            self._hang_ups >= MAX_ABORTED_HANDSHAKES
+            and now < self._hung_up_at + ABORTED_HANDSHAKE_WINDOW_S
+        ):
             message = (
                 f"{self._router} breaks off the handshake: it has another key than this process,"
                 " or no router is behind that port"
             )
             return Error(code="unauthorized", message=message, hint=KEY_HINT)
         message = f"no router at {self._router} for {now - self._detached_since:.1f} s"
-        return Error(code="router_unavailable", message=message, hint=HINT)
+        return Error(code="router_unavailable", message=message, hint=NO_ROUTER_HINT)
 
     def _query_timeout_error(self) -> Error:
-        message = f"{self._router} didn't reply within {QUERY_S:g} s"
-        return Error(code="router_unavailable", message=message, hint=HINT)
+        message = f"{self._router} didn't reply within {QUERY_TIMEOUT_S:g} s"
+        return Error(code="router_unavailable", message=message, hint=NO_ROUTER_HINT)
 
     def _fail(
         self, id: str, code: str, message: str, *, hint: str = "", safe: bool = False

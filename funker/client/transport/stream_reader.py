@@ -10,11 +10,11 @@ import contextlib
 import queue
 from collections.abc import Callable, Iterator
 
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.messages import Error, Part, Pong, Reply, Result
 
 #: Maximum time a thread blocks at once, so it notices a Ctrl-C that came just before the wait.
-SIGNAL_S = 1.0
+INTERRUPT_POLL_INTERVAL_S = 1.0
 
 #: Extends the flow control window to this byte offset. None cancels the call.
 UpdateWindow = Callable[[int | None], None]
@@ -40,7 +40,7 @@ class StreamReader:
         self.result: Result | None = None
         self._update_window = update_window
         self._read = 0
-        self._window_end = WINDOW
+        self._window_end = WINDOW_BYTES
         self._is_over = False
         self._queue: queue.SimpleQueue[Part | Outcome] = queue.SimpleQueue()
 
@@ -64,15 +64,15 @@ class StreamReader:
     def _next(self) -> Part | Outcome:
         while True:
             with contextlib.suppress(queue.Empty):
-                return self._queue.get(timeout=SIGNAL_S)
+                return self._queue.get(timeout=INTERRUPT_POLL_INTERVAL_S)
 
     def _taken(self, item: Part | Outcome) -> bytes | None:
         """Consume an item: return a chunk's bytes, or None at the end. Raises a `CallError`."""
         if isinstance(item, Part):
             data = item.body or b""
             self._read += len(data)
-            if self._read + WINDOW // 2 > self._window_end:
-                self._window_end = self._read + WINDOW
+            if self._read + WINDOW_BYTES // 2 > self._window_end:
+                self._window_end = self._read + WINDOW_BYTES
                 self._update_window(self._window_end)
             return data
         self._is_over = True

@@ -31,7 +31,7 @@ from funker.client.transport.router_session import (
     SendToRouter,
     Unsendable,
 )
-from funker.client.transport.stream_reader import SIGNAL_S, StreamReader
+from funker.client.transport.stream_reader import INTERRUPT_POLL_INTERVAL_S, StreamReader
 from funker.protocol.connection import Connection
 from funker.protocol.debug_log import step_log
 from funker.protocol.errors import FunkerError, PayloadTooLarge, RouterUnavailable
@@ -179,7 +179,7 @@ class Routed(BlockingTransport):
             sent = threading.Event()
             self._inbox.append(sent)
             self._wake_up()
-            sent.wait(SIGNAL_S)
+            sent.wait(INTERRUPT_POLL_INTERVAL_S)
         else:
             self._wake_up()
 

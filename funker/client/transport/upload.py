@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 #: Bytes to read and send at a time.
-CHUNK = 64 * 1024
+CHUNK_BYTES = 64 * 1024
 
 
 class BodyPump:
@@ -67,8 +67,8 @@ class BodyPump:
 def pieces(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Split chunks so that each fits into a message."""
     for chunk in chunks:
-        for start in range(0, len(chunk), CHUNK):
-            yield chunk[start : start + CHUNK]
+        for start in range(0, len(chunk), CHUNK_BYTES):
+            yield chunk[start : start + CHUNK_BYTES]
 
 
 def read(value: Any, limit: int) -> tuple[bytes, Iterator[bytes] | None]:
@@ -77,7 +77,7 @@ def read(value: Any, limit: int) -> tuple[bytes, Iterator[bytes] | None]:
     Returns (data, None) if it fits into `limit` bytes, and otherwise (b"", an iterator over all of
     its chunks).
     """
-    chunks = iter(lambda: value.read(CHUNK), b"") if hasattr(value, "read") else iter(value)
+    chunks = iter(lambda: value.read(CHUNK_BYTES), b"") if hasattr(value, "read") else iter(value)
     buffered: list[bytes] = []
     size = 0
     for chunk in chunks:

@@ -20,7 +20,7 @@ T = TypeVar("T")
 #: Default deadline of a call to a built-in function.
 CALL_TIMEOUT_S = 30.0
 #: Longer deadlines by operation, in seconds. A new secret value needs a preflight in each function.
-_SLOW_REQUESTS = {"secret_set": 900.0}
+_OPERATION_TIMEOUTS_S = {"secret_set": 900.0}
 #: Operations that are retried if the serving process dies. Events are deduplicated by their ids.
 _IDEMPOTENT_REQUESTS = frozenset({"publish"})
 
@@ -49,7 +49,7 @@ async def body_of(http: Request) -> bytes:
 async def call_builtin(http: Request, request: BuiltinRequest[T]) -> T:
     """Send a request with the HTTP client's token, and return the result. Raises `CallError`."""
     call = request.call(
-        deadline=_SLOW_REQUESTS.get(request.operation, CALL_TIMEOUT_S),
+        deadline=_OPERATION_TIMEOUTS_S.get(request.operation, CALL_TIMEOUT_S),
         idempotent=request.operation in _IDEMPOTENT_REQUESTS,
     )
     router = http.app.state.router

@@ -26,7 +26,7 @@ from funker.gateway.request.routes import host_of
 
 FILES = Path(__file__).parents[2] / "dashboard"
 INDEX = "index.html"
-_TYPES = {
+_CONTENT_TYPES = {
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -35,7 +35,7 @@ _TYPES = {
 }
 #: Sent with every file. `no-cache` makes browsers revalidate, so an upgrade takes effect
 #: immediately.
-_ALWAYS = {
+_COMMON_HEADERS = {
     "cache-control": "no-cache",
     "cross-origin-opener-policy": "same-origin",
     "referrer-policy": "no-referrer",
@@ -55,7 +55,7 @@ class _File(NamedTuple):
 def _files() -> Mapping[str, _File]:
     files = {}
     for path in sorted(FILES.rglob("*")):
-        if content_type := _TYPES.get(path.suffix):
+        if content_type := _CONTENT_TYPES.get(path.suffix):
             content = path.read_bytes()
             gzipped = gzip.compress(content, mtime=0)
             etag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
@@ -90,7 +90,7 @@ async def serve_file(request: Request) -> Response:
     file = _files().get(name)
     if file is None or not hosts.is_dashboard(host_of(request.scope["headers"])):
         raise HTTPException(404)
-    headers = {**_ALWAYS, "etag": file.tag, "vary": "accept-encoding"}
+    headers = {**_COMMON_HEADERS, "etag": file.tag, "vary": "accept-encoding"}
     if name == INDEX:
         headers["content-security-policy"] = policy(request.headers.get("host", ""))
     if request.headers.get("if-none-match") == file.tag:

@@ -25,16 +25,16 @@ from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused
 from funker.mcp.tool_schema import mistakes
 from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import JSON, Call, Cancel, Error, Result
 
 #: Interval of heartbeats during a tool call. Clients time out after 60 s without one.
-ALIVE_S = 5.0
+HEARTBEAT_INTERVAL_S = 5.0
 #: Maximum number of argument validation errors in one response.
-_MISTAKES = 10
-_SESSION = b"mcp-session-id"
-_EVENTS = [
+_MAX_VALIDATION_ERRORS = 10
+_SESSION_HEADER = b"mcp-session-id"
+_EVENT_STREAM_HEADERS = [
     (b"content-type", b"text/event-stream"),
     (b"cache-control", b"no-cache"),
     (b"x-accel-buffering", b"no"),
@@ -73,7 +73,7 @@ class Mcp:
                 return
             payload = message.result(result)
             if message.method == "initialize":  # the session id only scopes later cancellations
-                headers.append((_SESSION, secrets.token_hex(16).encode()))
+                headers.append((_SESSION_HEADER, secrets.token_hex(16).encode()))
         except Refused as refused:
             status = refused.status
             payload = message.response(error=refused.error)
@@ -86,16 +86,20 @@ class Mcp:
                 status = 401
                 error_message = _NO_TOKEN
                 headers.append((b"www-authenticate", b'Bearer realm="funker"'))
-            payload = message.response(error={"code": messages.INTERNAL, "message": error_message})
+            payload = message.response(
+                error={"code": messages.INTERNAL_ERROR, "message": error_message}
+            )
         await cycle.respond(*text(status, json.dumps(payload), headers, kind=JSON))
 
     def _check(self, method: str, request_headers: Mapping[bytes, bytes]) -> None:
         if method != "POST":  # checked before the token, or clients would start OAuth discovery
-            raise Refused(messages.INVALID, "messages are sent with POST", 405)
+            raise Refused(messages.INVALID_REQUEST, "messages are sent with POST", 405)
         if (origin := request_headers.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
             if not self._cache.hosts.is_dashboard(host):
-                raise Refused(messages.INVALID, "cross-origin requests are not allowed", 403)
+                raise Refused(
+                    messages.INVALID_REQUEST, "cross-origin requests are not allowed", 403
+                )
 
     async def _result(
         self, message: Message, credential: str, cycle: RequestCycle
@@ -103,7 +107,7 @@ class Mcp:
         """Return the result of a request, or None if it has been sent as an event stream."""
         tools = await self.tools.of(credential, is_new=message.method == "tools/list")
         if message.method == "tools/list":
-            return {"tools": [tool.described for tool in tools.values()], **messages.CACHED}
+            return {"tools": [tool.described for tool in tools.values()], **messages.CACHE_HINTS}
         if message.method != "tools/call":
             return messages.about(message)
         name = str(message.params.get("name"))
@@ -113,9 +117,9 @@ class Mcp:
             # The cached tool may predate a deploy.
             tool = (await self.tools.of(credential, is_new=True)).get(name)
             if tool is None:
-                raise Refused(messages.WRONG_PARAMS, f"Unknown tool: {name}")
+                raise Refused(messages.INVALID_PARAMS, f"Unknown tool: {name}")
             errors = mistakes(arguments, tool.described["inputSchema"])
-            if first_errors := [*itertools.islice(errors, _MISTAKES)]:
+            if first_errors := [*itertools.islice(errors, _MAX_VALIDATION_ERRORS)]:
                 return tool_calls.failure(*first_errors, "Nothing was done. Correct the arguments.")
         try:
             content_type, body = tool_calls.body_for(arguments, tool.signature)
@@ -126,7 +130,7 @@ class Mcp:
             id=_call_id(credential, request_headers, message.id),
             credential=credential,
             source="mcp",
-            stream=WINDOW,
+            stream=WINDOW_BYTES,
             traceparent=request_headers.get(b"traceparent", b"").decode("latin-1"),
         )
         return await _Running(message, cycle).result(self._router, call)
@@ -178,14 +182,14 @@ class _Running:
 
     async def _show_life(self, function: str) -> None:
         while True:
-            await asyncio.sleep(ALIVE_S)
+            await asyncio.sleep(HEARTBEAT_INTERVAL_S)
             await self._sign(f"{function} is running")
 
     async def _sign(self, message: str) -> None:
         self._signs += 1
         progress = {"progressToken": self._token, "progress": self._signs, "message": message}
         if self._signs == 1:
-            await self._cycle.begin(200, _EVENTS)
+            await self._cycle.begin(200, _EVENT_STREAM_HEADERS)
         notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
         await self._cycle.write(b":\n\n" if self._token is None else _event(notification))
 
@@ -199,7 +203,7 @@ def _call_id(credential: str, request_headers: Mapping[bytes, bytes], request_id
 
     Without a session, the id is random.
     """
-    session = request_headers.get(_SESSION) or secrets.token_bytes(16)
+    session = request_headers.get(_SESSION_HEADER) or secrets.token_bytes(16)
     return hashlib.sha256(repr((credential, session, request_id)).encode()).hexdigest()[:32]
 
 

@@ -30,7 +30,7 @@ from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.status import BUCKETS_S, RouterStatus
 from funker.telemetry.controller_conditions import diagnose_controller
-from funker.telemetry.function_conditions import STOPPED, diagnose_functions
+from funker.telemetry.function_conditions import OUTAGE_KINDS, diagnose_functions
 
 #: One function's entry in the router's reply to the `metrics` query.
 FunctionMetrics = Mapping[str, Any]
@@ -123,7 +123,7 @@ class RouterCollector(Collector):
             self._status.functions, reports=self._status.facts
         ).items():
             for function_condition in conditions:
-                if function_condition.kind in STOPPED:
+                if function_condition.kind in OUTAGE_KINDS:
                     gauge.add_metric(
                         [function_condition.kind, function, function_condition.says], 1
                     )

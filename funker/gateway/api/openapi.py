@@ -18,7 +18,7 @@ from funker.gateway.api.tool_list import Tool, ToolList
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON
-from funker.spec.signature import BODIES
+from funker.spec.signature import BODY_ANNOTATIONS
 
 _SCHEMAS = "#/components/schemas/"
 _TEXT = {"text/plain": {"schema": {"type": "string"}}}
@@ -183,7 +183,7 @@ def _function(tool: Tool) -> dict[str, Any]:
     summary, _, details = tool.described["description"].partition("\n")
     kind = JSON
     schema = tool.described["inputSchema"]
-    if any(parameter.type in BODIES for parameter in tool.signature.parameters or ()):
+    if any(parameter.type in BODY_ANNOTATIONS for parameter in tool.signature.parameters or ()):
         kind = BYTES if tool.signature.takes_body else "multipart/form-data"
         if tool.signature.takes_body:
             schema = {}

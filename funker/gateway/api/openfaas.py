@@ -31,13 +31,13 @@ from funker.spec.openfaas import Body, FunctionDeployment, Namespace, Resources,
 #: The only namespace.
 NAMESPACE: Final = "openfaas-fn"
 #: Prefix under which OpenFaaS labels are stored among a function's labels.
-LABEL = "com.openfaas.label."
+LABEL_PREFIX = "com.openfaas.label."
 #: Prefix under which OpenFaaS annotations are stored among a function's labels.
-ANNOTATION = "com.openfaas.annotation."
+ANNOTATION_PREFIX = "com.openfaas.annotation."
 #: Label for the requested memory limit. The service's limit is higher, to allow for the runtime.
-MEMORY = "com.openfaas.limits.memory"
+MEMORY_LABEL = "com.openfaas.limits.memory"
 #: Interval for polling new lines while a client follows a log.
-FOLLOW_S = 1.0
+LOG_POLL_INTERVAL_S = 1.0
 
 #: Query parameter values that mean true.
 _TRUE = ("1", "t", "true")
@@ -141,11 +141,11 @@ def config_of(deployment: FunctionDeployment, *, public: bool) -> dict[str, Any]
     The original labels and annotations are kept as labels.
     """
     labels = {
-        **{LABEL + key: text for key, text in (deployment.labels or {}).items()},
-        **{ANNOTATION + key: text for key, text in (deployment.annotations or {}).items()},
+        **{LABEL_PREFIX + key: text for key, text in (deployment.labels or {}).items()},
+        **{ANNOTATION_PREFIX + key: text for key, text in (deployment.annotations or {}).items()},
     }
     if deployment.limits and deployment.limits.memory:
-        labels[MEMORY] = deployment.limits.memory
+        labels[MEMORY_LABEL] = deployment.limits.memory
     return {**settings_of(deployment), "public": public, "labels": labels}
 
 
@@ -158,7 +158,7 @@ def status_of(function: fleet_api.FunctionInfo, calls: int) -> FunctionStatus:
     available = function["running"] or (0 if function["replicas"] else 1)
     limits = {
         **function["limits"],
-        "memory": labels.get(MEMORY) or function["limits"].get("memory"),
+        "memory": labels.get(MEMORY_LABEL) or function["limits"].get("memory"),
     }
     return FunctionStatus(
         name=function["name"],
@@ -168,8 +168,8 @@ def status_of(function: fleet_api.FunctionInfo, calls: int) -> FunctionStatus:
         constraints=function["constraints"],
         secrets=function["secrets"],
         # OpenFaaS adds this label, too.
-        labels={**_with_prefix(labels, LABEL), "faas_function": function["name"]},
-        annotations=_with_prefix(labels, ANNOTATION),
+        labels={**_with_prefix(labels, LABEL_PREFIX), "faas_function": function["name"]},
+        annotations=_with_prefix(labels, ANNOTATION_PREFIX),
         limits=_resources(limits),
         requests=_resources(function["reservations"]),
         read_only_root_filesystem=function["read_only"],
@@ -326,7 +326,7 @@ async def logs(fleet: FleetCaller, _: None, request: Request) -> object:
                 yield json.dumps(_log_entry(name, line)) + "\n"
             if not follows:
                 return
-            await asyncio.sleep(FOLLOW_S)
+            await asyncio.sleep(LOG_POLL_INTERVAL_S)
             page = await fleet.send(fleet_api.logs(name, instance=instance, since=page["until"]))
 
     return StreamingResponse(lines(), media_type="application/x-ndjson")
@@ -347,7 +347,7 @@ def without_namespace(name: str) -> str:
     return name.removesuffix(f".{NAMESPACE}")
 
 
-_LOGS = [
+_LOG_QUERY_PARAMETERS = [
     ("name", {"type": "string"}),
     ("instance", {"type": "string"}),
     ("tail", {"type": "integer"}),
@@ -366,7 +366,7 @@ OPERATIONS = [
     Operation("POST", "/system/secrets", create_secret, Secret, status=201),
     Operation("PUT", "/system/secrets", update_secret, Secret, status=202),
     Operation("DELETE", "/system/secrets", delete_secret, SecretName, status=202),
-    Operation("GET", "/system/logs", logs, query=_LOGS),
+    Operation("GET", "/system/logs", logs, query=_LOG_QUERY_PARAMETERS),
     Operation("GET", "/system/namespaces", namespaces, response_type=list[str]),
     Operation("GET", "/system/namespace/{namespace}", namespace, response_type=dict[str, Any]),
 ]

@@ -12,25 +12,25 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.http.response import Response, refusal
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import host_of
-from funker.gateway.request.sessions import SIGNED_OUT, Sessions
+from funker.gateway.request.sessions import CLEAR_COOKIE, Sessions
 from funker.gateway.response import html_pages
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError, Unauthorized, call_error
-from funker.protocol.http_tokens import FOR_APP, TOKEN_PREFIX, credential
+from funker.protocol.http_tokens import APP_CREDENTIAL_PREFIX, TOKEN_PREFIX, credential
 
 #: Timeout for exchanging a sign-in code with the controller.
-CODE_S = 10.0
+CODE_EXCHANGE_TIMEOUT_S = 10.0
 #: Carries the token or code. Other origins can't send a custom header with cookies, which prevents
 #: CSRF.
-_OFFER = b"funker-sign-in"
+_SIGN_IN_HEADER = b"funker-sign-in"
 
 
 async def handle_sign_in(request: Request, router: LoopTransport, sessions: Sessions) -> Response:
     """Handle a request for which `Request.is_sign_in_endpoint` is true."""
     if request.target.path.endswith("/sign-out"):
         page = html_pages.sign_in(request, 200, "You are signed out.")
-        return page._replace(headers=[*page.headers, SIGNED_OUT])
-    if (token_or_code := request.sent.get(_OFFER)) is None:
+        return page._replace(headers=[*page.headers, CLEAR_COOKIE])
+    if (token_or_code := request.sent.get(_SIGN_IN_HEADER)) is None:
         return html_pages.sign_in(request, 200, "Sign in to open this app.")
     try:
         token_hash = await _credential(token_or_code.decode("latin-1"), request, router)
@@ -62,8 +62,8 @@ async def _credential(token_or_code: str, request: Request, router: LoopTranspor
             raise Unauthorized("This browser doesn't keep the cookie. Allow cookies for this site.")
         return request.credential
     exchange = dashboard_api.sign_in(token_or_code[:100])
-    outcome = await router.run_routed(exchange.call(deadline=CODE_S))
+    outcome = await router.run_routed(exchange.call(deadline=CODE_EXCHANGE_TIMEOUT_S))
     token = exchange.result(outcome).get("token", "")
-    if not token.startswith(FOR_APP):
+    if not token.startswith(APP_CREDENTIAL_PREFIX):
         raise Unauthorized("This link has been used, or has expired. Ask for a new one.")
-    return token.removeprefix(FOR_APP)
+    return token.removeprefix(APP_CREDENTIAL_PREFIX)

@@ -12,7 +12,7 @@ from funker.mcp import tool_schema
 from funker.spec import signature as parameters
 
 #: How long a token's tool list is reused.
-KEPT_S = 5.0
+CACHE_TTL_S = 5.0
 #: Maximum number of cached tool lists. The cache is cleared when it is full.
 MAX_CACHE_ENTRIES = 256
 
@@ -31,8 +31,8 @@ class ToolList:
 
     async def of(self, credential: str, *, is_new: bool = False) -> dict[str, Tool]:
         """Return the tools by name. Raises `CallError`, also for an unknown token."""
-        fetched_at, tools = self._kept.get(credential, (-KEPT_S, {}))
-        if is_new or time.monotonic() > fetched_at + KEPT_S:
+        fetched_at, tools = self._kept.get(credential, (-CACHE_TTL_S, {}))
+        if is_new or time.monotonic() > fetched_at + CACHE_TTL_S:
             request = dashboard_api.tools(bypass_cache=is_new)
             call = request.call(deadline=CALL_TIMEOUT_S).replace(credential=credential)
             listed = [

@@ -24,21 +24,21 @@ from funker.gateway.http.types import Header
 
 #: Timeout of an idle persistent connection. It exceeds that of proxies in front (up to 120 s in
 #: Caddy): if the gateway closed first, a request sent at that moment would be lost.
-KEEP_ALIVE_S = 130
+KEEP_ALIVE_TIMEOUT_S = 130
 #: A connection is aborted if the client reads nothing of its response for this long.
-STALLED_S = 30.0
+WRITE_TIMEOUT_S = 30.0
 #: Duration of a lingering close, in which the gateway discards input while the client reads the
 #: last response. Unread input would cause a TCP reset, which can discard the response (RFC 9112,
 #: 9.6).
 LINGER_S = 2.0
 #: Time between probing a half-closed connection and checking for the TCP reset of a closed one.
-PROBE_S = 0.05
+PROBE_DELAY_S = 0.05
 #: High-water mark of the request body buffer, in bytes. Above it, reading pauses.
-AHEAD = 64 * 1024
+BODY_HIGH_WATER_MARK = 64 * 1024
 #: Maximum number of pipelined requests. A connection with more is aborted.
-MAX_AHEAD = 16
+MAX_PIPELINED_REQUESTS = 16
 #: The `SO_LINGER` value that makes `close` send a TCP reset.
-_RESET = struct.pack("ii", 1, 0)
+_LINGER_RESET = struct.pack("ii", 1, 0)
 
 
 class RequestHandler:
@@ -215,7 +215,7 @@ class ClientConnection(asyncio.Protocol):
         self._is_half_closed = True
         # A full close looks like a half-close. Only writing tells them apart, by causing a reset.
         self.transport.write(self._requests[0].framing.probe())
-        asyncio.get_running_loop().call_later(PROBE_S, self._check_reset)
+        asyncio.get_running_loop().call_later(PROBE_DELAY_S, self._check_reset)
         return True
 
     def connection_lost(self, _: Exception | None) -> None:
@@ -242,7 +242,7 @@ class ClientConnection(asyncio.Protocol):
         self._requests.append(request)
         if len(self._requests) == 1:
             self.start_handler(self.server.handler_for(request))
-        elif len(self._requests) > MAX_AHEAD:
+        elif len(self._requests) > MAX_PIPELINED_REQUESTS:
             self.transport.abort()
         else:
             self.update_reading()  # pausing also suspends the read timeout of the queued request
@@ -269,7 +269,9 @@ class ClientConnection(asyncio.Protocol):
     def update_reading(self) -> None:
         """Apply backpressure: pause reading while requests are queued or the buffer is full."""
         requests = self._requests
-        should_read = not requests or (len(requests) == 1 and requests[0].held <= AHEAD)
+        should_read = not requests or (
+            len(requests) == 1 and requests[0].held <= BODY_HIGH_WATER_MARK
+        )
         if should_read != self._is_reading and not self._is_half_closed:
             self._is_reading = should_read
             if should_read:
@@ -308,7 +310,7 @@ class ClientConnection(asyncio.Protocol):
         self._handler = None
         if request.framing.ends_with_connection:
             self.transport.get_extra_info("socket").setsockopt(
-                socket.SOL_SOCKET, socket.SO_LINGER, _RESET
+                socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET
             )
         self.transport.close()
 
@@ -394,7 +396,7 @@ class ClientConnection(asyncio.Protocol):
     def _check_idle_timeout(self, now: float) -> None:
         if self._requests or self._is_used or not self._reader.is_idle:
             self._is_used = False
-            self._unused_by = now + KEEP_ALIVE_S
+            self._unused_by = now + KEEP_ALIVE_TIMEOUT_S
         elif now > self._unused_by:
             self.transport.close()
 
@@ -403,7 +405,7 @@ class ClientConnection(asyncio.Protocol):
         if not unsent_bytes or unsent_bytes < self._unread:
             self._send_by = math.inf
         elif self._send_by == math.inf:
-            self._send_by = now + STALLED_S
+            self._send_by = now + WRITE_TIMEOUT_S
         elif now > self._send_by:
             self.transport.abort()
         self._unread = unsent_bytes

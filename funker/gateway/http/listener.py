@@ -20,14 +20,14 @@ log = logging.getLogger(__name__)
 
 #: How long a gateway keeps serving after shutdown begins if there are other gateways. Responses
 #: carry `Connection: close` meanwhile, so that clients move to them.
-HANDOVER_S = 1
+SHUTDOWN_DELAY_S = 1
 #: How long in-flight requests may take to finish on shutdown.
 GRACEFUL_SHUTDOWN_TIMEOUT_S = 8.0
 #: Time for sending error responses to the requests that outlast `GRACEFUL_SHUTDOWN_TIMEOUT_S`.
-STOP_S = 0.25
+FORCED_SHUTDOWN_TIMEOUT_S = 0.25
 #: A sole gateway stops accepting connections this long before `GRACEFUL_SHUTDOWN_TIMEOUT_S` ends,
 #: and no earlier, because its successor can bind the port only after it has exited.
-CLOSED_S = 3
+STOP_ACCEPTING_LEAD_S = 3
 #: Length of the kernel's queue of connections that haven't been accepted yet.
 BACKLOG = 2048
 
@@ -63,14 +63,14 @@ class Listener:
         """
         self._state.is_draining = True
         if has_others:
-            await asyncio.sleep(HANDOVER_S)
+            await asyncio.sleep(SHUTDOWN_DELAY_S)
         deadline = time.monotonic() + GRACEFUL_SHUTDOWN_TIMEOUT_S
         self._state.is_closing = True
         draining = set(self._state.connections)
         for connection in draining:
             connection.shutdown()
         while not has_others and draining & self._state.connections:
-            if time.monotonic() >= deadline - CLOSED_S:
+            if time.monotonic() >= deadline - STOP_ACCEPTING_LEAD_S:
                 break
             await asyncio.sleep(0.02)
         server.close()
@@ -82,7 +82,7 @@ class Listener:
             )
             for connection in list(self._state.connections):
                 connection.stop()
-            await self._have_ended(STOP_S)
+            await self._have_ended(FORCED_SHUTDOWN_TIMEOUT_S)
         for connection in list(self._state.connections):
             connection.transport.abort()
 

@@ -17,11 +17,11 @@ import httptools
 from funker.gateway.http.types import Header
 
 #: Timeout for a request's headers, and for each `MIN_BODY_PROGRESS_BYTES` of its body.
-REQUEST_S = 30.0
+READ_TIMEOUT_S = 30.0
 #: Body bytes that must arrive to restart `READ_TIMEOUT_S`. This stops slow-POST attacks.
-PROGRESS = 16 * 1024
+MIN_BODY_PROGRESS_BYTES = 16 * 1024
 #: Size limit of a request's URL and headers, and of chunk extensions and trailers.
-MAX_HEAD = 64 * 1024
+MAX_HEAD_BYTES = 64 * 1024
 
 #: Matches a host name or IP address, with an optional port.
 _is_host = re.compile(rb"(?:[\w.~%!$&'()*+,;=-]*|\[[\da-fA-F:.]+\])(?::\d*)?").fullmatch
@@ -91,7 +91,7 @@ class RequestReader:
         self._body_size = 0
         self._now = now
         # When more of the request must have arrived. Infinite between requests.
-        self._due = now + REQUEST_S
+        self._due = now + READ_TIMEOUT_S
 
     @property
     def is_idle(self) -> bool:
@@ -106,10 +106,10 @@ class RequestReader:
             return
         self._now = now
         if self.is_idle:
-            self._due = now + REQUEST_S
+            self._due = now + READ_TIMEOUT_S
         self._head_size += len(data)
         self._parse(self._with_escaped_url(data))
-        if self._head_size > 2 * MAX_HEAD:  # `on_headers_complete` counts exactly
+        if self._head_size > 2 * MAX_HEAD_BYTES:  # `on_headers_complete` counts exactly
             raise self._too_large()
 
     def check_timeout(self, now: float, *, is_reading: bool) -> None:
@@ -117,9 +117,9 @@ class RequestReader:
         if self.is_idle or self._is_raw:
             return
         if not is_reading:
-            self._due = now + REQUEST_S
+            self._due = now + READ_TIMEOUT_S
         elif now > self._due:
-            message = f"The request timed out: too little of it arrived in {REQUEST_S:.0f} s."
+            message = f"The request timed out: too little of it arrived in {READ_TIMEOUT_S:.0f} s."
             raise Refusal(408, message)
 
     def _parse(self, data: bytes) -> None:
@@ -176,8 +176,8 @@ class RequestReader:
 
     def on_url(self, url: bytes) -> None:
         self._url += url
-        if len(self._url) > MAX_HEAD:
-            raise Refusal(414, f"The URL has more than {MAX_HEAD} bytes.")
+        if len(self._url) > MAX_HEAD_BYTES:
+            raise Refusal(414, f"The URL has more than {MAX_HEAD_BYTES} bytes.")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Record a header. Also called for trailers, which are ignored."""
@@ -192,7 +192,10 @@ class RequestReader:
         version = self._parser.get_http_version()
         path = self._url
         headers = self._headers
-        if self._head_size > MAX_HEAD and sum([len(n) + len(v) for n, v in headers]) > MAX_HEAD:
+        if (
+            self._head_size > MAX_HEAD_BYTES
+            and sum([len(n) + len(v) for n, v in headers]) > MAX_HEAD_BYTES
+        ):
             raise self._too_large()
         self._check(version)
         upgrade = b""
@@ -215,7 +218,7 @@ class RequestReader:
         self._headers = []
         self._head_size = 0
         self._body_size = 0
-        self._due = self._now + REQUEST_S
+        self._due = self._now + READ_TIMEOUT_S
         self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
         self._callbacks.on_head(
             Head(
@@ -233,9 +236,9 @@ class RequestReader:
     def on_body(self, data: bytes) -> None:
         self._head_size = 0
         self._body_size += len(data)
-        if self._body_size >= PROGRESS:
+        if self._body_size >= MIN_BODY_PROGRESS_BYTES:
             self._body_size = 0
-            self._due = self._now + REQUEST_S
+            self._due = self._now + READ_TIMEOUT_S
         self._callbacks.on_body(data)
 
     def on_message_complete(self) -> None:
@@ -263,5 +266,5 @@ class RequestReader:
                 raise Refusal(400, "HTTP/1.0 doesn't support Transfer-Encoding.")
 
     def _too_large(self) -> Refusal:
-        message = f"The headers have more than {MAX_HEAD} bytes."
+        message = f"The headers have more than {MAX_HEAD_BYTES} bytes."
         return Refusal(431, message)

@@ -6,10 +6,10 @@ import functools
 from http import HTTPStatus
 
 from funker.gateway.http.parser import Head
-from funker.gateway.http.types import SWITCHING, Header
+from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
 
 #: The start of every status line.
-VERSION = b"HTTP/1.1 "
+STATUS_LINE_PREFIX = b"HTTP/1.1 "
 
 
 class ResponseSerializer:
@@ -38,7 +38,7 @@ class ResponseSerializer:
         self._is_chunked = False
         self._has_body = True
         # Empty if `probe` has already returned the start of the next status line.
-        self._begins_with = VERSION
+        self._begins_with = STATUS_LINE_PREFIX
 
     def interim(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
         """Serialize an informational (1xx) response, such as 103 Early Hints."""
@@ -57,7 +57,7 @@ class ResponseSerializer:
         if b"date" not in names:
             headers = [(b"date", date), *headers]
         lines = self._first(status, reason, headers)
-        if status == SWITCHING:
+        if status == SWITCHING_PROTOCOLS:
             return lines + b"connection: upgrade\r\nupgrade: " + self._head.upgrade + b"\r\n\r\n"
         self._has_body = status not in (204, 304) and self._head.method != "HEAD"
         if self._has_body and b"content-length" not in names:
@@ -90,7 +90,7 @@ class ResponseSerializer:
 
     def _first(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
         prefix = self._begins_with
-        self._begins_with = VERSION
+        self._begins_with = STATUS_LINE_PREFIX
         lines = [b"%b%d %b" % (prefix, status, reason or _reason(status))]
         lines += [name + b": " + value for name, value in headers]
         return b"\r\n".join(lines) + b"\r\n"

@@ -5,4 +5,4 @@ from __future__ import annotations
 Header = tuple[bytes, bytes]
 
 #: The status with which a server accepts an upgrade, such as to a WebSocket.
-SWITCHING = 101
+SWITCHING_PROTOCOLS = 101

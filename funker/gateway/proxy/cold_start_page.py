@@ -59,12 +59,12 @@ class ColdStartPage(RequestHandler):
     def admit(self, lease: Lease) -> None:
         # Deferred, because releasing admits the next waiting page, which would recurse.
         asyncio.get_running_loop().call_soon(self._pool.give_back, lease, time.monotonic())
-        self._end(html_pages.AGAIN)
+        self._end(html_pages.RELOAD_HTML)
 
     def refuse(self, error: Error) -> None:
         name = self._request.target.function
         error_html = html_pages.error_section(name, error.code, hint_for(error, name))
-        self._end(html_pages.AGAIN if error.code in _RELOAD_CODES else error_html.encode())
+        self._end(html_pages.RELOAD_HTML if error.code in _RELOAD_CODES else error_html.encode())
 
     def on_disconnect(self) -> None:
         self.is_waiting = False
@@ -72,7 +72,7 @@ class ColdStartPage(RequestHandler):
 
     def stop(self) -> None:
         self.on_disconnect()
-        self._end(html_pages.AGAIN)
+        self._end(html_pages.RELOAD_HTML)
 
     def _end(self, html: bytes) -> None:
         self.is_waiting = False

@@ -20,7 +20,7 @@ from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport, empty_until
 from funker.gateway.proxy.upstream import ServerAddress, ServerConnection, connect
-from funker.protocol.defaults import HELD_UP_S
+from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.errors import (
     CallError,
     FunctionCrashed,
@@ -28,30 +28,30 @@ from funker.protocol.errors import (
     ReplicaLost,
     Unauthorized,
 )
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import Call, Error, Served
 from funker.telemetry.proxy_stats import RequestRecord, ServedRequests
 
 #: How long an idle lease is kept for the next request.
-KEPT_S = 0.25
+IDLE_TIMEOUT_S = 0.25
 #: How long an idle lease is kept while no router is connected, so that no new lease can be granted.
-ROUTERLESS_KEPT_S = 30.0
+ROUTERLESS_IDLE_TIMEOUT_S = 30.0
 #: A lease older than this ends after its current request.
-AGE_S = 3.0
+MAX_LEASE_AGE_S = 3.0
 #: Maximum lease requests in flight per pool. Further HTTP requests queue in the gateway.
 MAX_PENDING_LEASES = 256
 #: Maximum request records per lease and report. Further requests are only counted.
 MAX_RECORDS_PER_REPORT = 20
 #: Minimum interval between closing keep-alive connections to unblock a single-threaded upstream.
-REMEDY_S = 0.05
+UNBLOCK_INTERVAL_S = 0.05
 #: A request that waits this long for a lease gets a record, so that the wait isn't attributed to
 #: the app.
-DELAYED_MS = 250
+LONG_WAIT_MS = 250
 #: Errors of a replica that exited while granting a lease. No request was sent, so a retry is safe.
-LOST = (FunctionCrashed.code, ReplicaLost.code)
+REPLICA_LOST_CODES = (FunctionCrashed.code, ReplicaLost.code)
 #: Delay before requesting another lease after one of `REPLICA_LOST_CODES`.
-AGAIN_S = 0.05
+RETRY_DELAY_S = 0.05
 #: How long the gateway waits on shutdown for replicas to confirm that its leases have ended.
 CLOSE_TIMEOUT_S = 0.5
 
@@ -80,9 +80,9 @@ class Server:
         true result starts the next `UNBLOCK_INTERVAL_S`.
         """
         oldest = next(iter(self.unanswered.values()), now)
-        if now < max(oldest + HELD_UP_S, self._remedy_at):
+        if now < max(oldest + UPSTREAM_BLOCKED_AFTER_S, self._remedy_at):
             return False
-        self._remedy_at = now + REMEDY_S
+        self._remedy_at = now + UNBLOCK_INTERVAL_S
         return True
 
 
@@ -189,7 +189,7 @@ class Lease:
     def record_request(self, record: RequestRecord) -> None:
         """Count a request, or keep its record if it failed, waited, or is the slowest so far."""
         is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
-        if (is_notable or record.waited_ms >= DELAYED_MS) and len(
+        if (is_notable or record.waited_ms >= LONG_WAIT_MS) and len(
             self._served.records
         ) < MAX_RECORDS_PER_REPORT:
             self._slowest_ms = max(record.took_ms, self._slowest_ms)
@@ -243,7 +243,7 @@ class LeasePool:
 
     def give_back(self, lease: Lease, now: float) -> None:
         """Pass a lease on to the next request, or end it if it has expired or been revoked."""
-        is_expired = now > lease.begun_at + AGE_S and self.leases.router.is_attached
+        is_expired = now > lease.begun_at + MAX_LEASE_AGE_S and self.leases.router.is_attached
         if is_expired or lease.is_over or lease.is_revoked:
             lease.end()
             self._request_leases()
@@ -268,7 +268,9 @@ class LeasePool:
     def _request_leases(self) -> None:
         while len(self._pending) < min(len(self._waiting), MAX_PENDING_LEASES):
             call = request(self._name, b"", deadline=self.leases.timeout_s)
-            call = call.replace(visit=True, upload=True, stream=WINDOW, credential=self._credential)
+            call = call.replace(
+                visit=True, upload=True, stream=WINDOW_BYTES, credential=self._credential
+            )
             lease = Lease(call, self)
             self._pending[lease] = None
             lease.task = asyncio.create_task(self._run(lease))
@@ -291,8 +293,8 @@ class LeasePool:
         if was_granted:
             await lease.abort_if_unreachable()
             return
-        if error.code in LOST:
-            await asyncio.sleep(AGAIN_S)
+        if error.code in REPLICA_LOST_CODES:
+            await asyncio.sleep(RETRY_DELAY_S)
             self._request_leases()
         else:
             self._refuse(Error(**error.fields()))
@@ -309,13 +311,15 @@ class LeasePool:
         """End idle leases that have timed out. Return whether the pool is still in use."""
         # Without a router no lease can be granted, so the existing ones must last through a
         # failover.
-        idle_timeout_s = KEPT_S if self.leases.router.is_attached else ROUTERLESS_KEPT_S
+        idle_timeout_s = (
+            IDLE_TIMEOUT_S if self.leases.router.is_attached else ROUTERLESS_IDLE_TIMEOUT_S
+        )
         idle_leases = [lease for lease in self._free if now < lease.unused_since + idle_timeout_s]
         for lease in self._free:
             if now >= lease.unused_since + idle_timeout_s:
                 lease.end()
         self._free = idle_leases
-        has_expired_lease = any([now > lease.begun_at + AGE_S for lease in self.open])  # noqa: C419
+        has_expired_lease = any([now > lease.begun_at + MAX_LEASE_AGE_S for lease in self.open])  # noqa: C419
         if (
             has_expired_lease
             and self._credential
@@ -333,7 +337,7 @@ class LeasePool:
                 for lease in [*self.open]:
                     if lease.connection is not None:
                         lease.connection.transport.abort()
-        await asyncio.sleep(AGE_S)
+        await asyncio.sleep(MAX_LEASE_AGE_S)
 
 
 class Leases:
@@ -356,7 +360,7 @@ class Leases:
             pool = self._functions[key] = LeasePool(self, function, credential)
             if not self._is_ticking:
                 self._is_ticking = True
-                asyncio.get_running_loop().call_later(KEPT_S, self._tick)
+                asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)
         return pool
 
     def server(self, address: ServerAddress) -> Server:
@@ -381,7 +385,7 @@ class Leases:
         now = time.monotonic()
         self._functions = {key: pool for key, pool in self._functions.items() if pool.on_tick(now)}
         if self._functions:
-            asyncio.get_running_loop().call_later(KEPT_S, self._tick)
+            asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)
         else:
             self._is_ticking = False
             self._servers.clear()

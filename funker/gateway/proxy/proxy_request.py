@@ -19,8 +19,8 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from funker.gateway.http.connection import AHEAD, IncomingRequest, RequestHandler
-from funker.gateway.http.types import SWITCHING, Header
+from funker.gateway.http.connection import BODY_HIGH_WATER_MARK, IncomingRequest, RequestHandler
+from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
 from funker.gateway.proxy.upstream import ServerConnection, connect
 from funker.gateway.request.headers import hop_by_hop
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 #: The error code in the record of a request whose client has disconnected.
 CANCELLED = "cancelled"
-_STARTING = (
+_COLD_START_HINT = (
     "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
     "`funker up` lets requests wait longer."
 )
@@ -120,7 +120,9 @@ class ProxyRequest(RequestHandler):
             return
         self._request.label = error.id or self._request.label
         if error.code == DeadlineExceeded.code and self._is_starting():
-            error = error.replace(message=f"the app is starting: {error.message}", hint=_STARTING)
+            error = error.replace(
+                message=f"the app is starting: {error.message}", hint=_COLD_START_HINT
+            )
         self._send_error(error)
 
     def _is_starting(self) -> bool:
@@ -216,7 +218,11 @@ class ProxyRequest(RequestHandler):
             return
         # An upstream may reject a large body and close the connection. A write would then fail and
         # discard the response, so read the response first.
-        if incoming.size > AHEAD and not self._framing.is_begun and upstream.is_readable():
+        if (
+            incoming.size > BODY_HIGH_WATER_MARK
+            and not self._framing.is_begun
+            and upstream.is_readable()
+        ):
             return
         if data := self._more():
             upstream.transport.write(data)
@@ -227,7 +233,9 @@ class ProxyRequest(RequestHandler):
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None:
         dropped = hop_by_hop(dict(headers).get(b"connection", b""))
         forwarded = [header for header in headers if header[0] not in dropped]
-        if status < 200 and status != SWITCHING:  # informational: the final response follows
+        if (
+            status < 200 and status != SWITCHING_PROTOCOLS
+        ):  # informational: the final response follows
             forwarded = kept_below_prefix(forwarded, self._request)
             self._out.append(self._framing.interim(status, reason, forwarded))
             return
@@ -238,7 +246,7 @@ class ProxyRequest(RequestHandler):
         forwarded = for_client(forwarded, self._request, time.time_ns())
         self._out.append(self._incoming.begin(status, forwarded, reason))
         self._extend()
-        if status == SWITCHING:
+        if status == SWITCHING_PROTOCOLS:
             self.is_tunnel = True
             self._server.transport.write(self._incoming.take())
         elif self._request.is_head:

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple, Protocol
 
 import httptools
 
-from funker.gateway.http.types import SWITCHING, Header
+from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
 
 #: Timeout for connecting, including authentication to the replica's port forwarder.
-CONNECT_S = 5.0
+CONNECT_TIMEOUT_S = 5.0
 #: A connection that has been idle for this long is polled for a close before it is reused.
 STALE_CHECK_AFTER_S = 0.005
 
@@ -163,7 +163,7 @@ class ServerConnection(asyncio.Protocol):
 
     def on_headers_complete(self) -> None:
         status = self._parser.get_status_code()
-        if not 100 <= status <= 599 or (status == SWITCHING and not self._may_switch):
+        if not 100 <= status <= 599 or (status == SWITCHING_PROTOCOLS and not self._may_switch):
             raise ValueError(f"unexpected status {status}")
         if self.owner is not None and not self._has_more:
             self.owner.on_head(status, self._reason, self._headers)
@@ -180,7 +180,7 @@ class ServerConnection(asyncio.Protocol):
 async def connect(address: ServerAddress) -> ServerConnection:
     """Connect to an upstream. Raises `OSError` on failure, in which case no request was sent."""
     loop = asyncio.get_running_loop()
-    async with asyncio.timeout(CONNECT_S):
+    async with asyncio.timeout(CONNECT_TIMEOUT_S):
         _, connection = await loop.create_connection(
             lambda: ServerConnection(address.key), address.host, address.port
         )

@@ -12,7 +12,7 @@ from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
 
 #: Rate limit for refreshes on a cache miss. Most misses come from unauthenticated clients.
-GAP_S = 0.1
+MIN_REFRESH_INTERVAL_S = 0.1
 #: Timeout of a refresh, and thus the longest that a request waits after a cache miss.
 ROUTER_QUERY_TIMEOUT_S = 2.0
 
@@ -26,7 +26,7 @@ class FunctionList:
         #: Whether the cache has been filled at least once.
         self.is_read = False
         self._reading = asyncio.Lock()
-        self._read_at = -GAP_S
+        self._read_at = -MIN_REFRESH_INTERVAL_S
 
     async def follow(self) -> None:
         """Apply the router's status updates until the connection to the router is closed."""
@@ -44,14 +44,14 @@ class FunctionList:
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(ROUTER_QUERY_TIMEOUT_S), self._reading:
                 while self._read_at < requested_at:
-                    await asyncio.sleep(self._read_at + GAP_S - time.monotonic())
+                    await asyncio.sleep(self._read_at + MIN_REFRESH_INTERVAL_S - time.monotonic())
                     started_at = time.monotonic()
                     status = RouterStatus.from_json(await self._router.query("status"))
                     if status.has_list:
                         self._learn(status)
                         self._read_at = started_at
                     else:
-                        await asyncio.sleep(GAP_S)
+                        await asyncio.sleep(MIN_REFRESH_INTERVAL_S)
                 return True
         return False
 

@@ -22,7 +22,9 @@ from funker.spec.parse.values import parse_networks
 SECRET_HEADER = HEADER.encode()
 #: Matches the names of headers that only the gateway may set. Underscores match too, because
 #: CGI-style programs can't tell `X_Forwarded_For` from `X-Forwarded-For`.
-IS_OURS = re.compile(rb"x[-_]forwarded[-_]|forwarded\Z|x[-_]real[-_]ip\Z|funker[-_]proxy\Z").match
+is_forwarding_header = re.compile(
+    rb"x[-_]forwarded[-_]|forwarded\Z|x[-_]real[-_]ip\Z|funker[-_]proxy\Z"
+).match
 
 _FOR = b"x-forwarded-for"
 _HOST = b"x-forwarded-host"
@@ -30,16 +32,16 @@ _PORT = b"x-forwarded-port"
 _PREFIX = b"x-forwarded-prefix"
 _PROTO = b"x-forwarded-proto"
 _REAL_IP = b"x-real-ip"
-_STANDARD = b"forwarded"
-_READ = frozenset((_FOR, _HOST, _PORT, _PREFIX, _PROTO, _REAL_IP, _STANDARD))
-_RELEVANT = _READ | {b"host", SECRET_HEADER}
+_FORWARDED = b"forwarded"
+_PARSED_HEADERS = frozenset((_FOR, _HOST, _PORT, _PREFIX, _PROTO, _REAL_IP, _FORWARDED))
+_CACHE_KEY_HEADERS = _PARSED_HEADERS | {b"host", SECRET_HEADER}
 
 #: Addresses read from `X-Forwarded-For`, counting from the right. Clients can spoof the rest.
 _MAX_HOPS = 32
 #: Maximum number of untrusted proxies to warn about. Each new function container has a new address.
-_WARNED = 10
+_MAX_WARNINGS = 10
 #: Enough characters for a bracketed IPv6 address with a zone and a port.
-_LONGEST = 80
+_MAX_ADDRESS_LENGTH = 80
 _SCHEMES = {b"http": b"http", b"https": b"https", b"ws": b"http", b"wss": b"https"}
 _DEFAULT_PORTS = {b"http": b"80", b"https": b"443"}
 
@@ -105,7 +107,7 @@ class ClientAddresses:
         trusted proxy. The gateway's own Caddy counts as part of the gateway, so its client becomes
         the peer.
         """
-        relevant = tuple([header for header in headers if header[0] in _RELEVANT])
+        relevant = tuple([header for header in headers if header[0] in _CACHE_KEY_HEADERS])
         forwarding_headers, outer_prefix = self._cached(peer, relevant)
         if outer_prefix or prefix:
             return [*forwarding_headers, (_PREFIX, outer_prefix + prefix)]
@@ -139,7 +141,7 @@ class ClientAddresses:
         if (
             address is _UNKNOWN
             or address.text in self._warned_of
-            or len(self._warned_of) >= _WARNED
+            or len(self._warned_of) >= _MAX_WARNINGS
         ):
             return
         if ip_address(text := address.text.decode()).is_private:
@@ -154,7 +156,7 @@ class ClientAddresses:
 
     def _read_address(self, text: str) -> _Address:
         """Parse and normalize an IP address, dropping its port and zone."""
-        if len(text) > _LONGEST:
+        if len(text) > _MAX_ADDRESS_LENGTH:
             return _UNKNOWN
         if match := _address_and_port(text):
             text = match[1] or match[2]
@@ -178,12 +180,12 @@ def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], di
     The nearest proxy wrote the last value. `X-Forwarded-*` takes precedence, because proxies that
     don't support `Forwarded` pass a client's value on unchanged.
     """
-    values: dict[bytes, list[bytes]] = {name: [] for name in _READ}
+    values: dict[bytes, list[bytes]] = {name: [] for name in _PARSED_HEADERS}
     for name, value in headers:
-        if name in _READ:
+        if name in _PARSED_HEADERS:
             values[name] += [stripped for item in value.split(b",") if (stripped := item.strip())]
     if not values[_FOR]:
-        text = b",".join(value for name, value in headers if name == _STANDARD)
+        text = b",".join(value for name, value in headers if name == _FORWARDED)
         for name, value in _read_standard(text):
             values.setdefault(b"x-forwarded-" + name.lower(), []).append(value)
     addresses = values[_FOR] or values[_REAL_IP]
@@ -227,7 +229,7 @@ def _write(
         headers.append((_FOR, b", ".join([hop.text for hop in chain])))
         headers.append((_REAL_IP, client.text))
     nodes = [b"for=" + hop.node + (details if hop is client else b"") for hop in chain]
-    headers.append((_STANDARD, b", ".join(nodes)))
+    headers.append((_FORWARDED, b", ".join(nodes)))
     return headers
 
 

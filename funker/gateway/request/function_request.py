@@ -13,10 +13,10 @@ from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
-from funker.gateway.request.headers import PARENT, passed_headers
+from funker.gateway.request.headers import PARENT_HEADER, passed_headers
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
-from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import CallError, FunctionNotFound
 from funker.protocol.messages import BYTES, JSON, Call, encode
 from funker.spec.parse.values import SpecError, parse_duration
@@ -24,21 +24,21 @@ from funker.spec.parse.values import SpecError, parse_duration
 URL_HINT = "The URL of a function is /function/NAME."
 
 #: Prefix of the ids of server-sent events that the gateway generates. The call id follows.
-EVENT_ID = "funker/"
+EVENT_ID_PREFIX = "funker/"
 
 #: Size limit of a call's encoded header. The router accepts 16 KiB, and a resent call adds fields.
-MAX_CALL_HEADER = 15 * 1024
+MAX_CALL_HEADER_BYTES = 15 * 1024
 #: Worst-case growth of a string through JSON escaping (`\u00ff`).
-_ESCAPED = 6
+_MAX_JSON_EXPANSION = 6
 
 _is_function = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 _is_label = re.compile(r"[!-~]{1,128}").fullmatch
 
 #: The default for `Request`: trusts no proxy.
-_UNTRUSTED = ClientAddresses((), b"")
+_NO_TRUSTED_PROXIES = ClientAddresses((), b"")
 #: The default for `Request`: has a random secret, so no session cookie is valid.
-_NOBODYS = Sessions()
+_NO_SESSIONS = Sessions()
 
 
 class HeadersTooLarge(CallError):
@@ -62,9 +62,9 @@ class Request:
         target: Target,
         started: int,
         *,
-        clients: ClientAddresses = _UNTRUSTED,
+        clients: ClientAddresses = _NO_TRUSTED_PROXIES,
         function: CachedFunction = UNKNOWN,
-        sessions: Sessions = _NOBODYS,
+        sessions: Sessions = _NO_SESSIONS,
     ) -> None:
         self.target = target
         self.function = function
@@ -93,7 +93,7 @@ class Request:
         #: The W3C trace context for the calls that the function makes.
         self.traceparent = self._header(b"traceparent")
         #: The id of the call that sends this request. Ignored for unauthenticated clients.
-        self.parent = self._header(PARENT) if token else ""
+        self.parent = self._header(PARENT_HEADER) if token else ""
         request_id = self._header(b"x-call-id")
         #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
         self.label = request_id if _is_label(request_id) else ""
@@ -117,7 +117,9 @@ class Request:
         text = self._header(b"content-length")
         return int(text) if text.isdecimal() else 0
 
-    def call(self, body: bytes, timeout_s: float = DEADLINE_S, *, upload: bool = False) -> Call:
+    def call(
+        self, body: bytes, timeout_s: float = DEFAULT_CALL_DEADLINE_S, *, upload: bool = False
+    ) -> Call:
         """Create the call, with a deadline of at most `timeout_s`.
 
         `upload` means that the body follows as a stream. Raises `FunctionNotFound` for an invalid
@@ -148,11 +150,11 @@ class Request:
             upload=upload,
         )
         size = len(path) + len(query) + sum(len(name) + len(value) for name, value in headers)
-        if size * _ESCAPED > MAX_CALL_HEADER // 2 and (
-            len(encode(call.replace(body=None))[1]) > MAX_CALL_HEADER
+        if size * _MAX_JSON_EXPANSION > MAX_CALL_HEADER_BYTES // 2 and (
+            len(encode(call.replace(body=None))[1]) > MAX_CALL_HEADER_BYTES
         ):
             raise HeadersTooLarge(
-                f"the headers and the URL have more than {MAX_CALL_HEADER} bytes together",
+                f"the headers and the URL have more than {MAX_CALL_HEADER_BYTES} bytes together",
                 hint="Send fewer or shorter headers. Cookies are the usual reason.",
             )
         return call
@@ -214,4 +216,4 @@ class Request:
 
         `EventSource` always reconnects, which must not call the function a second time.
         """
-        return self._header(b"last-event-id").startswith(EVENT_ID)
+        return self._header(b"last-event-id").startswith(EVENT_ID_PREFIX)

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from funker.gateway.http.types import Header
-from funker.gateway.request.forwarded import IS_OURS, ClientAddresses
+from funker.gateway.request.forwarded import ClientAddresses, is_forwarding_header
 from funker.protocol.http_tokens import TOKEN_PREFIX, credential
 
 #: Hop-by-hop headers (RFC 9110, 7.6.1). Stripped in both directions.
@@ -21,15 +21,15 @@ HOP_BY_HOP = frozenset(
     b" transfer-encoding upgrade".split()
 )
 #: Carries the id of the call that sends the request. Never forwarded to the function.
-PARENT = b"x-parent-call-id"
+PARENT_HEADER = b"x-parent-call-id"
 #: Headers that the gateway removes from each request, and consumes or sets itself.
-RENEWED = frozenset((b"traceparent", b"x-call-id", b"x-start-time", PARENT))
+REGENERATED_HEADERS = frozenset((b"traceparent", b"x-call-id", b"x-start-time", PARENT_HEADER))
 #: Headers that `Connection` can't mark as hop-by-hop. Without its length, the upstream would parse
 #: a body as the next request (request smuggling).
-_KEPT = frozenset((b"content-length", b"host"))
+_NEVER_HOP_BY_HOP = frozenset((b"content-length", b"host"))
 
 #: Cached, because most requests have the same header names.
-_is_ours = functools.lru_cache(1024)(IS_OURS)
+_is_ours = functools.lru_cache(1024)(is_forwarding_header)
 
 
 class PassedHeaders(NamedTuple):
@@ -67,12 +67,14 @@ def passed_headers(
 @functools.lru_cache(256)
 def hop_by_hop(connection: bytes) -> frozenset[bytes]:
     """Return the names of all hop-by-hop headers, given the value of the `Connection` header."""
-    return HOP_BY_HOP | ({name.strip() for name in connection.lower().split(b",")} - _KEPT)
+    return HOP_BY_HOP | (
+        {name.strip() for name in connection.lower().split(b",")} - _NEVER_HOP_BY_HOP
+    )
 
 
 @functools.lru_cache(256)
 def _not_passed(connection: bytes) -> frozenset[bytes]:
-    return hop_by_hop(connection) | RENEWED
+    return hop_by_hop(connection) | REGENERATED_HEADERS
 
 
 def _credential(authorization: str, *, is_public: bool) -> str:

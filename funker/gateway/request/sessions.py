@@ -17,9 +17,9 @@ from funker.gateway.request.routes import host_of
 #: Browsers accept the `__Host-` prefix only over HTTPS or on localhost, and bind it to one host.
 COOKIE = b"__Host-funker="
 #: Lifetime of a session, unless its key expires earlier.
-LASTS_S = 30 * 86_400
+SESSION_TTL_S = 30 * 86_400
 _ATTRIBUTES = b"; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age="
-SIGNED_OUT: Header = (b"set-cookie", COOKIE + _ATTRIBUTES + b"0")
+CLEAR_COOKIE: Header = (b"set-cookie", COOKIE + _ATTRIBUTES + b"0")
 
 
 class Sessions:
@@ -30,9 +30,9 @@ class Sessions:
         self._secret = hmac.digest(secret or os.urandom(32), b"funker sessions", "sha256")
 
     def cookie(self, credential: str, host: str, now: float) -> Header:
-        value = b"%b.%d" % (credential.encode(), int(now) + LASTS_S)
+        value = b"%b.%d" % (credential.encode(), int(now) + SESSION_TTL_S)
         signed = value + b"." + self._signature(value, host)
-        return b"set-cookie", b"%b%b%b%d" % (COOKIE, signed, _ATTRIBUTES, LASTS_S)
+        return b"set-cookie", b"%b%b%b%d" % (COOKIE, signed, _ATTRIBUTES, SESSION_TTL_S)
 
     def taken_out(self, headers: Sequence[Header], now: float) -> tuple[Sequence[Header], str]:
         """Return the headers without the session cookie, and its credential ("" unless valid)."""

@@ -10,7 +10,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 
 #: How long a browser may cache a preflight response (`Access-Control-Max-Age`).
-_REMEMBERED_S = 600
+_PREFLIGHT_MAX_AGE_S = 600
 
 
 def permission(request: Request) -> list[Header]:
@@ -22,7 +22,7 @@ def permission(request: Request) -> list[Header]:
         (b"access-control-allow-methods", request.sent[b"access-control-request-method"]),
         # Not `*`, which doesn't cover `Authorization`.
         (b"access-control-allow-headers", request.sent.get(b"access-control-request-headers", b"")),
-        (b"access-control-max-age", b"%d" % _REMEMBERED_S),
+        (b"access-control-max-age", b"%d" % _PREFLIGHT_MAX_AGE_S),
     ]
 
 

@@ -32,7 +32,7 @@ _HINTS = {
     "deadline_exceeded": "`funker ls` shows whether its replicas are busy or failing.",
     "function_timeout": "`funker deploy --timeout` sets a longer timeout.",
 }
-_NO_TOKEN = (
+_NO_TOKEN_HINT = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
 )
 
@@ -111,7 +111,7 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         # With `Basic`, a browser would prompt for a password, even for a script's request.
         challenge = b"Bearer" if mode or request.has_session else b"Basic"
         status = 401
-        hint = _NO_TOKEN
+        hint = _NO_TOKEN_HINT
         headers.append((b"www-authenticate", challenge + b' realm="funker"'))
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))

@@ -20,7 +20,7 @@ HTML = "text/html; charset=utf-8"
 # `<meta http-equiv="refresh">` only scrolls, without reloading, if the URL has a fragment.
 _RELOAD = b"location.reload()"
 #: Ends the cold start page, and makes the browser reload.
-AGAIN = b"</main><script>%b</script>" % _RELOAD
+RELOAD_HTML = b"</main><script>%b</script>" % _RELOAD
 
 
 def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
@@ -36,9 +36,9 @@ HEADERS = _headers(_RELOAD)
 #: User-facing text by error code.
 _ERROR_MESSAGES = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
 #: Without a previous cold start to compare with, the page reports a delay after this long.
-_LONG_S = 30.0
+_DEFAULT_NOTICE_DELAY_S = 30.0
 #: With a previous cold start, the page waits at least this long before it reports a delay.
-_LEAST_S = 5.0
+_MIN_NOTICE_DELAY_S = 5.0
 
 
 def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
@@ -46,14 +46,14 @@ def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     if start_s is None:
         bar_class = "unknown"
         message = "This may take a moment."
-        notice_delay_s = _LONG_S
+        notice_delay_s = _DEFAULT_NOTICE_DELAY_S
     else:
         estimate = (
             f"{max(round(start_s), 1)} s" if start_s < 90 else f"{round(start_s / 60)} minutes"
         )
         bar_class = "known"
         message = f"This takes about {estimate}."
-        notice_delay_s = max(1.5 * start_s - waited_s, _LEAST_S)
+        notice_delay_s = max(1.5 * start_s - waited_s, _MIN_NOTICE_DELAY_S)
     css_variables = (
         f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {notice_delay_s:.0f}s"
     )

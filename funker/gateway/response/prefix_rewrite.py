@@ -13,7 +13,7 @@ from funker.gateway.request.function_request import Request
 from funker.protocol.key_permissions import ASYNC
 
 #: Browsers ignore cookie attributes with more bytes than this (RFC 6265bis, 5.6).
-_LONGEST = 1024
+_MAX_COOKIE_ATTRIBUTE_BYTES = 1024
 #: Splits a URL into its origin, host, path, and query with fragment.
 _url = re.compile(rb"(https?://([^/?#]*)|)(/(?!/)[^?#]*)(.*)", re.IGNORECASE).fullmatch
 
@@ -84,6 +84,6 @@ def narrowed(set_cookie: bytes, prefix: bytes, path: bytes) -> bytes:
         cookie_path = path.rpartition(b"/")[0]
     if cookie_path != prefix and not cookie_path.startswith(prefix + b"/"):
         cookie_path = prefix + (b"" if cookie_path == b"/" else cookie_path)
-    if len(cookie_path) > _LONGEST:
+    if len(cookie_path) > _MAX_COOKIE_ATTRIBUTE_BYTES:
         cookie_path = prefix
     return b"%b; Path=%b" % (b";".join(segments), cookie_path)

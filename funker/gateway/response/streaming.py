@@ -13,16 +13,16 @@ import time
 
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.gateway.http.cycle import RequestCycle
-from funker.gateway.request.function_request import EVENT_ID, Request
+from funker.gateway.request.function_request import EVENT_ID_PREFIX, Request
 from funker.gateway.response.from_outcome import respond
 from funker.protocol.errors import CallError, ProtocolError, RouterUnavailable
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import Error, Result, media_type
 
-EVENTS = "text/event-stream"
+EVENT_STREAM = "text/event-stream"
 #: An idle event stream gets a comment at this interval, because proxies such as nginx and AWS load
 #: balancers close connections that are idle for 60 s.
-QUIET_S = 15.0
+HEARTBEAT_INTERVAL_S = 15.0
 #: Keeps proxies from buffering events.
 _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 
@@ -37,9 +37,9 @@ async def send_stream(
     """
     head = reader.head
     encoder = _Array() if head.items else _Body()
-    if request.wants_events and media_type(head.content_type) != EVENTS:
+    if request.wants_events and media_type(head.content_type) != EVENT_STREAM:
         encoder = _Events(head.id)
-        head = head.replace(content_type=EVENTS)
+        head = head.replace(content_type=EVENT_STREAM)
     status, headers, _ = respond(request, head, time.time_ns())
     if type(encoder) is not _Body:  # the encoding changes the length
         headers = [header for header in headers if header[0] != b"content-length"]
@@ -53,8 +53,8 @@ async def send_stream(
         return Result(id=head.id, content_type=head.content_type, http=head.http)
     if b"content-length" in header_map:
         encoder.left = int(header_map[b"content-length"])
-    elif media_type(head.content_type) == EVENTS and b"content-encoding" not in header_map:
-        reader.quiet_s = QUIET_S
+    elif media_type(head.content_type) == EVENT_STREAM and b"content-encoding" not in header_map:
+        reader.quiet_s = HEARTBEAT_INTERVAL_S
     has_body = status not in (204, 304)
     try:
         try:
@@ -134,7 +134,7 @@ class _Events(_Body):
 
     def __init__(self, call_id: str) -> None:
         super().__init__()
-        self._before = f"id: {EVENT_ID}{call_id}\n".encode()
+        self._before = f"id: {EVENT_ID_PREFIX}{call_id}\n".encode()
 
     def more(self, data: bytes) -> bytes:
         events = b"".join(map(_event, self._reader.chunks(data)))

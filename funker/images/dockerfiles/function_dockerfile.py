@@ -40,23 +40,23 @@ from funker.images.source.reader import Source
 # Points a variable at the system CA bundle, which may include a company's private CA. pip and apt
 # use the bundle by default, but other tools don't.
 _CERTIFICATES = "{}=/etc/ssl/certs/ca-certificates.crt"
-_GET_UV = (
+_WITH_UV = (
     f"export UV_SYSTEM_PYTHON=1 UV_BREAK_SYSTEM_PACKAGES=1 UV_NO_CACHE=1 UV_PYTHON_DOWNLOADS=never "
     f"{_CERTIFICATES.format('SSL_CERT_FILE')} PATH=/tmp/uv/bin:$PATH "
     f"&& python3 -m pip install -q --target /tmp/uv '{UV}' && {{}} && rm -r /tmp/uv"
 )
 #: The virtual environment for Python packages that need credentials, built in a separate stage.
-_ENVIRONMENT = "/opt/packages"
-_MAKE_ENVIRONMENT = (
-    f"python3 -m venv --without-pip --system-site-packages {_ENVIRONMENT} "
-    f"&& export UV_PYTHON={_ENVIRONMENT}/bin/python3 PATH={_ENVIRONMENT}/bin:$PATH"
+_VENV_DIR = "/opt/packages"
+_CREATE_VENV = (
+    f"python3 -m venv --without-pip --system-site-packages {_VENV_DIR} "
+    f"&& export UV_PYTHON={_VENV_DIR}/bin/python3 PATH={_VENV_DIR}/bin:$PATH"
 )
 #: Name of the build stage for Python packages, and of its directory in the build context.
-_PYTHON_FILES = "python"
+_PYTHON_STAGE = "python"
 #: Name of the build stage for all other languages, and of its directory in the build context.
-_TOOL_FILES = "tools"
+_TOOLS_STAGE = "tools"
 #: Package manager config files, which may contain tokens and are kept out of the image.
-_SECRET = (".npmrc", ".yarnrc.yml")
+_CREDENTIAL_FILES = (".npmrc", ".yarnrc.yml")
 
 # `node --check` would read the file as JavaScript.
 _CHECK_TYPESCRIPT = (
@@ -95,13 +95,13 @@ def plan_function(source: Source, runtime: Plan) -> Plan:
 def context(source: Source) -> Iterator[tuple[str, SourceFile]]:
     """Yield the build context of a source: each file with its path in the context."""
     for file in source.files:
-        if PurePosixPath(file.path).name not in _SECRET or source.build is None:
+        if PurePosixPath(file.path).name not in _CREDENTIAL_FILES or source.build is None:
             yield f"app/{file.path}", file
-    for stage, step in ((_PYTHON_FILES, source.python), (_TOOL_FILES, source.build)):
+    for stage, step in ((_PYTHON_STAGE, source.python), (_TOOLS_STAGE, source.build)):
         if step is None:
             continue
         for file in step.files(source.files):
-            is_secret = stage == _TOOL_FILES and PurePosixPath(file.path).name in _SECRET
+            is_secret = stage == _TOOLS_STAGE and PurePosixPath(file.path).name in _CREDENTIAL_FILES
             # A step without `inputs` gets all other files from `app/`.
             if step.reads is not None or is_secret or file in step.instead:
                 yield f"{stage}/{file.path}", file
@@ -118,22 +118,22 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
     python = source.python
     source_dir = _source_directory(source)
     if build is not None:
-        stage = _separate_stage(source, build, _TOOL_FILES)
-        lines = [f"FROM {runtime_tag} AS {_TOOL_FILES}", *packages, *stage, *lines]
+        stage = _separate_stage(source, build, _TOOLS_STAGE)
+        lines = [f"FROM {runtime_tag} AS {_TOOLS_STAGE}", *packages, *stage, *lines]
     if python is not None and python.variables:
-        install = f"{_MAKE_ENVIRONMENT} && {_python_command(python)}"
+        install = f"{_CREATE_VENV} && {_python_command(python)}"
         venv_step = replace(python, command=install, programs={})
-        stage = _separate_stage(source, venv_step, _PYTHON_FILES)
+        stage = _separate_stage(source, venv_step, _PYTHON_STAGE)
         lines = [
-            *(f"FROM {runtime_tag} AS {_PYTHON_FILES}", *packages, *stage, *lines),
-            f"COPY --from={_PYTHON_FILES} {_ENVIRONMENT}/ {_ENVIRONMENT}/",
-            f"ENV PATH={_ENVIRONMENT}/bin:$PATH",
+            *(f"FROM {runtime_tag} AS {_PYTHON_STAGE}", *packages, *stage, *lines),
+            f"COPY --from={_PYTHON_STAGE} {_VENV_DIR}/ {_VENV_DIR}/",
+            f"ENV PATH={_VENV_DIR}/bin:$PATH",
         ]
         python = None
     if python is not None and python.reads is not None:
-        lines += [f"COPY {_PYTHON_FILES}/ {source_dir}/", *_install_python(source, python)]
+        lines += [f"COPY {_PYTHON_STAGE}/ {source_dir}/", *_install_python(source, python)]
     if build is not None:
-        lines.append(f"COPY --from={_TOOL_FILES} {source_dir}/ {source_dir}/")
+        lines.append(f"COPY --from={_TOOLS_STAGE} {source_dir}/ {source_dir}/")
     lines.append(f"COPY app/ {source_dir}/")
     if python is not None and python.reads is None:
         lines += _install_python(source, python)
@@ -168,8 +168,8 @@ def _separate_stage(source: Source, step: Step, stage: str) -> Iterator[str]:
         yield f"COPY {stage}/ {source_dir}/"
     yield _workdir(f"{source_dir}/{step.directory}")
     yield f"RUN export {_CERTIFICATES.format('NODE_EXTRA_CA_CERTS')} && {step.command}"
-    if stage == _TOOL_FILES:  # the final image copies this entire directory
-        yield f"RUN find {source_dir} {' -o '.join(f'-name {name} -delete' for name in _SECRET)}"
+    if stage == _TOOLS_STAGE:  # the final image copies this entire directory
+        yield f"RUN find {source_dir} {' -o '.join(f'-name {name} -delete' for name in _CREDENTIAL_FILES)}"
 
 
 def _install_python(source: Source, step: Step) -> list[str]:
@@ -178,7 +178,7 @@ def _install_python(source: Source, step: Step) -> list[str]:
 
 
 def _python_command(step: Step) -> str:
-    command = _GET_UV.format(step.command) if "uv" in step.programs else step.command
+    command = _WITH_UV.format(step.command) if "uv" in step.programs else step.command
     return INSTALL_PACKAGES.format(command)
 
 

@@ -24,7 +24,7 @@ from pathlib import Path
 
 PACKAGES = ("zmq", "funker", "funker_runtime")
 #: Unneeded parts of the standard library. Most would pull in more shared libraries.
-LEFT_OUT = (
+EXCLUDED = (
     "site-packages", "dist-packages", "config-*", "test", "tests", "ensurepip", "idlelib",
     "lib2to3", "pydoc_data", "tkinter", "turtledemo", "_curses*", "_dbm*", "_gdbm*", "_sqlite3*",
     "_ssl*", "_hashlib*", "_test*", "_tkinter*", "nis*", "readline*",
@@ -34,7 +34,7 @@ LEFT_OUT = (
 def main(target: Path) -> None:
     stdlib = Path(sysconfig.get_path("stdlib"))
     modules = target / "lib" / stdlib.name
-    shutil.copytree(stdlib, modules, ignore=shutil.ignore_patterns(*LEFT_OUT))
+    shutil.copytree(stdlib, modules, ignore=shutil.ignore_patterns(*EXCLUDED))
     for package in PACKAGES:
         spec = importlib.util.find_spec(package)
         assert spec is not None

@@ -20,7 +20,7 @@ from funker.images.plan import (
     file_digests,
     join_lines,
 )
-from funker.images.runtime import VARIABLE, runtime_version
+from funker.images.runtime import VERSION_VARIABLE, runtime_version
 from funker.spec.web_defaults import is_root
 
 #: The user that runs handlers. Secrets refer to this ID in `uid=`. It also gets a passwd entry,
@@ -28,18 +28,18 @@ from funker.spec.web_defaults import is_root
 UID = 10001
 
 #: The launcher that every function image starts, regardless of the handler's language.
-REPLICA = "/usr/bin/funker-replica"
-ENTRYPOINT = ["/usr/bin/tini", "--", REPLICA]
+REPLICA_LAUNCHER = "/usr/bin/funker-replica"
+ENTRYPOINT = ["/usr/bin/tini", "--", REPLICA_LAUNCHER]
 
 #: Directory of the runtime with its self-contained Python in web server images (see `web_image`).
-APART = "/opt/funker"
+RELOCATABLE_DIR = "/opt/funker"
 #: Command prefix that runs a program with the bundled shared libraries instead of the image's.
-_LOADER = [f"{APART}/ld.so", "--library-path", f"{APART}/lib"]
-PYTHON_APART = [*_LOADER, f"{APART}/bin/python3", "-I"]
-TINI_APART = [*_LOADER, f"{APART}/bin/tini"]
-ENTRYPOINT_APART = [*TINI_APART, "--", *PYTHON_APART, "-m", "funker_runtime"]
+_LOADER = [f"{RELOCATABLE_DIR}/ld.so", "--library-path", f"{RELOCATABLE_DIR}/lib"]
+RELOCATABLE_PYTHON = [*_LOADER, f"{RELOCATABLE_DIR}/bin/python3", "-I"]
+RELOCATABLE_TINI = [*_LOADER, f"{RELOCATABLE_DIR}/bin/tini"]
+RELOCATABLE_ENTRYPOINT = [*RELOCATABLE_TINI, "--", *RELOCATABLE_PYTHON, "-m", "funker_runtime"]
 #: The health check for web server images, which may lack a shell.
-AWAIT_READY = [*PYTHON_APART, f"{APART}/await_ready.py"]
+AWAIT_READY = [*RELOCATABLE_PYTHON, f"{RELOCATABLE_DIR}/await_ready.py"]
 
 APT_INSTALL = (
     "apt-get update && DEBIAN_FRONTEND=noninteractive "
@@ -87,7 +87,7 @@ _INSTALL_RUNTIME = (
 _INSTALL_REPLICA = (
     "printf '%s\\n' '#!/bin/sh' 'export FUNKER_PYTHONPATH=\"$PYTHONPATH\"; unset PYTHONPATH' "
     """"exec $(command -v python3) -P -m funker_runtime \\"\\$@\\"" """
-    f"> {REPLICA} && chmod +x {REPLICA}"
+    f"> {REPLICA_LAUNCHER} && chmod +x {REPLICA_LAUNCHER}"
 )
 
 _UNPACK_NODE = (
@@ -141,7 +141,7 @@ def plan_runtime(
         # Last, because the runtime changes most often.
         "COPY runtime/ /opt/funker/",
         f"RUN {_INSTALL_RUNTIME}",
-        f"ENV {VARIABLE}={current}",
+        f"ENV {VERSION_VARIABLE}={current}",
         "WORKDIR /app",
         "STOPSIGNAL SIGTERM",
         "HEALTHCHECK NONE",

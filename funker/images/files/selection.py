@@ -39,7 +39,20 @@ ALWAYS_IGNORED = (
 )
 
 #: Absolute symlinks into these top-level directories stay links, and resolve inside the image.
-_SYSTEM = ("bin", "dev", "etc", "lib", "lib64", "opt", "proc", "run", "sbin", "sys", "usr", "var")
+_SYSTEM_DIRS = (
+    "bin",
+    "dev",
+    "etc",
+    "lib",
+    "lib64",
+    "opt",
+    "proc",
+    "run",
+    "sbin",
+    "sys",
+    "usr",
+    "var",
+)
 
 
 @dataclass(frozen=True)
@@ -120,7 +133,9 @@ def _followed(file: SourceFile, root: Path) -> Iterator[SourceFile]:
     if file.kind == "link":
         # `Path.resolve` would raise an error for a symlink loop.
         target, real_root = (Path(os.path.realpath(path)) for path in (file.location, root))
-        is_system = file.digest.startswith("/") and target.parts[1:2] and target.parts[1] in _SYSTEM
+        is_system = (
+            file.digest.startswith("/") and target.parts[1:2] and target.parts[1] in _SYSTEM_DIRS
+        )
         is_outside = not target.is_relative_to(real_root) and not real_root.is_relative_to(target)
         if is_outside and not is_system and target.exists():
             if (resolved := describe(target, file.path)) is not None:

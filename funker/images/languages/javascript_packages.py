@@ -41,17 +41,17 @@ MANIFESTS = (
 #: Directories with plugins and patches that package managers read.
 DIRECTORIES = (".yarn", "patches")
 #: Lifecycle scripts that run during installation.
-_SCRIPTS = ("preinstall", "install", "postinstall")
+_INSTALL_SCRIPTS = ("preinstall", "install", "postinstall")
 #: Lifecycle scripts that are removed before installing, because they usually need dev dependencies.
-_FOR_AUTHORS = ("prepublish", "preprepare", "prepare", "postprepare")
+_DEV_SCRIPTS = ("prepublish", "preprepare", "prepare", "postprepare")
 #: The pnpm version for each lock file version. Unlisted versions use the latest pnpm.
-_PNPM = {"5": "7", "6": "8", "9": "10"}
+_PNPM_BY_LOCK_VERSION = {"5": "7", "6": "8", "9": "10"}
 #: For each lock file version, the newest Yarn that doesn't rewrite the lock file.
-_YARN = {"4": "2", "5": "3", "6": "3", "8": "4.13", "9": "4.14"}
+_YARN_BY_LOCK_VERSION = {"4": "2", "5": "3", "6": "3", "8": "4.13", "9": "4.14"}
 #: The first major version of Yarn that has `yarn workspaces focus` without a plugin.
-_FIRST_WITH_FOCUS = "4"
+_FIRST_YARN_WITH_FOCUS = "4"
 #: The Yarn that runs `yarn workspaces focus` for projects on Yarn 2 or 3.
-_FOCUS_FOR_OLDER = "4.13"
+_YARN_FOR_FOCUS = "4.13"
 
 
 def packages(tree: Tree, local: Sequence[str]) -> Packages:
@@ -70,7 +70,7 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
         if join(top, name) in tree and name != lock and _LOCKS.get(name) != manager.name
     ]
     scripts = {*package.get("scripts", {}), *_package(tree, top).get("scripts", {})}
-    reads = None if scripts & {*_SCRIPTS} else frozenset(_files_read(tree, local))
+    reads = None if scripts & {*_INSTALL_SCRIPTS} else frozenset(_files_read(tree, local))
     step = Step(
         command=_command(
             manager,
@@ -133,10 +133,15 @@ def _manager(tree: Tree, top: str, lock: str) -> _Manager:
     match _LOCKS.get(lock, "npm"):
         case "pnpm":
             lock_version = re.search(r"lockfileVersion: '?(\d+)", text)
-            return _Manager("pnpm", _PNPM.get(lock_version[1] if lock_version else "", "latest"))
+            return _Manager(
+                "pnpm", _PNPM_BY_LOCK_VERSION.get(lock_version[1] if lock_version else "", "latest")
+            )
         case "yarn":
             lock_version = re.search(r"(?m)^__metadata:\n\s+version: (\d+)", text)
-            return _Manager("yarn", _YARN.get(lock_version[1], "4") if lock_version else "1.22.22")
+            return _Manager(
+                "yarn",
+                _YARN_BY_LOCK_VERSION.get(lock_version[1], "4") if lock_version else "1.22.22",
+            )
     return _Manager("npm")
 
 
@@ -163,8 +168,8 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
         member_filter = f" --filter {shlex.quote(f'{{{member}}}...')}" if member else ""
         run = f"pnpm install {frozen} --prod --config.package-import-method=copy{member_filter}"
         return _run_with("pnpm", manager.version or "latest", run)
-    version = manager.version or _FIRST_WITH_FOCUS
-    major = int("".join(re.findall(r"\d+", version)[:1]) or _FIRST_WITH_FOCUS)
+    version = manager.version or _FIRST_YARN_WITH_FOCUS
+    major = int("".join(re.findall(r"\d+", version)[:1]) or _FIRST_YARN_WITH_FOCUS)
     if major == 1:
         frozen = "--frozen-lockfile" if lock else "--no-lockfile"
         run = f"yarn install {frozen} --production --non-interactive --silent"
@@ -176,11 +181,11 @@ def _command(manager: _Manager, *, lock: str, member: str) -> str:
     focus = f"{enter_member}yarn workspaces focus --production"
     settings = "export YARN_NODE_LINKER=node-modules"
     berry = "@yarnpkg/cli-dist"
-    if major >= int(_FIRST_WITH_FOCUS):
+    if major >= int(_FIRST_YARN_WITH_FOCUS):
         both = f"sh -c {shlex.quote(f'{check} && {focus}')}"
         return f"{settings} && {_run_with(berry, version, both)}"
     check = _run_with(berry, version, check)
-    focus = _run_with(berry, _FOCUS_FOR_OLDER, f"sh -c {shlex.quote(focus)}")
+    focus = _run_with(berry, _YARN_FOR_FOCUS, f"sh -c {shlex.quote(focus)}")
     return f"{settings} && {check} && export YARN_IGNORE_PATH=1 && {focus}"
 
 
@@ -210,7 +215,7 @@ def _manifests_for_users(tree: Tree, manager: str) -> Iterator[SourceFile]:
         stripped = {name: value for name, value in fields.items() if name != "devEngines"}
         if isinstance(scripts := fields.get("scripts"), dict):
             stripped["scripts"] = {
-                name: run for name, run in scripts.items() if name not in _FOR_AUTHORS
+                name: run for name, run in scripts.items() if name not in _DEV_SCRIPTS
             }
         engines = fields.get("devEngines")
         if manager == "pnpm" and isinstance(engines, dict) and "runtime" in engines:

@@ -33,19 +33,19 @@ class Language(NamedTuple):
 #: Name of the executable to run if no other entry point is found or configured.
 PROGRAM = "handler"
 #: Runs a compiled program, which is built from the source if it is missing.
-_BUILT = (f"./{PROGRAM}",)
+_RUN_BINARY = (f"./{PROGRAM}",)
 #: Runs a jar, which is built from the source if it is missing.
-_JAR = ("java", "-jar", f"{PROGRAM}.jar")
+_RUN_JAR = ("java", "-jar", f"{PROGRAM}.jar")
 LANGUAGES = (
     Language("PHP", "handler.php", ("php", "handler.php"), ".php"),
     Language("Ruby", "handler.rb", ("ruby", "handler.rb"), ".rb"),
     Language("Bash", "handler.sh", ("bash", "handler.sh"), ".sh"),
     Language("Perl", "handler.pl", ("perl", "handler.pl"), ".pl"),
-    Language("Go", "go.mod", _BUILT, ".go"),
-    Language("Go", "main.go", _BUILT, ".go"),
-    Language("Rust", "Cargo.toml", _BUILT, ".rs"),
-    Language("Java", "pom.xml", _JAR, ".java"),
-    Language("Java", "Handler.java", _JAR, ".java"),
+    Language("Go", "go.mod", _RUN_BINARY, ".go"),
+    Language("Go", "main.go", _RUN_BINARY, ".go"),
+    Language("Rust", "Cargo.toml", _RUN_BINARY, ".rs"),
+    Language("Java", "pom.xml", _RUN_JAR, ".java"),
+    Language("Java", "Handler.java", _RUN_JAR, ".java"),
 )
 
 #: Commands that start a JavaScript program.
@@ -70,8 +70,8 @@ _BUNDLE = (
     "BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=development:test BUNDLE_FROZEN={} "
     "bundle install --quiet --standalone"
 )
-_BUNDLED = "vendor/bundle"
-_GEMS = f"./{_BUNDLED}/bundler/setup.rb"
+_BUNDLE_DIR = "vendor/bundle"
+_BUNDLER_SETUP = f"./{_BUNDLE_DIR}/bundler/setup.rb"
 #: The `-gcflags` make paths in stack traces relative to the function's directory. `go build
 #: -trimpath` would do the same, but recompiles the standard library, which takes 14 s.
 _GO = """go build -buildvcs=false -gcflags="./...='-trimpath=$PWD'" -o {} {}"""
@@ -97,7 +97,7 @@ _UNSUPPORTED: Mapping[str, Mapping[str, str]] = {
     "perl": {"cpanfile": "name Debian packages in packages.txt"},
 }
 #: The syntax check command of each interpreter.
-_CHECKS = {"bash": "bash -n {}", "php": "php -l {}", "ruby": "ruby -c {}"}
+_SYNTAX_CHECKS = {"bash": "bash -n {}", "php": "php -l {}", "ruby": "ruby -c {}"}
 
 
 class Program(NamedTuple):
@@ -121,7 +121,7 @@ def interpreter_of(command: Sequence[str]) -> str:
 def program_of(file: str) -> tuple[str, ...]:
     """Return the command that runs a single file, or () if unknown."""
     language = next((candidate for candidate in LANGUAGES if file.endswith(candidate.suffix)), None)
-    if language is None or language.command == _BUILT:
+    if language is None or language.command == _RUN_BINARY:
         return language.command if language else ()
     return (language.command[0], file)  # java compiles a single file itself
 
@@ -133,7 +133,7 @@ def in_other_language(files: Iterable[str]) -> tuple[Language, str] | None:
                 name = "Handler.java" if language.name == "Java" else language.file
                 run = shlex.join(program_of(file))
                 hint = f"Name the program {name}, or set its command: --command {run!r}."
-                if language.command == _BUILT:
+                if language.command == _RUN_BINARY:
                     start = "cargo init" if language.name == "Rust" else "go mod init NAME"
                     hint = f"A function in {language.name} is a standalone program: `{start}`."
                 return language, hint
@@ -147,18 +147,22 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
     """
     first, *rest = command
     script = next((word for word in rest if tree.function_path(word) in tree), "")
-    check = _CHECKS[first].format(shlex.quote(script)) if script and first in _CHECKS else ""
+    check = (
+        _SYNTAX_CHECKS[first].format(shlex.quote(script))
+        if script and first in _SYNTAX_CHECKS
+        else ""
+    )
     if interpreter_of(command) == "php" and _wants_composer(tree):
         step = _step(tree, _COMPOSER, {"composer": "composer unzip"}, by_hand=_COMPOSER)
         return Program((*command,), step, check)
-    if first == "ruby" and _wants_gems(tree) and _GEMS not in command:
+    if first == "ruby" and _wants_gems(tree) and _BUNDLER_SETUP not in command:
         frozen = str(tree.function_path("Gemfile.lock") in tree).lower()
         local_flag = " --local" if any(path.endswith(".gem") for path in tree.files) else ""
         needs = {"bundle": "ruby-bundler ruby-dev build-essential"}
         reads = [path for path in tree.files if _is_gems(path, local)]
         install = _BUNDLE.format(frozen) + local_flag
-        step = _step(tree, install, needs, by_hand="bundle install", reads=reads, makes=_BUNDLED)
-        return Program((first, "-r", _GEMS, *rest), step, check)
+        step = _step(tree, install, needs, by_hand="bundle install", reads=reads, makes=_BUNDLE_DIR)
+        return Program((first, "-r", _BUNDLER_SETUP, *rest), step, check)
     for word in command:
         path = PurePosixPath(tree.function_path(word))
         if (word.startswith("./") or word.endswith(".jar")) and ".." not in path.parts:

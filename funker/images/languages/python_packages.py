@@ -35,7 +35,7 @@ _REFER_TO_FILES = re.compile(
 )
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 #: The reference pattern from PEP 723, restricted to `script` blocks.
-_BLOCK = re.compile(r"(?m)^# /// script$\n(?P<content>(?:^#(?:| .*)$\n)+)^# ///$")
+_SCRIPT_METADATA = re.compile(r"(?m)^# /// script$\n(?P<content>(?:^#(?:| .*)$\n)+)^# ///$")
 
 REQUIREMENTS = "requirements.txt"
 _EXPORTED = "pylock.funker.toml"
@@ -43,12 +43,12 @@ _PROJECT = "pyproject.toml"
 _UV_SETTINGS = "uv.toml"
 # Installs the requirements that a command exports. Two commands, because a pipe would hide a failed
 # export. The export doesn't record each package's index, so uv has to search all indexes.
-_LISTED = (
+_INSTALL_EXPORTED = (
     'listed="$({})" && echo "$listed" '
     "| uv pip install --index-strategy unsafe-best-match --requirements -"
 )
 #: Passes pip's index settings, such as a company mirror, to uv, unless uv's variables are set.
-_LIKE_PIP = 'eval "$(PIP_QUIET=0 python3 -m pip config list | sed -n {})"'.format(
+_USE_PIP_INDEXES = 'eval "$(PIP_QUIET=0 python3 -m pip config list | sed -n {})"'.format(
     " ".join(
         rf"-e 's/\\n/ /g; s/^[a-z:]*\.{name}=\(.*\)/: ${{{variable}:=\1}}; export {variable}/p'"
         for name, variable in (
@@ -65,11 +65,11 @@ _LOCKS: Mapping[str, str] = {
         "uv export --quiet --locked --no-dev --no-editable --no-emit-project{member} "
         f"--output-file {_EXPORTED} && uv pip install --requirements {_EXPORTED} && rm {_EXPORTED}"
     ),
-    "poetry.lock": _LISTED.format(
+    "poetry.lock": _INSTALL_EXPORTED.format(
         "uvx --quiet --from poetry --with poetry-plugin-export "
         "poetry export --only main --with-credentials"
     ),
-    "Pipfile.lock": _LISTED.format(
+    "Pipfile.lock": _INSTALL_EXPORTED.format(
         "uvx --quiet pipenv verify >&2 && uvx --quiet pipenv requirements --hash"
     ),
     "pylock.toml": "uv pip install --requirements pylock.toml",
@@ -127,7 +127,7 @@ def _step(
     # uv.lock records each package's index, and uv considers it outdated if the index differs.
     uses_pip_indexes = "uv " in command and "pylock" not in command
     return Step(
-        command=f"{_LIKE_PIP} && {command}" if uses_pip_indexes else command,
+        command=f"{_USE_PIP_INDEXES} && {command}" if uses_pip_indexes else command,
         by_hand=command.removeprefix("python3 -m "),
         failure="the requirements can't be installed",
         directory=directory,
@@ -218,7 +218,7 @@ def merged(text: str, extra: Sequence[str]) -> str:
 
 def dependencies(code: str) -> tuple[str, ...]:
     """Return the requirements in a file's PEP 723 block. Raises `ValueError` if it is invalid."""
-    blocks = _BLOCK.findall(code.replace("\r\n", "\n"))
+    blocks = _SCRIPT_METADATA.findall(code.replace("\r\n", "\n"))
     if not blocks:
         return ()
     if len(blocks) > 1:

@@ -21,7 +21,7 @@ from funker.protocol.errors import FunkerError
 PROTOCOLS = ("https", "http", "ssh", "file")
 
 _EXAMPLE = "github.com/owner/repo//sub/dir@v1"
-_WRITE = f"Write an address like {_EXAMPLE} or git@host:owner/repo."
+_SYNTAX_HINT = f"Write an address like {_EXAMPLE} or git@host:owner/repo."
 
 _HOSTNAME = r"[A-Za-z0-9](?:[A-Za-z0-9._\-]*[A-Za-z0-9])?"
 _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.\-]*)://")
@@ -100,7 +100,7 @@ def parse_source_address(text: str) -> str | Git:
     if scheme := _SCHEME.match(text):
         head, path = _split_scheme(text, scheme[1].lower(), text[scheme.end() :])
     elif helper := _HELPER.match(text):
-        raise AddressError(f"{text}: {helper[1]}:: addresses are not supported", hint=_WRITE)
+        raise AddressError(f"{text}: {helper[1]}:: addresses are not supported", hint=_SYNTAX_HINT)
     elif scp := _SCP.fullmatch(text):
         head = scp[1]
         path = scp[2]
@@ -126,9 +126,9 @@ def _split_scheme(text: str, scheme: str, rest: str) -> tuple[str, str]:
                 hint="Write file:///path/to/repo//sub/dir@ref.",
             )
     elif not _AUTHORITY.fullmatch(authority):
-        raise AddressError(f"{shown}: the address names no host", hint=_WRITE)
+        raise AddressError(f"{shown}: the address names no host", hint=_SYNTAX_HINT)
     elif path.startswith("/"):
-        raise AddressError(f"{shown}: the address names no repository", hint=_WRITE)
+        raise AddressError(f"{shown}: the address names no repository", hint=_SYNTAX_HINT)
     return f"{scheme}://{authority}/", path
 
 
@@ -156,7 +156,7 @@ def _split_ref(path: str) -> tuple[str, str | None]:
 def _check_path(shown: str, head: str, path: str) -> str:
     """Return the repository's path on its host, without a leading slash."""
     if not path or path.startswith("-") or _BAD_IN_PATH.search(path):
-        raise AddressError(f"{shown}: the address names no repository", hint=_WRITE)
+        raise AddressError(f"{shown}: the address names no repository", hint=_SYNTAX_HINT)
     if "?" in path or "#" in path:
         raise AddressError(
             f"{shown}: ? and # have no meaning in a repository's address",
@@ -167,7 +167,7 @@ def _check_path(shown: str, head: str, path: str) -> str:
     if host not in _OWNER_REPO_HOSTS or len(parts) == 2:
         return path
     if len(parts) == 1:
-        raise AddressError(f"{shown}: the address names no repository", hint=_WRITE)
+        raise AddressError(f"{shown}: the address names no repository", hint=_SYNTAX_HINT)
     raise AddressError(
         f"{shown}: a repository at {host} is OWNER/REPO",
         hint="Write // before a directory in the repository: "

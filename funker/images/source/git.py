@@ -24,8 +24,8 @@ from funker.images.errors import SourceError
 from funker.images.source.address import Git, parse_source_address
 from funker.images.source.git_cache import COMMIT, Copy, RepositoryCache
 from funker.images.source.git_command import (
-    FETCH_TIMEOUT,
-    LIST_TIMEOUT,
+    FETCH_TIMEOUT_S,
+    LIST_TIMEOUT_S,
     FetchError,
     Unreachable,
     run_git,
@@ -148,7 +148,7 @@ def _list_refs(address: Git) -> dict[str, str]:
     """
     filters = () if address.ref.startswith("refs/") else ("--heads", "--tags")
     lines = run_git(
-        address, "ls-remote", "--quiet", *filters, "--", address.url, timeout=LIST_TIMEOUT
+        address, "ls-remote", "--quiet", *filters, "--", address.url, timeout=LIST_TIMEOUT_S
     )
     refs: dict[str, str] = {}
     for line in lines.splitlines():  # `NAME^{}` follows an annotated tag, with the tagged commit
@@ -165,11 +165,11 @@ def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
 
         def git(*words: str) -> str:
             git_dirs = (f"--git-dir={database}", f"--work-tree={files}")
-            return run_git(address, *git_dirs, *words, timeout=FETCH_TIMEOUT)
+            return run_git(address, *git_dirs, *words, timeout=FETCH_TIMEOUT_S)
 
         # Disable the template, because the user's template may install hooks.
         init = ("init", "--quiet", "--bare", "--template=", str(database))
-        run_git(address, *init, timeout=FETCH_TIMEOUT)
+        run_git(address, *init, timeout=FETCH_TIMEOUT_S)
         shallow = ("--depth=1", "--no-tags", "--no-recurse-submodules", "--no-auto-gc")
         try:
             git("fetch", "--quiet", *shallow, "--", address.url, name)

@@ -28,9 +28,9 @@ from typing import NamedTuple
 COMMIT = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?")
 
 #: Time from the last use of an older commit to its eviction.
-KEEP_S = 86400.0
+CACHE_TTL_S = 86400.0
 
-_FETCHING = "fetching-"
+_SCRATCH_PREFIX = "fetching-"
 
 
 class Copy(NamedTuple):
@@ -82,7 +82,7 @@ class RepositoryCache:
 
     @contextlib.contextmanager
     def scratch(self) -> Iterator[Path]:
-        with tempfile.TemporaryDirectory(prefix=_FETCHING, dir=self.directory) as scratch:
+        with tempfile.TemporaryDirectory(prefix=_SCRATCH_PREFIX, dir=self.directory) as scratch:
             yield Path(scratch)
 
     def put(self, files: Path, commit: str) -> None:
@@ -93,8 +93,10 @@ class RepositoryCache:
         """Mark a commit as used. Evict old commits, and leftovers of interrupted fetches."""
         os.utime(self.path(commit))
         for entry in self.directory.iterdir():
-            is_old = COMMIT.fullmatch(entry.name) and time.time() - entry.stat().st_mtime > KEEP_S
-            if is_old or entry.name.startswith(_FETCHING):
+            is_old = (
+                COMMIT.fullmatch(entry.name) and time.time() - entry.stat().st_mtime > CACHE_TTL_S
+            )
+            if is_old or entry.name.startswith(_SCRATCH_PREFIX):
                 shutil.rmtree(entry)
 
 

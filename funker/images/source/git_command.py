@@ -18,13 +18,13 @@ from funker.images.source.address import PROTOCOLS, Git
 from funker.protocol.errors import FunkerError
 
 #: Timeout for `git ls-remote`.
-LIST_TIMEOUT = 60
+LIST_TIMEOUT_S = 60
 #: Timeout for fetching one commit, regardless of the repository's size.
-FETCH_TIMEOUT = 900
+FETCH_TIMEOUT_S = 900
 #: An HTTP transfer is aborted after staying below 1 kB/s for this long.
-STALL = 30
+STALL_TIMEOUT_S = 30
 #: Timeout for `git describe --dirty`, which checks every file in the working tree.
-_DESCRIBE_S = 5.0
+_DESCRIBE_TIMEOUT_S = 5.0
 
 # Git sets these for hooks. If Funker runs in a hook, they would point git at the hook's repository.
 _HOOK_VARIABLES = (
@@ -52,7 +52,7 @@ _NO_ACCESS = re.compile(
 )
 _HOST_KEY = re.compile(r"host key verification failed", re.IGNORECASE)
 #: Boilerplate lines in git's error output, which don't describe the cause.
-_CHATTER = re.compile(
+_BOILERPLATE = re.compile(
     r"fatal: Could not read from remote repository|Please make sure you have|and the repository "
     r"exists|^$|^warning: "
 )
@@ -109,7 +109,7 @@ def _settings() -> list[str]:
         "core.autocrlf": "false",  # the same content on every machine
         "core.symlinks": "true",
         "http.lowSpeedLimit": "1000",
-        "http.lowSpeedTime": str(STALL),
+        "http.lowSpeedTime": str(STALL_TIMEOUT_S),
         "gc.auto": "0",
     }
     return [word for name, value in pairs.items() for word in ("-c", f"{name}={value}")]
@@ -147,7 +147,7 @@ def _user_ssh_command(environ: Mapping[str, str]) -> str:
 
 def _failure(address: Git, errors: str) -> FetchError:
     lines = [line.strip() for line in errors.splitlines()]
-    relevant = [line for line in lines if not _CHATTER.search(line)]
+    relevant = [line for line in lines if not _BOILERPLATE.search(line)]
     reason = (relevant or lines or ["git gave no error message"])[-1]
     reason = re.sub(r"^(?:fatal|error|remote|ERROR): (?:fatal: |ERROR: )?", "", reason)
     reason = reason.replace(address.url, address.repository)
@@ -182,7 +182,12 @@ def commit_of(path: Path) -> str:
     command = ["git", "describe", "--always", "--abbrev=7", "--dirty=+", "--exclude=*"]
     try:
         process = subprocess.run(
-            command, cwd=directory, capture_output=True, text=True, timeout=_DESCRIBE_S, check=False
+            command,
+            cwd=directory,
+            capture_output=True,
+            text=True,
+            timeout=_DESCRIBE_TIMEOUT_S,
+            check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""

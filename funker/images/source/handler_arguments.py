@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.spec.parse.python_syntax import parse_module
 from funker.spec.parse.values import SpecError
-from funker.spec.signature import BODIES, FILES, Parameter, Signature
+from funker.spec.signature import BODY_ANNOTATIONS, FILE_ANNOTATIONS, Parameter, Signature
 from funker.spec.signature_schema import module_types
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ def takes_body(arguments: ast.arguments) -> bool:
     positional = arguments.posonlyargs + arguments.args
     if len(positional) != 1 or arguments.kwonlyargs:
         return False
-    return is_annotated(positional[0], BODIES) or bool(arguments.posonlyargs)
+    return is_annotated(positional[0], BODY_ANNOTATIONS) or bool(arguments.posonlyargs)
 
 
 def required(arguments: ast.arguments) -> list[str]:
@@ -91,7 +91,7 @@ def missing_without_a_body(source: Source) -> list[str]:
     files = {
         argument.arg
         for argument in [*arguments.posonlyargs, *arguments.args][:1]
-        if is_annotated(argument, FILES)
+        if is_annotated(argument, FILE_ANNOTATIONS)
     }
     return [name for name in required(arguments) if name not in files]
 

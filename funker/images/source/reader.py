@@ -28,8 +28,8 @@ from funker.images.source.workspaces import find_surroundings
 from funker.spec.parse.values import check_name
 
 #: The maximum length of a shebang (`#!`) line on Linux.
-_LONGEST_LINE = 256
-_ENCODING = "Save the file as UTF-8."
+_MAX_SHEBANG_BYTES = 256
+_ENCODING_HINT = "Save the file as UTF-8."
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.\-]+(?::[a-z0-9]+)?(?:[=/][A-Za-z0-9.+:~\-]+)?")
 
 
@@ -191,10 +191,10 @@ def check_syntax(source: Source) -> None:
         position = f"{display_path}:{exc.lineno}:{exc.offset}" if exc.lineno else str(display_path)
         line = f"\n    {exc.text.strip()}" if exc.text else ""
         is_encoding = "'utf-8' codec" in exc.msg or "null bytes" in exc.msg
-        hint = _ENCODING if is_encoding else ""
+        hint = _ENCODING_HINT if is_encoding else ""
         raise SourceError(f"{position}: {exc.msg}{line}", hint=hint) from exc
     except ValueError as exc:  # a NUL byte, before Python 3.12
-        raise SourceError(f"{display_path}: {exc}", hint=_ENCODING) from exc
+        raise SourceError(f"{display_path}: {exc}", hint=_ENCODING_HINT) from exc
 
 
 def _check_line_ends(source: Source) -> None:
@@ -204,7 +204,7 @@ def _check_line_ends(source: Source) -> None:
         if file.path not in command_paths or file.kind != "file":
             continue
         with file.open() as content:  # a program may be large
-            first_line = content.readline(_LONGEST_LINE).removesuffix(b"\n")
+            first_line = content.readline(_MAX_SHEBANG_BYTES).removesuffix(b"\n")
         is_broken = first_line.startswith(b"#!") and first_line.endswith(b"\r")
         if is_broken or (file.path.endswith(".sh") and b"\r\n" in file.read()):
             reason = "shells can't read it"

@@ -17,29 +17,29 @@ import time
 from urllib.parse import parse_qs
 
 from funker.jobs.api.context import Jobs, KeyReused, NoSuchJob
-from funker.jobs.api.job_requests import WAIT_S, Cancel
+from funker.jobs.api.job_requests import MAX_LONG_POLL_S, Cancel
 from funker.jobs.api.responses import http_response, json_response
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import FINAL, NewJob
 from funker.protocol.errors import CallError, FunkerError, QueueFull
-from funker.protocol.key_permissions import ANYBODY
+from funker.protocol.key_permissions import ANONYMOUS_OWNER
 from funker.protocol.messages import TEXT, Call, Error, Result
 from funker.spec.parse.values import SpecError, parse_duration
 
 #: Maximum number of concurrent long polls for a result. Further requests return without waiting.
-MAX_WAITING = 2048
+MAX_LONG_POLLS = 2048
 #: Storage quota shared by all anonymous jobs.
-MAX_BYTES = 1024**3
+MAX_ANONYMOUS_BYTES = 1024**3
 #: Each recount deletes the oldest finished anonymous jobs until usage is at most this.
-TRIMMED_BYTES = 768 * 1024**2
+TRIMMED_ANONYMOUS_BYTES = 768 * 1024**2
 #: Interval between recounts of the storage that anonymous jobs use.
-COUNT_S = 60.0
+RECOUNT_INTERVAL_S = 60.0
 #: Interval between recounts while the quota is exhausted.
-FULL_S = 1.0
+FULL_RECOUNT_INTERVAL_S = 1.0
 #: In characters.
-MAX_KEY = 255
+MAX_IDEMPOTENCY_KEY_LENGTH = 255
 #: Response header that distinguishes an unfinished job from a function that returned 202 itself.
-STATE = "x-job-state"
+STATE_HEADER = "x-job-state"
 
 
 class AsyncFunctions:
@@ -50,10 +50,10 @@ class AsyncFunctions:
         self._waiting = 0
         # Storage used by anonymous jobs: the last count, plus the bodies submitted since.
         self._bytes = 0
-        self._counted_at = -COUNT_S
+        self._counted_at = -RECOUNT_INTERVAL_S
 
     async def __call__(self, call: Call) -> Result:
-        call = call.replace(caller=call.caller or ANYBODY)
+        call = call.replace(caller=call.caller or ANONYMOUS_OWNER)
         http = call.http or {"method": "", "path": "", "query": "", "headers": ()}
         name, slash, path = http["path"].removeprefix("/").partition("/")
         try:
@@ -89,8 +89,10 @@ class AsyncFunctions:
         assert call.http is not None
         request_headers: dict[str, str] = dict(call.http["headers"])
         key = request_headers.get("idempotency-key", "")
-        if len(key) > MAX_KEY:
-            raise SpecError("Idempotency-Key", f"longer than {MAX_KEY} characters")
+        if len(key) > MAX_IDEMPOTENCY_KEY_LENGTH:
+            raise SpecError(
+                "Idempotency-Key", f"longer than {MAX_IDEMPOTENCY_KEY_LENGTH} characters"
+            )
         body = call.body or b""
         job = NewJob(
             function,
@@ -103,7 +105,7 @@ class AsyncFunctions:
             http=json.dumps({**call.http, "path": path}),
             parent=call.parent or "",
         )
-        if call.caller == ANYBODY:
+        if call.caller == ANONYMOUS_OWNER:
             await self._reserve_quota(len(body))
         id = await self._jobs.submit(job)
         # Echo the client's `X-Call-Id` if it sent one. The default is the job's ID.
@@ -114,21 +116,27 @@ class AsyncFunctions:
 
     async def _reserve_quota(self, size: int) -> None:
         """Charge `size` bytes to the anonymous quota. Raises `QueueFull` if they don't fit."""
-        interval_s = FULL_S if self._bytes + size > MAX_BYTES else COUNT_S
+        interval_s = (
+            FULL_RECOUNT_INTERVAL_S
+            if self._bytes + size > MAX_ANONYMOUS_BYTES
+            else RECOUNT_INTERVAL_S
+        )
         if time.monotonic() >= self._counted_at + interval_s:
             self._counted_at = time.monotonic()
             self._bytes = await self._jobs.store_thread.run(
-                lambda store: store.trim(ANYBODY, TRIMMED_BYTES)
+                lambda store: store.trim(ANONYMOUS_OWNER, TRIMMED_ANONYMOUS_BYTES)
             )
-        if self._bytes + size > MAX_BYTES:
-            message = f"jobs without a token have used up their quota of {MAX_BYTES} bytes"
+        if self._bytes + size > MAX_ANONYMOUS_BYTES:
+            message = (
+                f"jobs without a token have used up their quota of {MAX_ANONYMOUS_BYTES} bytes"
+            )
             raise QueueFull(message, hint="Send a token, or try again later.")
         self._bytes += size
 
     async def _result(self, call: Call, id: str, query: str) -> Result:
         (wait_text, *_) = parse_qs(query).get("wait", ["0"])
-        wait_s = min(parse_duration(wait_text, field="wait"), WAIT_S)
-        if self._waiting >= MAX_WAITING:
+        wait_s = min(parse_duration(wait_text, field="wait"), MAX_LONG_POLL_S)
+        if self._waiting >= MAX_LONG_POLLS:
             wait_s = 0.0
         self._waiting += 1
         try:
@@ -137,11 +145,11 @@ class AsyncFunctions:
             self._waiting -= 1
         if job.state not in FINAL:
             return json_response(
-                202, serialize.describe(job), **{"retry-after": "1", STATE: job.state}
+                202, serialize.describe(job), **{"retry-after": "1", STATE_HEADER: job.state}
             )
         outcome = serialize.outcome(job, job)
         if isinstance(outcome, Error):
             raise outcome.exception()
         http = outcome.http or {"status": 200, "headers": []}
-        headers = [header for header in http["headers"] if header[0].lower() != STATE]
-        return outcome.replace(http={**http, "headers": [*headers, [STATE, job.state]]})
+        headers = [header for header in http["headers"] if header[0].lower() != STATE_HEADER]
+        return outcome.replace(http={**http, "headers": [*headers, [STATE_HEADER, job.state]]})

@@ -15,7 +15,7 @@ from funker.jobs.queue.store import FINAL, Job, NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import FunkerError, PayloadTooLarge
-from funker.protocol.key_permissions import ANYBODY, CONTROL, FLEET, covers, is_reserved
+from funker.protocol.key_permissions import ANONYMOUS_OWNER, CONTROL, FLEET, covers, is_reserved
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request
 from funker.spec.parse.values import SpecError
@@ -108,9 +108,9 @@ class Jobs:
             )
 
         matches = await visible(lambda store: [job] if (job := store.get(id)) else [])
-        if not matches and caller != ANYBODY:
+        if not matches and caller != ANONYMOUS_OWNER:
             matches = await visible(lambda store: store.with_key(id))
-            matches = [job for job in matches if job.caller != ANYBODY] or matches
+            matches = [job for job in matches if job.caller != ANONYMOUS_OWNER] or matches
         if not matches:
             raise NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
         if len(matches) > 1:

@@ -21,9 +21,9 @@ from funker.protocol.messages import Call
 from funker.spec.parse.values import SpecError
 
 #: How many of a job's latest attempts to search for a call that ran.
-SEARCHED_CALLS = 20
+MAX_SEARCHED_ATTEMPTS = 20
 #: Maximum expected delay between the end of a call and its record appearing in the history.
-RECORD_S = 5.0
+MAX_RECORD_DELAY_S = 5.0
 
 
 class Calls(JobsRequest):
@@ -87,7 +87,7 @@ class Replay(OneJob):
         job = await jobs.find(job_id, call.caller)
         if record is None or not record.image:
             # The router delivers the call record shortly after the job has its result.
-            expected_by = (job.ended_at or job.started_at or 0) + RECORD_S
+            expected_by = (job.ended_at or job.started_at or 0) + MAX_RECORD_DELAY_S
             while not (last := await self._last(jobs, job, grants)) and time.time() < expected_by:
                 await asyncio.sleep(0.2)
             record = last or record
@@ -102,7 +102,7 @@ class Replay(OneJob):
 
     async def _last(self, jobs: Jobs, job: Job, grants: Sequence[str]) -> CallRecord | None:
         """Return the record of the job's last call that ran. The current one may be queued."""
-        for attempt in range(job.attempt, max(job.attempt - SEARCHED_CALLS, 0), -1):
+        for attempt in range(job.attempt, max(job.attempt - MAX_SEARCHED_ATTEMPTS, 0), -1):
             id = job_retries.call_id(job._replace(attempt=attempt))
             record = await jobs.history.find_one(id, grants=grants)
             if record is not None and record.image:

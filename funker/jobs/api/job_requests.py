@@ -22,31 +22,31 @@ from funker.jobs.queue import callbacks, serialize
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
-from funker.jobs.queue.callback_allowlist import MAX_URL
+from funker.jobs.queue.callback_allowlist import MAX_URL_LENGTH
 from funker.jobs.queue.concurrency_keys import DEFAULT_CONCURRENCY_LIMIT, MAX_CONCURRENCY_LIMIT
 from funker.jobs.queue.store import FINAL, Ended, Job, NewJob, State, Store
 from funker.protocol.errors import FunkerError
-from funker.protocol.key_permissions import ANYBODY, CALLBACK, CONTROL, FLEET, covers
+from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, CONTROL, FLEET, covers
 from funker.protocol.messages import JSON, Call
-from funker.spec.parse.values import MAX_LIFE_S, MAX_WAIT_S, SpecError, parse_duration
+from funker.spec.parse.values import MAX_TTL_S, MAX_WAIT_S, SpecError, parse_duration
 
 T = TypeVar("T")
 #: Maximum duration of a long poll for a job's result.
-WAIT_S = 60.0
+MAX_LONG_POLL_S = 60.0
 #: How long a cancel request waits for a running job to stop.
-CANCEL_S = 5.0
+CANCEL_TIMEOUT_S = 5.0
 #: Jobs to retry, transfer or remove per query. Other queries can run between batches.
-BATCH = 1000
+BATCH_SIZE = 1000
 #: Maximum number of dead jobs, and of lost jobs, that `Failures` reads.
 MAX_FAILURES = 1000
 #: Maximum time between a key's revocation and the `Dependents` request that follows it. Jobs
 #: rejected as unauthorized within this window still count as dependents.
-REVOCATION_S = 30.0
+REVOCATION_WINDOW_S = 30.0
 #: Maximum number of jobs that `Dependents` lists.
 MAX_DEPENDENTS = 20
 
 
-def _seconds(field: str, max_s: float = MAX_LIFE_S) -> BeforeValidator:
+def _seconds(field: str, max_s: float = MAX_TTL_S) -> BeforeValidator:
     return BeforeValidator(
         lambda value: None if value is None else parse_duration(value, field=field, max_s=max_s)
     )
@@ -63,7 +63,7 @@ class Submit(JobsRequest):
     """
 
     do = "submit"
-    function: str = Field(min_length=1, max_length=callbacks.MAX_NAME)
+    function: str = Field(min_length=1, max_length=callbacks.MAX_FUNCTION_NAME_LENGTH)
     value: Any = Field(default_factory=dict)
     body: Base64Bytes | None = None
     content_type: str = JSON
@@ -74,7 +74,7 @@ class Submit(JobsRequest):
     #: Requests with the same key create only one job per caller and function.
     idempotency_key: str = Field(default="", max_length=255)
     #: A function or webhook URL that receives the job's outcome.
-    callback: str = Field(default="", max_length=MAX_URL)
+    callback: str = Field(default="", max_length=MAX_URL_LENGTH)
     retries: int | None = Field(default=None, ge=0, le=1_000_000)
     timeout: Annotated[float | None, _seconds("timeout")] = None
     #: Seconds from now after which the job expires.
@@ -185,7 +185,7 @@ class Result(OneJob):
     """Return a job's result or error. Long-polls for up to `wait` seconds until it finishes."""
 
     do = "result"
-    wait: float = Field(default=0.0, ge=0, le=WAIT_S)
+    wait: float = Field(default=0.0, ge=0, le=MAX_LONG_POLL_S)
 
     async def handle(self, jobs: Jobs, call: Call) -> object:
         job = await jobs.ended(self.id, call.caller, self.wait)
@@ -212,7 +212,7 @@ class Cancel(OneJob):
                 jobs.runner.wake()
             else:
                 jobs.runner.cancel(job.id)
-            job = await jobs.ended(job.id, call.caller, CANCEL_S)
+            job = await jobs.ended(job.id, call.caller, CANCEL_TIMEOUT_S)
         return serialize.describe(job)
 
 
@@ -248,8 +248,8 @@ async def _in_batches(
 ) -> list[T]:
     """Run `work` on each batch of job IDs, and return the results."""
     results: list[T] = []
-    for start in range(0, len(ids), BATCH):
-        batch = ids[start : start + BATCH]
+    for start in range(0, len(ids), BATCH_SIZE):
+        batch = ids[start : start + BATCH_SIZE]
         results.append(await jobs.store_thread.run(lambda store, batch=batch: work(store, batch)))  # type: ignore[misc]
     return results
 
@@ -327,7 +327,7 @@ class Transfer(JobsRequest):
         if bool(self.ids) == bool(self.from_key):
             raise SpecError("ids", "specify either jobs or a key", hint="Pass `ids` or `from_key`.")
         listed = await _named(jobs, self.ids, call.caller)
-        if ANYBODY in (self.from_key, *(job.caller for job in listed)):
+        if ANONYMOUS_OWNER in (self.from_key, *(job.caller for job in listed)):
             raise SpecError("ids", "a job that was submitted without a token can't be transferred")
         return [job.id for job in listed] or await jobs.store_thread.run(
             lambda store: job_owners.ids_of(store, self.from_key)
@@ -364,7 +364,9 @@ class Dependents(JobsRequest):
             raise FunkerError(f"the key {call.caller} may not see the jobs of {self.key}")
 
         def find(store: Store) -> dict[str, Any]:
-            ids = job_owners.dependents(store, self.key, refused_since=time.time() - REVOCATION_S)
+            ids = job_owners.dependents(
+                store, self.key, refused_since=time.time() - REVOCATION_WINDOW_S
+            )
             oldest = filter(None, map(store.get, ids[:MAX_DEPENDENTS]))
             return {"count": len(ids), "jobs": [serialize.describe(job) for job in oldest]}
 

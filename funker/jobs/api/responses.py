@@ -8,7 +8,7 @@ import json
 from funker.protocol.messages import JSON, Call, Result
 
 #: Bodies up to this size fit into one packet, so compressing them gains nothing.
-SHORT = 1200
+COMPRESSION_THRESHOLD_BYTES = 1200
 
 
 def http_response(status: int, body: bytes, content_type: str, **headers: str) -> Result:
@@ -36,7 +36,7 @@ def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
     headers = {}
     if good_for_s:
         headers["cache-control"] = f"private, max-age={good_for_s}"
-    if compress and len(body) > SHORT:
+    if compress and len(body) > COMPRESSION_THRESHOLD_BYTES:
         headers |= {"content-encoding": "gzip", "vary": "accept-encoding"}
         body = gzip.compress(body, compresslevel=1, mtime=0)
     return http_response(200, body, JSON, **headers)

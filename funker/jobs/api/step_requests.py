@@ -66,7 +66,9 @@ class Begin(OfHandler):
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         stored = steps.of_job(store, job.id) if self.all else []
-        finished = [step.to_json() for step in stored if step.kind and step.state in steps.ENDED]
+        finished = [
+            step.to_json() for step in stored if step.kind and step.state in steps.FINAL_STEP_STATES
+        ]
         fields = self.model_dump(exclude={"id", "all"})
         others = [step for step in finished if step["name"] != self.name]
         return {**steps.begin(store, job, now, **fields).to_json(), "steps": others}

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from funker.jobs.history.rollup_store import RollupStore
-from funker.telemetry.function_conditions import QUIET_S
+from funker.telemetry.function_conditions import UNUSED_THRESHOLD_S
 from funker.telemetry.latency_regression import (
     MIN_SAMPLES,
     UNKNOWN,
@@ -20,17 +20,17 @@ from funker.telemetry.latency_regression import (
     Latency,
     compare_latency,
 )
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, Rollup
+from funker.telemetry.rollups import MINUTE_S, RECENT_MINUTES, Rollup
 
 #: Time span of the sparkline in the function list, in minutes.
-LINE_MIN = 15
+SPARKLINE_MINUTES = 15
 #: How long a version's baseline, and the time of an idle function's last call, are cached.
-PAST_S = LINE_MIN * MINUTE_S
+BASELINE_TTL_S = SPARKLINE_MINUTES * MINUTE_S
 #: Time budget for loading baselines in one refresh. With a thousand functions, the first comparison
 #: takes several refreshes.
-BUDGET_S = 0.2
+LOAD_BUDGET_S = 0.2
 #: How many earlier versions to search for one with enough calls to serve as the baseline.
-MAX_BACK = 5
+MAX_VERSIONS_BACK = 5
 
 
 class Present(NamedTuple):
@@ -83,7 +83,7 @@ class Baselines:
             return
         self._cache_key = cache_key
         by_function: dict[str, list[Rollup]] = defaultdict(list)
-        for rollup in self._store.since(_minutes_ago(LINE_MIN, now)):
+        for rollup in self._store.since(_minutes_ago(SPARKLINE_MINUTES, now)):
             by_function[rollup.function].append(rollup)
         previous_latencies = self.latencies
         self.rollups = by_function
@@ -92,9 +92,9 @@ class Baselines:
             name: baseline for name, baseline in self._pasts.items() if name in by_function
         }
         self.is_complete = True
-        deadline = math.inf if compares_all else time.monotonic() + BUDGET_S
+        deadline = math.inf if compares_all else time.monotonic() + LOAD_BUDGET_S
         has_loaded_one = False
-        since = _minutes_ago(RECENT_MIN, now)
+        since = _minutes_ago(RECENT_MINUTES, now)
         for name, rollups in by_function.items():
             current = functions.get(name, Present())
             if not current.version:
@@ -111,7 +111,7 @@ class Baselines:
             if baseline is not None and baseline.present != current:
                 baseline = previous = None
             if counts.calls >= MIN_SAMPLES and (
-                baseline is None or now >= baseline.read_at + PAST_S
+                baseline is None or now >= baseline.read_at + BASELINE_TTL_S
             ):
                 if not has_loaded_one or time.monotonic() < deadline:
                     has_loaded_one = True
@@ -160,9 +160,9 @@ class Baselines:
         cached = self._last_calls
         self._last_calls = {}
         for name, (_, created) in functions.items():
-            if name not in self.rollups and now >= created + QUIET_S:
+            if name not in self.rollups and now >= created + UNUSED_THRESHOLD_S:
                 read_at, called_at = cached.get((name, created), (-math.inf, 0.0))
-                if now >= read_at + PAST_S:
+                if now >= read_at + BASELINE_TTL_S:
                     read_at = now
                     called_at = self._store.last(name, created)
                 self._last_calls[name, created] = read_at, called_at
@@ -170,11 +170,11 @@ class Baselines:
 
     def _past(self, function: str, current: Present, now: float) -> _Past:
         version, created = current
-        until = _minutes_ago(RECENT_MIN, now)
+        until = _minutes_ago(RECENT_MINUTES, now)
         current_rollups = rollups = self._store.sample(function, version, created, now)
         before = Counts()
         since = version
-        for _ in range(MAX_BACK):
+        for _ in range(MAX_VERSIONS_BACK):
             began = rollups[0].at if rollups else now
             previous_version = self._store.version_before(function, since, created, began)
             if previous_version is None:

@@ -17,9 +17,9 @@ from funker.protocol.errors import (
 from funker.telemetry.payload_samples import CallContents
 
 #: Maximum expected delay between the end of a call and its record being stored.
-STORED_S = 2.0
+MAX_RECORD_DELAY_S = 2.0
 #: Inputs and error messages are truncated to this many characters in call lists.
-BRIEF = 200
+MAX_PREVIEW_CHARS = 200
 
 
 class Calls(DashboardRequest):
@@ -52,13 +52,13 @@ def _brief(record: CallRecord, sample: CallContents | None) -> dict[str, Any]:
         "id": record.id,
         "function": record.function,
         "outcome": record.outcome,
-        "message": (record.message or "").strip().partition("\n")[0][:BRIEF],
+        "message": (record.message or "").strip().partition("\n")[0][:MAX_PREVIEW_CHARS],
         "parent": record.parent or "",
         "began": round((record.at or 0.0) - record.took_ms / 1000, 3),
         "took_ms": record.took_ms,
         "queue_ms": record.queue_ms or 0,
         "cold_ms": record.cold_ms or 0,
-        "input": input_text[:BRIEF],
+        "input": input_text[:MAX_PREVIEW_CHARS],
     }
 
 
@@ -72,16 +72,16 @@ class OneCall(DashboardRequest):
     id: str = Field(pattern="^[0-9a-f]{4,32}$")
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        deadline = time.monotonic() + STORED_S
+        deadline = time.monotonic() + MAX_RECORD_DELAY_S
         sample = None
         while True:
             if record := await context.history.find_one(self.id, grants=viewer.grants):
                 samples = await context.history.contents([record.id], grants=viewer.grants)
                 sample = samples.get(record.id)
-            is_recent = record is None or time.time() < (record.at or 0.0) + STORED_S
+            is_recent = record is None or time.time() < (record.at or 0.0) + MAX_RECORD_DELAY_S
             if sample or not is_recent or time.monotonic() > deadline:
                 break
-            await asyncio.sleep(STORED_S / 10)
+            await asyncio.sleep(MAX_RECORD_DELAY_S / 10)
         if record is None:
             raise NoSuchCall(
                 f"the call {self.id} isn't on record",

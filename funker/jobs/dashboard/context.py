@@ -23,11 +23,11 @@ from funker.service.builtin_request import Request
 T = TypeVar("T")
 
 #: Timeout of a request to `funker.fleet`.
-FLEET_S = 5.0
+FLEET_TIMEOUT_S = 5.0
 #: How long a result of `funker.fleet` is cached.
 FLEET_CACHE_TTL_S = 5.0
 #: Rate limit for requests that bypass the cache. Each makes the Docker engine list all services.
-NEW_S = 0.2
+MIN_FLEET_REFRESH_INTERVAL_S = 0.2
 
 
 class DashboardContext:
@@ -64,13 +64,15 @@ class DashboardContext:
         result: T | None
         fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
         if is_new:  # concurrent requests share the next result
-            await asyncio.sleep(fetched_at + NEW_S - now)
+            await asyncio.sleep(fetched_at + MIN_FLEET_REFRESH_INTERVAL_S - now)
             fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
         if now < fetched_at + (0 if is_new else FLEET_CACHE_TTL_S):
             return result
         now = time.monotonic()
         try:
-            result = request.result(await self._router.run_routed(request.call(deadline=FLEET_S)))
+            result = request.result(
+                await self._router.run_routed(request.call(deadline=FLEET_TIMEOUT_S))
+            )
         except CallError:
             result = None
         unexpired = {

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from funker.client.transport.event_loop import LoopTransport
-from funker.jobs.dashboard.baselines import LINE_MIN, Baselines, Present
+from funker.jobs.dashboard.baselines import SPARKLINE_MINUTES, Baselines, Present
 from funker.jobs.db.database import BadStore
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
@@ -21,15 +21,15 @@ from funker.protocol.errors import QueueFull
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.telemetry.function_conditions import Condition, about_quiet, diagnose_functions
 from funker.telemetry.latency_regression import UNKNOWN, Counts, Latency
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, Rollup, quantile_ms
+from funker.telemetry.rollups import MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
 
 #: How long a snapshot is cached. Dashboards poll at the same interval, so ten open dashboards cost
 #: little more than one.
-FRESH_S = 2.0
+SNAPSHOT_TTL_S = 2.0
 #: Length of the window in which calls count as recent.
-RECENT_S = RECENT_MIN * MINUTE_S
+RECENT_WINDOW_S = RECENT_MINUTES * MINUTE_S
 #: How long the counts of failed and suspended jobs are cached.
-JOBS_S = 5.0
+JOB_COUNTS_TTL_S = 5.0
 
 #: Returns whether the viewer may see the function with this name.
 Sees = Callable[[str], bool]
@@ -124,7 +124,7 @@ class FunctionStates:
         Raises a `CallError` if the router is unavailable.
         """
         async with self._refresh_lock:
-            if is_new or time.time() >= self._last.at + FRESH_S:
+            if is_new or time.time() >= self._last.at + SNAPSHOT_TTL_S:
                 self._last = await self._build_snapshot(compare_all=is_new)
             return self._last
 
@@ -171,7 +171,7 @@ class FunctionStates:
         await asyncio.to_thread(
             self._baselines.read, now, current_versions, compares_all=compare_all
         )
-        if now >= self._dead_at + JOBS_S:
+        if now >= self._dead_at + JOB_COUNTS_TTL_S:
             created = {name: current.created for name, current in current_versions.items()}
             self._dead, self._awaiting = await self._store_thread.run(
                 lambda store: (store.failed_by_function(created), store.awaiting())
@@ -182,12 +182,12 @@ class FunctionStates:
             self._dead_at = now
 
     def _lines(self, now: float) -> dict[str, list[float | None]]:
-        first_minute = int(now // MINUTE_S) - LINE_MIN
+        first_minute = int(now // MINUTE_S) - SPARKLINE_MINUTES
         sparklines = {}
         for name, rollups in self._baselines.rollups.items():
-            buckets: list[list[Rollup]] = [[] for _ in range(LINE_MIN)]
+            buckets: list[list[Rollup]] = [[] for _ in range(SPARKLINE_MINUTES)]
             for rollup in rollups:
-                if 0 <= (index := rollup.at // MINUTE_S - first_minute) < LINE_MIN:
+                if 0 <= (index := rollup.at // MINUTE_S - first_minute) < SPARKLINE_MINUTES:
                     buckets[index].append(rollup)
             sparklines[name] = [quantile_ms(Counts.of(bucket).took, 0.5) for bucket in buckets]
         return sparklines
@@ -198,7 +198,7 @@ def _with_stored_metrics(status: FunctionStatus, latency: Latency) -> FunctionSt
     if latency.calls <= status.recent.calls:
         return status
     recent = status.recent.with_stats(latency._asdict())
-    return replace(status, recent=recent, arrivals=latency.calls / RECENT_S)
+    return replace(status, recent=recent, arrivals=latency.calls / RECENT_WINDOW_S)
 
 
 def _ms(seconds: float | None) -> int | None:

@@ -10,7 +10,7 @@ from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Vi
 from funker.protocol.errors import (
     Unauthorized,
 )
-from funker.protocol.http_tokens import FOR_APP
+from funker.protocol.http_tokens import APP_CREDENTIAL_PREFIX
 from funker.protocol.key_permissions import CONTROL
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request, read_request
@@ -30,7 +30,7 @@ class Invite(DashboardRequest):
     token: str = Field(min_length=1, max_length=200, repr=False)
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        if self.token.startswith(FOR_APP):
+        if self.token.startswith(APP_CREDENTIAL_PREFIX):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
         code = await context.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
         return {"code": code}
@@ -48,7 +48,7 @@ class InviteToApp(DashboardRequest):
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if viewer.name not in ("", CONTROL):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
-        secret = FOR_APP + self.credential
+        secret = APP_CREDENTIAL_PREFIX + self.credential
         code = await context.store_thread.run(
             lambda store: sign_in_codes.add(store, secret, self.lasts)
         )

@@ -16,7 +16,7 @@ from funker.jobs.db.database import Database
 from funker.jobs.db.schema import metadata
 
 #: Default lifetime of a code.
-LASTS_S = 60.0
+DEFAULT_LIFETIME_S = 60.0
 #: Maximum number of codes that expire within the default lifetime. The oldest are evicted.
 MAX_CODES = 100
 #: Separate limit for codes with a longer lifetime.
@@ -31,16 +31,18 @@ _codes = sa.Table(
 )
 
 
-def add(database: Database, token: str, lasts: float = LASTS_S) -> str:
+def add(database: Database, token: str, lasts: float = DEFAULT_LIFETIME_S) -> str:
     """Store a token for `lifetime_s` seconds, and return the code that redeems it."""
     code = secrets.token_urlsafe(24)
     row = {"id": _id(code), "sealed": _sealed(token.encode(), code)}
     now = time.time()
     with database.transaction() as connection:
         connection.execute(_codes.delete().where(_codes.c.expires_at < now))
-        is_long_lived = _codes.c.expires_at > now + LASTS_S
+        is_long_lived = _codes.c.expires_at > now + DEFAULT_LIFETIME_S
         same_lifetime, max_count = (
-            (is_long_lived, MAX_INVITATIONS) if lasts > LASTS_S else (~is_long_lived, MAX_CODES)
+            (is_long_lived, MAX_INVITATIONS)
+            if lasts > DEFAULT_LIFETIME_S
+            else (~is_long_lived, MAX_CODES)
         )
         newest = sa.select(_codes.c.id).where(same_lifetime).order_by(_codes.c.expires_at.desc())
         connection.execute(

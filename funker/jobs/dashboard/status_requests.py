@@ -11,7 +11,7 @@ from pydantic import Field
 from funker.admin import fleet_api
 from funker.jobs.api.responses import as_result
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
-from funker.jobs.dashboard.overview import FRESH_S, Sees
+from funker.jobs.dashboard.overview import SNAPSHOT_TTL_S, Sees
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.errors import (
     FunctionNotFound,
@@ -19,13 +19,13 @@ from funker.protocol.errors import (
 from funker.protocol.key_permissions import FLEET, JOBS
 from funker.spec.signature import read as read_signature
 from funker.telemetry.function_conditions import is_stopped
-from funker.telemetry.latency_regression import OWN_KEY, QUEUE, Counts
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, Rollup, quantile_ms
+from funker.telemetry.latency_regression import OWN_KEY, QUEUE_KEY, Counts
+from funker.telemetry.rollups import COLD_START_KEY, MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
 
 #: Maximum number of points in a graph. Over longer spans, each point aggregates several minutes.
-POINTS = 180
+MAX_GRAPH_POINTS = 180
 #: How far back to search for a function's slowest call.
-SLOWEST_S = 3600.0
+SLOWEST_CALL_WINDOW_S = 3600.0
 
 
 class Me(DashboardRequest):
@@ -66,7 +66,7 @@ class Functions(DashboardRequest):
                 if can_see(name)
             ]
             value = {"at": round(snapshot.at, 1), "functions": summaries}
-            response = as_result(value, compress=viewer.gzip, good_for_s=round(FRESH_S))
+            response = as_result(value, compress=viewer.gzip, good_for_s=round(SNAPSHOT_TTL_S))
             current_lists = {
                 cache_key: cached
                 for cache_key, cached in context.lists.items()
@@ -99,7 +99,7 @@ class Function(DashboardRequest):
             lambda: context.rollups.since(until - self.minutes * MINUTE_S, name)
         )
         recent_rollups = [
-            rollup for rollup in rollups if rollup.at >= until - RECENT_MIN * MINUTE_S
+            rollup for rollup in rollups if rollup.at >= until - RECENT_MINUTES * MINUTE_S
         ]
         spent = {
             component: ms
@@ -119,7 +119,7 @@ class Function(DashboardRequest):
             "signature": read_signature(info["labels"] if info else {}).to_json(),
             "failed": await self._first(context, viewer, failed=True),
             "slowest": await self._first(
-                context, viewer, slowest=True, since=snapshot.at - SLOWEST_S
+                context, viewer, slowest=True, since=snapshot.at - SLOWEST_CALL_WINDOW_S
             ),
         }
         if viewer.sees(FLEET):
@@ -136,12 +136,12 @@ class Function(DashboardRequest):
 
 
 def _is_shown(component: str, can_see: Sees) -> bool:
-    return component in (OWN_KEY, QUEUE, START) or can_see(component)
+    return component in (OWN_KEY, QUEUE_KEY, COLD_START_KEY) or can_see(component)
 
 
 def _series(rollups: Sequence[Rollup], until: int, minutes: int) -> dict[str, Any]:
     """Aggregate the rollups of the `minutes` before `until` into one time series per metric."""
-    step_s = math.ceil(minutes / POINTS) * MINUTE_S
+    step_s = math.ceil(minutes / MAX_GRAPH_POINTS) * MINUTE_S
     first = until - minutes * MINUTE_S
     buckets: list[list[Rollup]] = [[] for _ in range(first, until, step_s)]
     for rollup in rollups:

@@ -22,9 +22,9 @@ from funker.protocol.errors import FunkerError, QueueFull
 from funker.spec.parse.values import SpecError
 
 #: How long an SQLite transaction waits for another process's lock.
-LOCKED_S = 5.0
+SQLITE_BUSY_TIMEOUT_S = 5.0
 #: Connection options. With these TCP keepalives, a dead connection is detected in about 10 seconds.
-_POSTGRESQL: dict[str, Any] = {
+_POSTGRESQL_OPTIONS: dict[str, Any] = {
     "client_encoding": "utf8",  # otherwise a database without an encoding returns bytes
     "connect_timeout": 5,
     "keepalives_idle": 5,
@@ -33,9 +33,9 @@ _POSTGRESQL: dict[str, Any] = {
     "tcp_user_timeout": 10_000,
 }
 #: PostgreSQL aborts a transaction that is idle for this long, and releases its locks.
-ABANDONED_S = 10.0
+IDLE_TRANSACTION_TIMEOUT_S = 10.0
 #: The first SQLite version that supports `RETURNING`.
-MIN_SQLITE = (3, 35)
+MIN_SQLITE_VERSION = (3, 35)
 _CHANNEL = "funker_jobs"
 #: PostgreSQL's error code for a write on a read-only connection, such as to a standby.
 _READ_ONLY = "25006"
@@ -158,7 +158,7 @@ class Database:
         import psycopg
 
         _, connect_args = self._engine.dialect.create_connect_args(self._engine.url)
-        options = {**connect_args, **_POSTGRESQL, "autocommit": True}
+        options = {**connect_args, **_POSTGRESQL_OPTIONS, "autocommit": True}
         try:
             connection = await psycopg.AsyncConnection.connect(**options)
             async with connection:
@@ -237,7 +237,7 @@ def _create_engine(url: sa.URL) -> sa.Engine:
     options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0, "pool_pre_ping": True}
     if url.get_backend_name() == "postgresql":
         try:
-            engine = sa.create_engine(url, connect_args=_POSTGRESQL, **options)
+            engine = sa.create_engine(url, connect_args=_POSTGRESQL_OPTIONS, **options)
         except ModuleNotFoundError:
             hint = "pip install 'psycopg[binary]'"
             raise BadStore(
@@ -246,7 +246,7 @@ def _create_engine(url: sa.URL) -> sa.Engine:
         sa.event.listen(engine, "connect", _set_up_postgresql)
         return engine
     _check_sqlite_version()
-    arguments = {"timeout": LOCKED_S, "check_same_thread": False}
+    arguments = {"timeout": SQLITE_BUSY_TIMEOUT_S, "check_same_thread": False}
     engine = sa.create_engine(url, poolclass=sa.QueuePool, connect_args=arguments, **options)
     sa.event.listen(engine, "connect", _set_up_sqlite)
     sa.event.listen(engine, "begin", _begin_sqlite)
@@ -274,12 +274,12 @@ def _set_up_postgresql(connection: Any, _: object) -> None:
     By default, a dead session holds its locks until TCP keepalive times out after two hours.
     """
     settings = {
-        "idle_in_transaction_session_timeout": round(ABANDONED_S * 1000),
+        "idle_in_transaction_session_timeout": round(IDLE_TRANSACTION_TIMEOUT_S * 1000),
         # A session that is receiving a statement or sending rows doesn't count as idle.
-        "tcp_keepalives_idle": _POSTGRESQL["keepalives_idle"],
-        "tcp_keepalives_interval": _POSTGRESQL["keepalives_interval"],
-        "tcp_keepalives_count": _POSTGRESQL["keepalives_count"],
-        "tcp_user_timeout": _POSTGRESQL["tcp_user_timeout"],
+        "tcp_keepalives_idle": _POSTGRESQL_OPTIONS["keepalives_idle"],
+        "tcp_keepalives_interval": _POSTGRESQL_OPTIONS["keepalives_interval"],
+        "tcp_keepalives_count": _POSTGRESQL_OPTIONS["keepalives_count"],
+        "tcp_user_timeout": _POSTGRESQL_OPTIONS["tcp_user_timeout"],
     }
     for name, value in settings.items():
         # Skips settings that this version of the server doesn't have.
@@ -289,9 +289,10 @@ def _set_up_postgresql(connection: Any, _: object) -> None:
 
 
 def _check_sqlite_version() -> None:
-    if sqlite3.sqlite_version_info < MIN_SQLITE:
+    if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
         required, installed = (
-            ".".join(map(str, version)) for version in (MIN_SQLITE, sqlite3.sqlite_version_info)
+            ".".join(map(str, version))
+            for version in (MIN_SQLITE_VERSION, sqlite3.sqlite_version_info)
         )
         raise BadStore(
             f"jobs need SQLite {required} or later, and this Python has {installed}",

@@ -73,17 +73,17 @@ _c = jobs.c
 # same condition, so queries use these constants.
 IS_DUE = _c.is_due.is_(sa.true())
 IS_WAITING = _c.state == sa.literal_column("'waiting'")
-IS_LATER = sa.and_(IS_WAITING, _c.is_due.is_(sa.false()), _c.is_held.is_(sa.false()))
+IS_SCHEDULED = sa.and_(IS_WAITING, _c.is_due.is_(sa.false()), _c.is_held.is_(sa.false()))
 IS_HELD = _c.is_held.is_(sa.true())
 HAS_CONCURRENCY_KEY = _c.share != sa.literal_column("''")
-AWAITS = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
+AWAITS_SIGNAL = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
 IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
 IS_RUNNING = _c.state == sa.literal_column("'running'")
-HAS_TURN = sa.and_(HAS_CONCURRENCY_KEY, sa.or_(IS_DUE, IS_RUNNING))
+IS_ADMITTED = sa.and_(HAS_CONCURRENCY_KEY, sa.or_(IS_DUE, IS_RUNNING))
 IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancelled'")])
 IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
 IS_DERIVED = _c.source != sa.literal_column("'call'")
-HAS_KEY = _c.idempotency_key.is_not(None)
+HAS_IDEMPOTENCY_KEY = _c.idempotency_key.is_not(None)
 # Always true where they are used. Without a range condition, SQLite 3.46 sorts all jobs in the
 # state instead of scanning the partial index in order.
 ANY_DUE_TIME = _c.due_at > sa.literal_column("-1e300")
@@ -95,20 +95,20 @@ def _index(name: str, *columns: sa.ColumnElement[object], where: sa.ColumnElemen
 
 
 _index("jobs_turn", _c.function, _c.priority.desc(), _c.due_at, where=IS_DUE)
-_index("jobs_later", _c.due_at, where=IS_LATER)
+_index("jobs_later", _c.due_at, where=IS_SCHEDULED)
 _index("jobs_running", _c.owner, where=IS_RUNNING)
 _index("jobs_done", _c.ended_at, _c.size, where=IS_DONE)
 _index("jobs_dead", _c.ended_at, where=IS_DEAD)
 _index("jobs_held", _c.function, _c.share, _c.priority.desc(), _c.due_at, where=IS_HELD)
-_index("jobs_shared", _c.function, _c.share, where=HAS_TURN)
-_index("jobs_awaiting", _c.function, where=AWAITS)
+_index("jobs_shared", _c.function, _c.share, where=IS_ADMITTED)
+_index("jobs_awaiting", _c.function, where=AWAITS_SIGNAL)
 _index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
-_index("jobs_by_key", _c.idempotency_key, where=HAS_KEY)
+_index("jobs_by_key", _c.idempotency_key, where=HAS_IDEMPOTENCY_KEY)
 sa.Index("jobs_by_state", _c.state, _c.created_at)
 sa.Index("jobs_by_function", _c.function, _c.state, _c.created_at)
 sa.Index("jobs_by_caller", _c.caller, _c.state, _c.created_at, _c.size)
 for _name, _columns, _where in (
-    ("jobs_key", (_c.function, _c.caller, _c.idempotency_key), HAS_KEY),
+    ("jobs_key", (_c.function, _c.caller, _c.idempotency_key), HAS_IDEMPOTENCY_KEY),
     ("jobs_source", (_c.source, _c.function), IS_DERIVED),
 ):
     sa.Index(_name, *_columns, unique=True, sqlite_where=_where, postgresql_where=_where)
@@ -177,7 +177,7 @@ runners = sa.Table(
 )
 
 #: The SQL statements of each migration. The first migrates version 1 to version 2, and so on.
-STEPS: Sequence[Sequence[str]] = (
+MIGRATIONS: Sequence[Sequence[str]] = (
     (
         "UPDATE jobs SET size = length(body) + coalesce(length(answer), 0)",
         "DROP INDEX jobs_next",
@@ -189,7 +189,7 @@ STEPS: Sequence[Sequence[str]] = (
     # would run held jobs and mistake a suspension for a result.
     ("DROP INDEX IF EXISTS jobs_later",),
 )
-VERSION = len(STEPS) + 1
+VERSION = len(MIGRATIONS) + 1
 
 
 class NewerStore(FunkerError):
@@ -213,7 +213,7 @@ def migrate(connection: sa.Connection, name: str) -> None:
             hint=f"Use funker {release}, or a later one.",
         )
     _add_columns(connection)
-    for migration in STEPS[version - 1 :]:
+    for migration in MIGRATIONS[version - 1 :]:
         for statement in migration:
             connection.exec_driver_sql(statement)
     for table in metadata.sorted_tables:

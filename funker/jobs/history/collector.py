@@ -27,11 +27,11 @@ from funker.telemetry.rollups import Rollup
 T = TypeVar("T")
 
 #: Delay before polling again after a query to the router has failed.
-RETRY_S = 1.0
+RETRY_DELAY_S = 1.0
 #: Poll interval once a router that is shutting down has delivered all its records.
-LAST_S = 0.1
+DRAINED_POLL_INTERVAL_S = 0.1
 #: Timeout for fetching the remaining records on shutdown.
-CLOSE_S = 0.5
+FINAL_FETCH_TIMEOUT_S = 0.5
 
 
 class CallHistory:
@@ -60,8 +60,8 @@ class CallHistory:
                 async for reply in self._router.news(topic):
                     await self._keepers[topic](reply)
                     if reply["complete"]:  # a stopping router replies at once; avoid a busy loop
-                        await asyncio.sleep(LAST_S)
-            await asyncio.sleep(RETRY_S)
+                        await asyncio.sleep(DRAINED_POLL_INTERVAL_S)
+            await asyncio.sleep(RETRY_DELAY_S)
 
     async def find(
         self, query: HistoryQuery, *, function: str, grants: Sequence[str]
@@ -123,7 +123,7 @@ class CallHistory:
     async def close(self) -> None:
         """Fetch the remaining records on shutdown, because the router may be stopping too."""
         with contextlib.suppress(CallError, TimeoutError):
-            async with asyncio.timeout(CLOSE_S):
+            async with asyncio.timeout(FINAL_FETCH_TIMEOUT_S):
                 for topic, write in self._keepers.items():
                     await write(await self._router.query(topic))
 

@@ -22,17 +22,17 @@ from funker.protocol.call_record import CallRecord
 from funker.telemetry.payload_samples import CallContents
 
 #: Storage limit for call records.
-MAX_BYTES = 256 << 20
+MAX_RECORD_BYTES = 256 << 20
 #: Storage limit for payload samples.
-MAX_CONTENTS = 64 << 20
+MAX_SAMPLE_BYTES = 64 << 20
 #: Maximum number of calls returned for one call tree.
-MAX_TREE = 1000
+MAX_TREE_SIZE = 1000
 #: Maximum number of ancestors to follow when searching for a tree's root.
-MAX_DEPTH = 100
+MAX_TREE_DEPTH = 100
 #: Rows to delete per transaction. Job writes are blocked while it runs.
-REMOVE_BATCH = 500
+REMOVE_BATCH_SIZE = 500
 #: Estimated size of a row in addition to its JSON.
-ROW_OVERHEAD = 200
+ROW_OVERHEAD_BYTES = 200
 #: Matches function names that are safe to index. Callers can send arbitrary names.
 _is_name = re.compile(r"[!-~]{1,255}").fullmatch
 
@@ -140,7 +140,7 @@ class CallHistoryStore:
                     "function": record.function if _is_name(record.function) else "",
                     "ended_at": record.at or 0.0,
                     "failed": record.outcome != "ok",
-                    "size": ROW_OVERHEAD + len(text),
+                    "size": ROW_OVERHEAD_BYTES + len(text),
                     "record": text,
                     "parent": record.parent or "",
                     "took_ms": record.took_ms,
@@ -154,7 +154,7 @@ class CallHistoryStore:
         rows = []
         for sample in sorted(samples):
             text = json.dumps(sample._asdict())
-            row = {"id": sample.id, "ended_at": sample.at, "size": ROW_OVERHEAD + len(text)}
+            row = {"id": sample.id, "ended_at": sample.at, "size": ROW_OVERHEAD_BYTES + len(text)}
             rows.append({**row, "contents": text})
         self._database.upsert(_contents, rows)
 
@@ -206,7 +206,7 @@ class CallHistoryStore:
                 ]
 
             root = level = records(_c.id == id, limit=1)
-            for _ in range(MAX_DEPTH):
+            for _ in range(MAX_TREE_DEPTH):
                 if not (level and level[0].parent):
                     break
                 if not (level := records(_c.id == level[0].parent, limit=1)):
@@ -214,10 +214,10 @@ class CallHistoryStore:
                 root = level
             records_by_id = {record.id: record for record in root}
             level = root
-            while level and len(records_by_id) < MAX_TREE:
+            while level and len(records_by_id) < MAX_TREE_SIZE:
                 parents = [record.id for record in level]
                 children = records(
-                    _HAS_PARENT, _c.parent.in_(parents), limit=MAX_TREE - len(records_by_id)
+                    _HAS_PARENT, _c.parent.in_(parents), limit=MAX_TREE_SIZE - len(records_by_id)
                 )
                 level = [record for record in children if record.id not in records_by_id]
                 records_by_id |= {record.id: record for record in level}
@@ -247,13 +247,13 @@ class CallHistoryStore:
         with self._database.transaction() as connection:
             connection.execute(_routers.delete().where(_routers.c.heard_at < before))
         removed = 0
-        for table, max_bytes in ((_records, MAX_BYTES), (_contents, MAX_CONTENTS)):
+        for table, max_bytes in ((_records, MAX_RECORD_BYTES), (_contents, MAX_SAMPLE_BYTES)):
             cutoff = max(before, self._size_cutoff(table, max_bytes))
             oldest = (
                 sa.select(table.c.id).where(table.c.ended_at < cutoff).order_by(table.c.ended_at)
             )
             with self._database.transaction() as connection:
-                delete = table.delete().where(table.c.id.in_(oldest.limit(REMOVE_BATCH)))
+                delete = table.delete().where(table.c.id.in_(oldest.limit(REMOVE_BATCH_SIZE)))
                 removed += connection.execute(delete).rowcount
         return removed
 

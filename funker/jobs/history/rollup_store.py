@@ -16,11 +16,11 @@ from funker.jobs.db.schema import metadata
 from funker.telemetry.rollups import MINUTE_S, Rollup
 
 #: Target number of rollups in a baseline. Longer histories are sampled at even intervals.
-SAMPLE = 300
+SAMPLE_SIZE = 300
 #: Characters of the router's epoch to store, enough to distinguish routers.
-_EPOCH = 8
+_EPOCH_PREFIX_LENGTH = 8
 #: Rollup fields that are columns. The other fields are stored as JSON.
-_KEYS = ("function", "version", "at")
+_KEY_FIELDS = ("function", "version", "at")
 
 _rollups = sa.Table(
     "call_minutes",
@@ -28,7 +28,7 @@ _rollups = sa.Table(
     sa.Column("function", sa.Text, primary_key=True),
     sa.Column("at", sa.Integer, primary_key=True),
     sa.Column("version", sa.Integer, primary_key=True),
-    sa.Column("router", sa.String(_EPOCH), primary_key=True),
+    sa.Column("router", sa.String(_EPOCH_PREFIX_LENGTH), primary_key=True),
     sa.Column("counts", sa.Text, nullable=False),
     sqlite_with_rowid=False,
 )
@@ -47,9 +47,9 @@ class RollupStore:
         rows = []
         for rollup in sorted(rollups, key=lambda rollup: rollup[:3]):
             fields = rollup._asdict()
-            key = {name: fields.pop(name) for name in _KEYS}
+            key = {name: fields.pop(name) for name in _KEY_FIELDS}
             text = json.dumps(fields, separators=(",", ":"))
-            rows.append({**key, "router": epoch[:_EPOCH], "counts": text})
+            rows.append({**key, "router": epoch[:_EPOCH_PREFIX_LENGTH], "counts": text})
         self._database.upsert(_rollups, rows)
 
     def since(self, at: float, function: str = "") -> list[Rollup]:
@@ -82,12 +82,12 @@ class RollupStore:
         """Return about `SAMPLE_SIZE` rollups of a version, evenly spaced from `since` to `at`."""
         filters = (_c.function == function, _c.version == version, _c.at >= since, _c.at < at)
         query = sa.select(_rollups).where(*filters).order_by(_c.at)
-        rollups = self._read(query.limit(SAMPLE))
-        if len(rollups) < SAMPLE:
+        rollups = self._read(query.limit(SAMPLE_SIZE))
+        if len(rollups) < SAMPLE_SIZE:
             return rollups
         first = rollups[0].at // MINUTE_S * MINUTE_S
         last = int(at // MINUTE_S) * MINUTE_S
-        step = max(1, (last - first) // MINUTE_S // SAMPLE) * MINUTE_S
+        step = max(1, (last - first) // MINUTE_S // SAMPLE_SIZE) * MINUTE_S
         return self._read(query.where(_c.at.in_(range(first, last, step))))
 
     def remove_old(self, before: float) -> None:

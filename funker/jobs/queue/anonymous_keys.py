@@ -16,14 +16,14 @@ import json
 import re
 
 from funker.jobs.queue.store import Job, NewJob, Store
-from funker.protocol.key_permissions import ANYBODY
+from funker.protocol.key_permissions import ANONYMOUS_OWNER
 
 #: Separates a contested key from the body's digest. It can't occur in an HTTP header.
 _SEPARATOR = "\n"
 #: The header in which the gateway passes the client's IP address. Clients can't spoof it.
-_ADDRESS = "x-real-ip"
+_ADDRESS_HEADER = "x-real-ip"
 #: Headers that a public function may use to identify users. Jobs never receive `Authorization`.
-_CREDENTIALS = ("cookie", "x-api-key")
+_CREDENTIAL_HEADERS = ("cookie", "x-api-key")
 
 #: Finds a UUID or 32 hexadecimal digits.
 _has_random_part = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE).search
@@ -31,7 +31,11 @@ _has_random_part = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re
 
 def with_scoped_key(store: Store, job: NewJob) -> NewJob:
     """Return the job, with its body's digest appended to the key if an unrelated job holds it."""
-    if job.caller != ANYBODY or not job.idempotency_key or _has_random_part(job.idempotency_key):
+    if (
+        job.caller != ANONYMOUS_OWNER
+        or not job.idempotency_key
+        or _has_random_part(job.idempotency_key)
+    ):
         return job
     digest = hashlib.sha256(job.body).hexdigest()
     scoped = job._replace(idempotency_key=f"{job.idempotency_key}{_SEPARATOR}{digest}")
@@ -44,7 +48,7 @@ def with_scoped_key(store: Store, job: NewJob) -> NewJob:
 
 def may_learn_id(existing: Job, repeated: NewJob) -> bool:
     """Whether a client that repeats an existing job's key and body may learn the job's ID."""
-    if existing.caller != ANYBODY or _has_random_part(given_key(existing)):
+    if existing.caller != ANONYMOUS_OWNER or _has_random_part(given_key(existing)):
         return True
     return _client(existing) == _client(repeated)
 
@@ -52,15 +56,15 @@ def may_learn_id(existing: Job, repeated: NewJob) -> bool:
 def given_key(job: Job) -> str:
     """Return a job's idempotency key as the client sent it, without any appended digest."""
     key = job.idempotency_key or ""
-    return key.partition(_SEPARATOR)[0] if job.caller == ANYBODY else key
+    return key.partition(_SEPARATOR)[0] if job.caller == ANONYMOUS_OWNER else key
 
 
 def _address(job: Job | NewJob) -> str:
-    return str(dict(json.loads(job.http)["headers"]).get(_ADDRESS, ""))
+    return str(dict(json.loads(job.http)["headers"]).get(_ADDRESS_HEADER, ""))
 
 
 def _client(job: Job | NewJob) -> tuple[object, ...]:
     """Return the request fields that stay the same in a retry and may identify the client."""
     http = json.loads(job.http)
-    credentials = [header for header in http["headers"] if header[0] in _CREDENTIALS]
+    credentials = [header for header in http["headers"] if header[0] in _CREDENTIAL_HEADERS]
     return _address(job), credentials, http["path"], http["query"]

@@ -15,16 +15,16 @@ from urllib.parse import urlsplit
 from funker.spec.parse.values import SpecError
 
 #: In characters.
-MAX_URL = 2048
-SETTING = "FUNKER_CALLBACK_HOSTS"
+MAX_URL_LENGTH = 2048
+ALLOWLIST_VARIABLE = "FUNKER_CALLBACK_HOSTS"
 #: The gateway's address in the `funker` network. Allowed by default, because it checks tokens.
-GATEWAY = ("funker-gateway", 8080)
+GATEWAY_ADDRESS = ("funker-gateway", 8080)
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 
 #: SSRF denylist: cloud metadata endpoints, and link-local, multicast and reserved ranges.
-_FORBIDDEN = tuple(
+_DENIED_NETWORKS = tuple(
     map(
         ip_network,
         (
@@ -43,7 +43,7 @@ _FORBIDDEN = tuple(
 )
 #: IPv4-mapped and NAT64 ranges, whose last 32 bits are an IPv4 address.
 _EMBEDDED_IPV4 = (IPv6Network("::ffff:0:0/96"), IPv6Network("64:ff9b::/96"))
-_is_url = re.compile(rf"https?://[!-~]{{1,{MAX_URL}}}", re.IGNORECASE).fullmatch
+_is_url = re.compile(rf"https?://[!-~]{{1,{MAX_URL_LENGTH}}}", re.IGNORECASE).fullmatch
 
 
 class Url(NamedTuple):
@@ -131,14 +131,14 @@ class AllowedHosts(NamedTuple):
                 or (address is not None and _is_in(address, self.networks))
             ):
                 return ""
-            return f"{url.host} isn't one of the hosts in {SETTING}"
-        if (url.host, url.port) == GATEWAY:
+            return f"{url.host} isn't one of the hosts in {ALLOWLIST_VARIABLE}"
+        if (url.host, url.port) == GATEWAY_ADDRESS:
             return ""
         if url.port < 1024 and url.port not in (80, 443):
             return f"callbacks can't use port {url.port}"
         if address is None:
             return ""
-        if _is_in(address, _FORBIDDEN) or _is_in(address, self.controller_networks):
+        if _is_in(address, _DENIED_NETWORKS) or _is_in(address, self.controller_networks):
             return f"callbacks can't call {address}"
         if is_anonymous and not address.is_global:
             return f"{address} is not a public address, so calling it requires a token"

@@ -20,7 +20,7 @@ from ipaddress import ip_address
 import h11
 
 from funker import __version__
-from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, Url
+from funker.jobs.queue.callback_allowlist import ALLOWLIST_VARIABLE, AllowedHosts, Url
 from funker.protocol.errors import FunctionError, Unauthorized
 from funker.protocol.messages import Call
 
@@ -29,11 +29,11 @@ SLOTS = 64
 #: Maximum number of concurrent requests per host. All anonymous requests count as one host.
 MAX_PER_HOST = 8
 #: How long a request waits for one of its host's slots.
-SLOT_WAIT_S = 2.0
+SLOT_TIMEOUT_S = 2.0
 #: Timeout of a request, including DNS resolution.
 REQUEST_TIMEOUT_S = 20.0
 #: Connect timeout for each of a host's addresses except the last.
-CONNECT_S = 4.0
+CONNECT_TIMEOUT_S = 4.0
 
 
 class CallbackSender:
@@ -77,7 +77,7 @@ class CallbackSender:
         self._users[host] += 1
         try:
             try:
-                async with asyncio.timeout(SLOT_WAIT_S):
+                async with asyncio.timeout(SLOT_TIMEOUT_S):
                     await slots.acquire()
             except TimeoutError:
                 raise FunctionError(
@@ -132,7 +132,7 @@ class CallbackSender:
         *others, last = await self._resolve(url, is_anonymous=is_anonymous)
         for address in others:
             with contextlib.suppress(OSError):  # includes the timeout
-                async with asyncio.timeout(CONNECT_S):
+                async with asyncio.timeout(CONNECT_TIMEOUT_S):
                     return await connect(address)
         return await connect(last)
 
@@ -152,5 +152,7 @@ class CallbackSender:
             if not reason:
                 allowed.append(text)
         if not allowed:
-            raise Unauthorized(reason, hint=f"Set {SETTING} to change which hosts are allowed.")
+            raise Unauthorized(
+                reason, hint=f"Set {ALLOWLIST_VARIABLE} to change which hosts are allowed."
+            )
         return allowed

@@ -11,19 +11,19 @@ import re
 from collections.abc import Callable
 
 from funker.jobs.queue import retries, serialize
-from funker.jobs.queue.callback_allowlist import SETTING, AllowedHosts, Url
+from funker.jobs.queue.callback_allowlist import ALLOWLIST_VARIABLE, AllowedHosts, Url
 from funker.jobs.queue.store import FINAL, Ended, Job, NewJob
 from funker.protocol.errors import CODES, CallError
-from funker.protocol.key_permissions import ANYBODY, CALLBACK, is_reserved
+from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, is_reserved
 from funker.protocol.messages import JSON, MAX_BODY, Error, Result
 from funker.spec.parse.values import SpecError
 
 #: With exponential backoff, this many retries take about seven minutes.
-RETRIES = 20
+WEBHOOK_RETRIES = 20
 #: In characters.
-MAX_NAME = 255
+MAX_FUNCTION_NAME_LENGTH = 255
 #: Size limit for the response headers to forward, as JSON. A call's header is limited to 16 KiB.
-MAX_HEADERS = 10 * 1024
+MAX_HEADER_BYTES = 10 * 1024
 #: Response headers that aren't forwarded: hop-by-hop headers, those that the webhook request sets
 #: itself, and those that would control the next call if the URL points to a gateway.
 _DROPPED_HEADERS = frozenset(
@@ -62,12 +62,12 @@ def check(callback: str, hosts: AllowedHosts, *, caller: str) -> None:
     if "://" not in callback:
         if is_reserved(callback):
             raise SpecError("callback", f"{callback} can't be called by jobs")
-        if len(callback) > MAX_NAME:
+        if len(callback) > MAX_FUNCTION_NAME_LENGTH:
             raise SpecError("callback", f"no function has a name of {len(callback)} characters")
         return
-    if reason := hosts.refusal(Url.read(callback), None, is_anonymous=caller == ANYBODY):
+    if reason := hosts.refusal(Url.read(callback), None, is_anonymous=caller == ANONYMOUS_OWNER):
         raise SpecError(
-            "callback", reason, hint=f"Set {SETTING} to change which hosts are allowed."
+            "callback", reason, hint=f"Set {ALLOWLIST_VARIABLE} to change which hosts are allowed."
         )
 
 
@@ -116,7 +116,7 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
             content_type,
             source=source,
             caller=job.caller,
-            retries=RETRIES,
+            retries=WEBHOOK_RETRIES,
             http=json.dumps(request),
         )
     ]
@@ -125,7 +125,7 @@ def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> l
 def _forwarded_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:
     if isinstance(outcome, Error) or not outcome.http:
         return []
-    remaining_bytes = MAX_HEADERS
+    remaining_bytes = MAX_HEADER_BYTES
     headers = []
     for name, value in outcome.http["headers"]:
         remaining_bytes -= len(json.dumps([name, value])) + 2

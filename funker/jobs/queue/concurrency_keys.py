@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
-from funker.jobs.db.schema import HAS_TURN, IS_HELD, jobs
+from funker.jobs.db.schema import IS_ADMITTED, IS_HELD, jobs
 
 #: How many jobs per concurrency key may be due or running, unless the job sets a limit.
 DEFAULT_CONCURRENCY_LIMIT = 2
@@ -31,7 +31,7 @@ def admit(database: Database, function: str, concurrency_key: str, now: float) -
     )
     with database.transaction() as connection:
         database.lock()
-        active = connection.scalar(sa.select(sa.func.count()).where(HAS_TURN, *same_key)) or 0
+        active = connection.scalar(sa.select(sa.func.count()).where(IS_ADMITTED, *same_key)) or 0
         if first := connection.execute(held.limit(1)).first():
             next_ids = held.with_only_columns(_c.id).limit(max(first.at_once - active, 0))
             admitted = jobs.update().where(_c.id.in_(next_ids), IS_HELD)

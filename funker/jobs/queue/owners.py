@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import sqlalchemy as sa
 
-from funker.jobs.db.schema import HAS_KEY, jobs
+from funker.jobs.db.schema import HAS_IDEMPOTENCY_KEY, jobs
 from funker.jobs.queue.store import IS_UNAUTHORIZED, State, Store
 
 _c = jobs.c
@@ -49,6 +49,8 @@ def transfer(store: Store, ids: Sequence[str], key: str) -> int:
     with store.transaction() as connection:
         for id in ids:  # one by one, because two of them may have the same idempotency key
             update = jobs.update().where(_c.id == id, _c.caller != key)
-            connection.execute(update.where(HAS_KEY, is_taken).values(idempotency_key=None))
+            connection.execute(
+                update.where(HAS_IDEMPOTENCY_KEY, is_taken).values(idempotency_key=None)
+            )
             changed += connection.execute(update.values(caller=key)).rowcount
     return changed

@@ -9,14 +9,14 @@ from typing import NamedTuple
 
 from funker.jobs.queue.store import Ended, Job, State
 from funker.protocol.messages import BYTES, Error, Result
-from funker.protocol.retry_policy import LOST_TRIES, CallPolicy, delay
+from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, delay
 
 #: Approximate delay before the first retry. It doubles with each retry (exponential backoff).
-BACKOFF_S = 1.0
+INITIAL_BACKOFF_S = 1.0
 #: Transient errors. They don't use up a retry if the handler is known not to have started.
-TEMPORARY = frozenset({"router_unavailable", "queue_full", "deadline_exceeded"})
+TRANSIENT_ERRORS = frozenset({"router_unavailable", "queue_full", "deadline_exceeded"})
 #: Errors after which a job with durable steps resumes automatically, even without `retries`.
-CRASHES = frozenset({"replica_lost", "function_crashed"})
+CRASH_ERRORS = frozenset({"replica_lost", "function_crashed"})
 
 
 class Progress(NamedTuple):
@@ -93,20 +93,20 @@ def after_call(
         return Ended(State.LOST, failures=failures + 1, error=error)
     if progress.has_advanced:  # count only consecutive failures without progress
         failures = 0
-    if outcome.retry_safe and outcome.code in TEMPORARY:
-        retry_delay_s: float | None = delay(job.id, job.attempt, BACKOFF_S)
+    if outcome.retry_safe and outcome.code in TRANSIENT_ERRORS:
+        retry_delay_s: float | None = delay(job.id, job.attempt, INITIAL_BACKOFF_S)
     else:
         failures += 1
-        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=BACKOFF_S).next_try(
+        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=INITIAL_BACKOFF_S).next_try(
             outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
         )
         if (
             retry_delay_s is None
             and progress.has_steps
-            and outcome.code in CRASHES
-            and failures < LOST_TRIES
+            and outcome.code in CRASH_ERRORS
+            and failures < REPLICA_LOST_MAX_ATTEMPTS
         ):
-            retry_delay_s = delay(job.id, failures, BACKOFF_S)
+            retry_delay_s = delay(job.id, failures, INITIAL_BACKOFF_S)
     if retry_delay_s is not None and cancel_requested:
         return Ended(State.CANCELLED, failures=failures)
     if retry_delay_s is not None and (

@@ -23,10 +23,10 @@ from typing import TypeVar
 from funker.client.call_encoding import milliseconds
 from funker.client.caller_settings import max_body
 from funker.client.transport.event_loop import LoopTransport
-from funker.client.transport.router_session import ELSEWHERE_S
+from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, retries, steps
-from funker.jobs.queue.store import FINAL, LEASE_S, Due, Job, State, Store
-from funker.jobs.queue.store_thread import STORE_S, StoreThread, keep_trying
+from funker.jobs.queue.store import FINAL, LEASE_TTL_S, Due, Job, State, Store
+from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, keep_trying
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call, Error, Result
 
@@ -38,17 +38,17 @@ MAX_CALLS = 512
 #: Maximum number of calls in flight per function.
 MAX_PER_FUNCTION = 64
 #: Limit on the total body size of the calls in flight. A single larger body is still accepted.
-MAX_BYTES = 128 * 1024 * 1024
+MAX_IN_FLIGHT_BYTES = 128 * 1024 * 1024
 #: How long routers and replicas retain calls and outcomes while this process is disconnected.
-KEEP_S = 600.0
+CALL_RETENTION_S = 600.0
 #: Deadline of a call, covering queueing and execution, if its job has no deadline.
 MAX_DURATION_S = 7 * 86400.0
 #: Maximum interval between polls for due jobs, clock jumps and router changes.
-CHECK_S = 1.0
+POLL_INTERVAL_S = 1.0
 #: Interval between renewals of this process's lease.
-RENEW_S = LEASE_S / 4
+LEASE_RENEWAL_INTERVAL_S = LEASE_TTL_S / 4
 #: This process treats its lease as expired after this time, safely before the store does.
-HELD_S = LEASE_S * 0.8
+LOCAL_LEASE_TTL_S = LEASE_TTL_S * 0.8
 
 
 class Runner:
@@ -98,7 +98,7 @@ class Runner:
                 await self._renew()
             previous_offset = clock_offset
             clock_offset = time.time() - time.monotonic()
-            if clock_offset < previous_offset - CHECK_S:  # also true in the first iteration
+            if clock_offset < previous_offset - POLL_INTERVAL_S:  # also true in the first iteration
                 await self._query(lambda store: store.limit_retry_delays(time.time()))
             wait_s = await self._start_due_jobs()
             if wait_s:
@@ -118,7 +118,7 @@ class Runner:
                 if error.message != last_error:
                     log.warning(error)
                 last_error = error.message
-                await asyncio.sleep(STORE_S)
+                await asyncio.sleep(STORE_RETRY_DELAY_S)
 
     def _on_notification(self, payload: str) -> None:
         match payload.split():
@@ -156,9 +156,9 @@ class Runner:
     async def _renew(self) -> None:
         """Renew the lease, and reconcile the calls in flight with the jobs this process owns."""
         renewed_at, owned = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
-        self._renew_at = renewed_at + RENEW_S
+        self._renew_at = renewed_at + LEASE_RENEWAL_INTERVAL_S
         if self._store_thread.store.is_shared:
-            self._held_until = renewed_at + HELD_S
+            self._held_until = renewed_at + LOCAL_LEASE_TTL_S
             if self._end_of_lease is not None:
                 self._end_of_lease.cancel()
             loop = asyncio.get_running_loop()
@@ -190,7 +190,7 @@ class Runner:
     async def _start_due_jobs(self) -> float:
         """Start due jobs, and return the seconds until the next check."""
         if not (routers := self._router.routers):
-            return CHECK_S / 10
+            return POLL_INTERVAL_S / 10
         if not self._routers:
             # The previous process may have died between storing an outcome and acknowledging it.
             for job in await self._query(lambda store: store.last_ended(MAX_CALLS)):
@@ -211,14 +211,18 @@ class Runner:
             return bool(ids), store.begin(ids, now, routers) if ids else []
 
         if len(self._running) >= MAX_CALLS:
-            return CHECK_S  # the next job to finish wakes the loop
+            return POLL_INTERVAL_S  # the next job to finish wakes the loop
         found_any, started = await self._query(begin)
         for job in started:
             self._start(job)
         if found_any:  # another process may have taken the jobs
-            return 0.0 if started else CHECK_S / 100
+            return 0.0 if started else POLL_INTERVAL_S / 100
         next_due_at = await self._query(Store.next_due)
-        return CHECK_S if next_due_at is None else min(max(next_due_at - time.time(), 0.0), CHECK_S)
+        return (
+            POLL_INTERVAL_S
+            if next_due_at is None
+            else min(max(next_due_at - time.time(), 0.0), POLL_INTERVAL_S)
+        )
 
     def _start(self, job: Job, *, again: bool = False) -> None:
         self._running[job.id] = job
@@ -229,7 +233,7 @@ class Runner:
     async def _run(self, job: Job, *, again: bool) -> None:
         if again:
             # After this delay, no router can still dispatch a call from the previous process.
-            await asyncio.sleep(ELSEWHERE_S)
+            await asyncio.sleep(FAILOVER_DELAY_S)
             if not await self._query(lambda store: store.running([job.id])):
                 del self._running[job.id]  # another process has taken over
                 return
@@ -282,7 +286,7 @@ def choose(
     counts = Counter(counts)
     ids = []
     for id, function, size in due:
-        if in_flight_bytes and in_flight_bytes + size > MAX_BYTES:
+        if in_flight_bytes and in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
             break
         if counts[function] < max_in_flight(function, stopped):
             counts[function] += 1
@@ -305,7 +309,7 @@ def _call(job: Job, now: float, *, again: bool) -> Call:
         caller=job.caller,
         parent=job.parent or None,
         source=f"{'job' if job.source == 'call' else job.source.partition(':')[0]}:{job.id}",
-        keep_ms=round(KEEP_S * 1000),
+        keep_ms=round(CALL_RETENTION_S * 1000),
         resend=again,
         routers=json.loads(job.routers) if again else {},
         body=job.body,

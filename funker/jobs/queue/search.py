@@ -9,9 +9,9 @@ from itertools import islice
 from funker.jobs.queue.store import Job, State, Store
 
 #: How many of the newest jobs in each state are searched. Other queries wait during a search.
-SEARCHED = 10_000
+MAX_SEARCHED_JOBS = 10_000
 #: Only this many leading bytes of each input are searched.
-BEGINNING = 2000
+MAX_SEARCHED_BYTES = 2000
 
 
 def find(
@@ -24,7 +24,7 @@ def find(
         for token in text.split()
         if (word := token.strip(".,:;\"'"))
     ]
-    latest = partial(store.ls, function=function, caller=caller, beginning=BEGINNING)
+    latest = partial(store.ls, function=function, caller=caller, beginning=MAX_SEARCHED_BYTES)
     if not words:
         return latest(state=state, limit=limit)
 
@@ -35,5 +35,7 @@ def find(
 
     matches: list[Job] = []
     for searched_state in [state] if state else State:
-        matches += islice(filter(is_match, latest(state=searched_state, limit=SEARCHED)), limit)
+        matches += islice(
+            filter(is_match, latest(state=searched_state, limit=MAX_SEARCHED_JOBS)), limit
+        )
     return sorted(matches, key=lambda job: -job.created_at)[:limit]

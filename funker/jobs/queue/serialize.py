@@ -14,7 +14,7 @@ from funker.protocol.messages import JSON, Error, Result, media_type
 from funker.spec.parse.values import date_and_time, rfc3339
 
 #: Inputs are truncated to this many characters in job lists.
-BRIEF = 200
+MAX_PREVIEW_CHARS = 200
 _NUMBER = re.compile(r"\d+")
 
 
@@ -49,7 +49,7 @@ def why_not(function: str, stopped: Container[str]) -> str:
 
 def brief(job: Job) -> str:
     """Return a preview of a job's input, or "" if the input is binary."""
-    text = job.body.decode(errors="replace")[:BRIEF]
+    text = job.body.decode(errors="replace")[:MAX_PREVIEW_CHARS]
     return "" if "\0" in text or "\ufffd" in text else text
 
 

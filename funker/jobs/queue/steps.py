@@ -31,7 +31,7 @@ import sqlalchemy as sa
 
 from funker.jobs.db.schema import steps
 from funker.jobs.queue import retries, serialize
-from funker.jobs.queue.retries import BACKOFF_S, NO_STEPS, Progress
+from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
 from funker.jobs.queue.store import Ended, Job, State, Store
 from funker.protocol.errors import FunkerError
 from funker.protocol.messages import JSON, PAUSE, Error, Result
@@ -40,8 +40,8 @@ from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
 #: Limit on the total size of a job's step results, because each call loads them in one message.
-MAX_BYTES = 8 * 1024 * 1024
-ENDED = (State.DONE, State.DEAD)
+MAX_RESULT_BYTES = 8 * 1024 * 1024
+FINAL_STEP_STATES = (State.DONE, State.DEAD)
 
 
 class StepRefused(FunkerError):
@@ -167,11 +167,13 @@ def complete(
     Returns the step, and whether this call finished it. Raises `SpecError`.
     """
     stored = _find(store, job.id, name)
-    if stored is not None and stored.state in ENDED:
+    if stored is not None and stored.state in FINAL_STEP_STATES:
         return stored, False
     step = stored or Step(job.id, name, begun_at=now)
-    if (size := (_rows(store, _size, of_job=job.id)[0][0] or 0) + len(body)) > MAX_BYTES:
-        message = f"the job's step results would total {size} bytes, the limit is {MAX_BYTES}"
+    if (size := (_rows(store, _size, of_job=job.id)[0][0] or 0) + len(body)) > MAX_RESULT_BYTES:
+        message = (
+            f"the job's step results would total {size} bytes, the limit is {MAX_RESULT_BYTES}"
+        )
         if step.state != State.RUNNING:
             raise SpecError("value", message, hint="Send a reference to the data instead.")
         failure = {"message": f"{message}. Return a reference to the data", "permanent": True}
@@ -193,7 +195,7 @@ def fail(
     step = stored._replace(failures=stored.failures + 1, error=json.dumps(failure))
     if failure.get("permanent") or step.failures > (job.retries or 0):
         return _put(store, stored, step._replace(state=State.DEAD, ended_at=now))
-    until = now + delay(f"{job.id}:{name}", step.failures, BACKOFF_S)
+    until = now + delay(f"{job.id}:{name}", step.failures, INITIAL_BACKOFF_S)
     return _put(store, stored, step._replace(state=State.WAITING, until=until))
 
 
@@ -212,7 +214,8 @@ def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Pr
         return Progress(
             has_steps=bool(job_steps),
             has_advanced=any(
-                step.attempt == job.attempt and step.state in ENDED for step in job_steps
+                step.attempt == job.attempt and step.state in FINAL_STEP_STATES
+                for step in job_steps
             ),
             open_step=next((step.name for step in job_steps if step.state == State.RUNNING), ""),
         )

@@ -23,16 +23,16 @@ from funker.jobs.db.database import Database, distinct_values
 from funker.jobs.db.schema import (
     ANY_DUE_TIME,
     ANY_END_TIME,
-    AWAITS,
+    AWAITS_SIGNAL,
     HAS_CONCURRENCY_KEY,
-    HAS_KEY,
+    HAS_IDEMPOTENCY_KEY,
     IS_DEAD,
     IS_DEBOUNCED,
     IS_DERIVED,
     IS_DONE,
     IS_DUE,
-    IS_LATER,
     IS_RUNNING,
+    IS_SCHEDULED,
     jobs,
     notes,
     runners,
@@ -44,17 +44,17 @@ from funker.protocol.messages import JSON
 from funker.protocol.retry_policy import BACKOFF_MAX_S
 
 #: A process's lease on its running jobs expires this long after the last renewal.
-LEASE_S = 10.0
+LEASE_TTL_S = 10.0
 #: Maximum number of jobs to mark as due per query.
-DUE_BATCH = 1000
+DUE_BATCH_SIZE = 1000
 #: Maximum number of jobs to delete per query.
-REMOVE_BATCH = 500
+REMOVE_BATCH_SIZE = 500
 #: Maximum number of finished jobs to read per query when summing sizes or counting failures.
-SIZE_BATCH = 10_000
+SCAN_BATCH_SIZE = 10_000
 #: Estimated size of a job's row in addition to its body and result.
-ROW_OVERHEAD = 1024
+ROW_OVERHEAD_BYTES = 1024
 #: Maximum number of due jobs to read from the head of each function's queue.
-HEAD_PER_FUNCTION = 64
+MAX_DUE_PER_FUNCTION = 64
 
 
 class State(StrEnum):
@@ -235,9 +235,9 @@ class Store(Database):
         """Return the due jobs in queue order, except those of the `saturated` functions."""
         newly_due = (
             sa.select(_c.id)
-            .where(IS_LATER, _c.due_at <= now)
+            .where(IS_SCHEDULED, _c.due_at <= now)
             .order_by(_c.due_at)
-            .limit(DUE_BATCH)
+            .limit(DUE_BATCH_SIZE)
             .with_for_update(skip_locked=True)
         )
         with self.transaction() as connection:
@@ -257,7 +257,7 @@ class Store(Database):
                         sa.select(_c.priority, _c.due_at, _c.id, _c.function, _size_of_body)
                         .where(IS_DUE, _c.function == function)
                         .order_by(_c.priority.desc(), _c.due_at)
-                        .limit(min(limit, HEAD_PER_FUNCTION))
+                        .limit(min(limit, MAX_DUE_PER_FUNCTION))
                     )
                     heads += connection.execute(query).all()
         heads.sort(key=lambda row: (-row.priority, row.due_at))
@@ -266,7 +266,9 @@ class Store(Database):
     def next_due(self) -> float | None:
         """Return when the next waiting job is due, or None."""
         with self.transaction() as connection:
-            query = sa.select(_c.due_at).where(IS_LATER, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
+            query = (
+                sa.select(_c.due_at).where(IS_SCHEDULED, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
+            )
             due_at: float | None = connection.execute(query).scalar()
             return due_at
 
@@ -294,7 +296,9 @@ class Store(Database):
         """
         overlong_backoff = (_c.attempt > 1, ~_c.is_paused, _c.due_at > now + BACKOFF_MAX_S)
         with self.transaction() as connection:
-            connection.execute(jobs.update().where(IS_LATER, *overlong_backoff).values(due_at=now))
+            connection.execute(
+                jobs.update().where(IS_SCHEDULED, *overlong_backoff).values(due_at=now)
+            )
 
     def renew_lease(self) -> dict[str, bool]:
         """Renew this process's lease, and take over the jobs of expired leases.
@@ -312,7 +316,7 @@ class Store(Database):
         clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
         name = runners.c.name
         until = runners.c.leased_until
-        expires_at = clock + LEASE_S
+        expires_at = clock + LEASE_TTL_S
         insert = self.insert(runners).values(name=self._me, leased_until=expires_at)
         connection.execute(
             insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": expires_at})
@@ -427,7 +431,7 @@ class Store(Database):
 
     def wake_paused(self, id: str, now: float) -> None:
         with self.transaction() as connection:
-            paused = jobs.update().where(_c.id == id, IS_LATER, _c.is_paused)
+            paused = jobs.update().where(_c.id == id, IS_SCHEDULED, _c.is_paused)
             connection.execute(paused.values(due_at=now, awaits=""))
 
     def record_progress(self, id: str, progress: str) -> None:
@@ -465,14 +469,16 @@ class Store(Database):
         with self.transaction() as connection:
             # Fetch the IDs first: in PostgreSQL, a subquery could select different jobs in each
             # statement of `remove`.
-            ids = connection.scalars(old.order_by(_c.ended_at).limit(REMOVE_BATCH)).all()
+            ids = connection.scalars(old.order_by(_c.ended_at).limit(REMOVE_BATCH_SIZE)).all()
             return self.remove(ids)
 
     def done_sizes(self, before: float) -> list[tuple[float, int]]:
         """Return (end time, bytes) for the latest batch of successful or cancelled jobs."""
-        query = sa.select(_c.ended_at, ROW_OVERHEAD + _c.size).where(IS_DONE, _c.ended_at < before)
+        query = sa.select(_c.ended_at, ROW_OVERHEAD_BYTES + _c.size).where(
+            IS_DONE, _c.ended_at < before
+        )
         with self.transaction() as connection:
-            rows = connection.execute(query.order_by(_c.ended_at.desc()).limit(SIZE_BATCH))
+            rows = connection.execute(query.order_by(_c.ended_at.desc()).limit(SCAN_BATCH_SIZE))
             return [(row[0], row[1]) for row in rows]
 
     def trim(self, caller: str, max_bytes: int) -> int:
@@ -480,7 +486,7 @@ class Store(Database):
 
         Deletes at most `REMOVE_BATCH_SIZE` jobs, and returns the bytes still in use.
         """
-        size = ROW_OVERHEAD + _c.size
+        size = ROW_OVERHEAD_BYTES + _c.size
         with self.transaction() as connection:
             used = sa.select(sa.func.sum(size)).where(_c.caller == caller)
             total = int(connection.execute(used).scalar() or 0)
@@ -488,9 +494,11 @@ class Store(Database):
             for state in FINAL if total > max_bytes else ():
                 query = sa.select(_c.created_at, _c.id, size.label("bytes"))
                 query = query.where(_c.caller == caller, _c.state == state)
-                old += connection.execute(query.order_by(_c.created_at).limit(REMOVE_BATCH)).all()
+                old += connection.execute(
+                    query.order_by(_c.created_at).limit(REMOVE_BATCH_SIZE)
+                ).all()
             ids = []
-            for row in sorted(old)[:REMOVE_BATCH]:
+            for row in sorted(old)[:REMOVE_BATCH_SIZE]:
                 if total <= max_bytes:
                     break
                 ids.append(row.id)
@@ -508,7 +516,7 @@ class Store(Database):
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
         return self._select(
-            sa.select(*_of_job).where(HAS_KEY, _c.idempotency_key == key).limit(100)
+            sa.select(*_of_job).where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key).limit(100)
         )
 
     def duplicate_of(self, job: NewJob) -> Job | None:
@@ -528,7 +536,7 @@ class Store(Database):
 
     def awaiting(self) -> dict[str, int]:
         """Return the number of jobs that are waiting for a signal, by function."""
-        query = sa.select(_c.function, sa.func.count()).where(AWAITS).group_by(_c.function)
+        query = sa.select(_c.function, sa.func.count()).where(AWAITS_SIGNAL).group_by(_c.function)
         with self.transaction() as connection:
             return {row[0]: int(row[1]) for row in connection.execute(query)}
 
@@ -584,7 +592,7 @@ class Store(Database):
         )
         latest_failed = latest_failed.order_by(_c.ended_at.desc())
         with self.transaction() as connection:
-            rows = connection.execute(latest_failed.limit(SIZE_BATCH))
+            rows = connection.execute(latest_failed.limit(SCAN_BATCH_SIZE))
             return Counter(name for name, ended_at in rows if ended_at >= created.get(name, 0.0))
 
     def _select(self, query: sa.Select[Any]) -> list[Job]:
@@ -622,7 +630,7 @@ def _of(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
 
 
 def _same(job: NewJob) -> sa.Select[str]:
-    key = (_c.caller == job.caller, _c.idempotency_key == job.idempotency_key, HAS_KEY)
+    key = (_c.caller == job.caller, _c.idempotency_key == job.idempotency_key, HAS_IDEMPOTENCY_KEY)
     return sa.select(_c.id).where(
         sa.or_(
             _c.id == job.id,

@@ -16,9 +16,9 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 #: Delay before retrying after a store error.
-STORE_S = 1.0
+STORE_RETRY_DELAY_S = 1.0
 #: Maximum number of queries in one transaction.
-MAX_BATCH = 512
+MAX_BATCH_SIZE = 512
 #: How often to retry a query whose transaction deadlocks with another process.
 DEADLOCK_RETRIES = 3
 
@@ -46,8 +46,8 @@ class StoreThread:
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()
         while self._waiting:
-            batch = self._waiting[:MAX_BATCH]
-            self._waiting = self._waiting[MAX_BATCH:]
+            batch = self._waiting[:MAX_BATCH_SIZE]
+            self._waiting = self._waiting[MAX_BATCH_SIZE:]
             outcomes = await loop.run_in_executor(
                 self._thread, self._commit, [work for work, _ in batch]
             )
@@ -88,4 +88,4 @@ async def keep_trying(attempt: Callable[[], Awaitable[T]]) -> T:
             if error.message != last_error:
                 log.error(error)
             last_error = error.message
-            await asyncio.sleep(STORE_S)
+            await asyncio.sleep(STORE_RETRY_DELAY_S)

@@ -14,11 +14,11 @@ from funker.spec import Triggers
 from funker.spec.policies.schedule import Schedule
 
 #: A run that is overdue by more than this counts as missed, and `missed: none` skips it.
-MISSED_S = 60
+MISSED_AFTER_S = 60
 #: A run that hasn't been submitted this long after its scheduled time is reported as late.
-LATE_S = 10
+LATE_AFTER_S = 10
 #: Maximum number of missed runs to catch up on per check. The rest follow in later checks.
-MAX_MISSED = 100
+MAX_CATCH_UP_RUNS = 100
 
 
 def due_runs(triggers: Triggers, *, last: int, now: float, is_running: bool) -> list[int]:
@@ -35,10 +35,14 @@ def due_runs(triggers: Triggers, *, last: int, now: float, is_running: bool) -> 
         case "one":
             return [latest]
         case "none":
-            return [latest] if now - latest <= MISSED_S else []
+            return [latest] if now - latest <= MISSED_AFTER_S else []
     ticks: list[int] = []
     tick = schedule.after(last)
-    while tick is not None and tick <= now and len(ticks) < (MAX_MISSED if triggers.overlap else 1):
+    while (
+        tick is not None
+        and tick <= now
+        and len(ticks) < (MAX_CATCH_UP_RUNS if triggers.overlap else 1)
+    ):
         ticks.append(tick)
         tick = schedule.after(tick)
     return ticks
@@ -92,7 +96,7 @@ def missed_runs(
             continue  # `add_runs` will see the new schedule first
         previous_job = store.duplicate_of(_run(name, last))
         is_running = previous_job is not None and previous_job.state not in FINAL
-        late = due_runs(triggers, last=last, now=now - LATE_S, is_running=is_running)
+        late = due_runs(triggers, last=last, now=now - LATE_AFTER_S, is_running=is_running)
         if is_running and name in stopped:
             yield HealthReport("schedule", name, f"{name} is stopped", now - last)
         elif late:

@@ -39,11 +39,11 @@ from funker.telemetry.function_conditions import is_stopped
 log = logging.getLogger(__name__)
 
 #: Maximum interval between checks of the schedules.
-MAX_CHECK_S = 60.0
+MAX_CHECK_INTERVAL_S = 60.0
 #: Minimum timer delay between checks of the schedules.
-MIN_CHECK_S = 1.0
+MIN_CHECK_INTERVAL_S = 1.0
 #: How long requests may reuse the router's last list of schedules and subscriptions.
-FRESH_S = 0.1
+STATUS_CACHE_TTL_S = 0.1
 
 
 class TriggeredJobs:
@@ -83,7 +83,9 @@ class TriggeredJobs:
                 events: list[asyncio.Future[Any]] = [changed, watch_task, *completions]
                 await asyncio.wait(
                     events,
-                    timeout=min(max(check.next_at - time.time(), MIN_CHECK_S), MAX_CHECK_S),
+                    timeout=min(
+                        max(check.next_at - time.time(), MIN_CHECK_INTERVAL_S), MAX_CHECK_INTERVAL_S
+                    ),
                     return_when=asyncio.FIRST_COMPLETED,
                 )
                 changed.cancel()
@@ -169,7 +171,7 @@ class TriggeredJobs:
 
     async def _refresh(self) -> None:
         """Query the router for new functions, because the long poll's updates are rate-limited."""
-        if time.monotonic() >= self._queried_at + FRESH_S:
+        if time.monotonic() >= self._queried_at + STATUS_CACHE_TTL_S:
             self._queried_at = time.monotonic()
             self._query_task = asyncio.create_task(self._query_status())
         await asyncio.shield(self._query_task)

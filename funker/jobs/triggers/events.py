@@ -21,9 +21,9 @@ from funker.spec import SpecError, Triggers
 from funker.spec.parse.values import rfc3339
 
 #: Limit on the total length of attribute values, which are sent in the call's header.
-MAX_ATTRIBUTES = 4096
+MAX_ATTRIBUTE_CHARS = 4096
 #: Size limit for an event's key, because the key is stored in a database index.
-MAX_KEY = 2048
+MAX_KEY_BYTES = 2048
 
 _is_name = re.compile(r"[a-z0-9]+").fullmatch
 #: Characters that CloudEvents doesn't escape in headers: printable ASCII except space, " and %.
@@ -69,14 +69,14 @@ def read_event(fields: Mapping[str, Any], *, id: str, source: str, now: float) -
         raise SpecError(
             "specversion", f"{attributes['specversion']} is not supported", hint="Use 1.0."
         )
-    if sum(map(len, attributes.values())) > MAX_ATTRIBUTES:
+    if sum(map(len, attributes.values())) > MAX_ATTRIBUTE_CHARS:
         hint = "Move long values into the data."
         raise SpecError(
-            "event", f"the attributes have more than {MAX_ATTRIBUTES} characters", hint=hint
+            "event", f"the attributes have more than {MAX_ATTRIBUTE_CHARS} characters", hint=hint
         )
     event = Event(attributes, content_type, data)
-    if len(event.key.encode()) > MAX_KEY:
-        raise SpecError("id", f"id and source have more than {MAX_KEY} bytes together")
+    if len(event.key.encode()) > MAX_KEY_BYTES:
+        raise SpecError("id", f"id and source have more than {MAX_KEY_BYTES} bytes together")
     return event
 
 

@@ -39,12 +39,12 @@ log = logging.getLogger(__name__)
 
 
 #: Maximum concurrent deploys. Each has a thread.
-DEPLOYS = 4
+MAX_CONCURRENT_DEPLOYS = 4
 #: Maximum number of failed deploys that are kept, so that their errors can be queried.
-FAILED = 256
+MAX_FAILED_DEPLOYS = 256
 #: Maximum seconds for which the response to a deploy waits for the image, so that a misspelled
 #: image name is reported to the caller.
-IMAGE_S = 10.0
+IMAGE_WAIT_S = 10.0
 
 
 class DeployOptions(Request):
@@ -147,7 +147,9 @@ class BackgroundDeploys:
         self._base = base
         #: The latest deploy of each function, if it is in progress or has failed.
         self.latest: OrderedDict[str, BackgroundDeploy] = OrderedDict()
-        self._deploying = ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-deploy")
+        self._deploying = ThreadPoolExecutor(
+            MAX_CONCURRENT_DEPLOYS, thread_name_prefix="funker-fleet-deploy"
+        )
 
     def coming(self) -> list[DeployedFunction]:
         """Return the functions that are being deployed through the API, in their desired state."""
@@ -164,11 +166,11 @@ class BackgroundDeploys:
         self.latest[config.name] = deploy
         self.latest.move_to_end(config.name)
         failed = [name for name, entry in [*self.latest.items()] if not entry.is_under_way]
-        for name in failed[:-FAILED]:
+        for name in failed[:-MAX_FAILED_DEPLOYS]:
             self.latest.pop(name, None)
         self._deploying.submit(self._deploy, deploy)
         with contextlib.suppress(TimeoutError):
-            deploy.image.result(IMAGE_S)
+            deploy.image.result(IMAGE_WAIT_S)
         return deploy
 
     def withdraw(self, name: str) -> None:

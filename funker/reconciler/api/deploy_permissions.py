@@ -17,22 +17,22 @@ from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
 
 #: The config fields that deployers may set.
-DEPLOYERS = {"name", "image", "checks"} | {
+DEPLOYER_FIELDS = {"name", "image", "checks"} | {
     setting.field.partition(".")[0] for setting in SETTINGS.values() if setting.deployers != "keep"
 }
 #: Prefixes of the labels that deployers may set.
-LABELS = ("com.openfaas.",)
+DEPLOYER_LABEL_PREFIXES = ("com.openfaas.",)
 #: Operator-only fields. They keep the values of the running function.
-OPERATORS = FunctionSettings.model_fields.keys() - DEPLOYERS
+OPERATOR_FIELDS = FunctionSettings.model_fields.keys() - DEPLOYER_FIELDS
 #: Operator-only subfields of fields that deployers may set, such as `("calls", "record")`.
 _OPERATOR_SUBFIELDS = [
     (group, subfield)
     for setting in SETTINGS.values()
     if setting.deployers == "keep"
     for group, _, subfield in [setting.field.partition(".")]
-    if subfield and group in DEPLOYERS
+    if subfield and group in DEPLOYER_FIELDS
 ]
-_BY_HAND = "An operator can change it with `funker deploy`."
+_OPERATOR_HINT = "An operator can change it with `funker deploy`."
 
 
 def with_operators(
@@ -48,24 +48,29 @@ def with_operators(
         raise SpecError("source", "images can't be built here", hint="Give an `image`.")
     # A new function may call nothing until an operator allows it.
     current = current or FunctionSettings(name=config.name, may_call=())
-    preserved: dict[str, Any] = {field: getattr(current, field) for field in OPERATORS}
+    preserved: dict[str, Any] = {field: getattr(current, field) for field in OPERATOR_FIELDS}
     explicit = config.model_dump(exclude_defaults=True)
-    for field in sorted(explicit.keys() - DEPLOYERS):
-        if field not in OPERATORS or getattr(config, field) != preserved[field]:
-            raise SpecError(field, "only an operator can set this", hint=_BY_HAND)
+    for field in sorted(explicit.keys() - DEPLOYER_FIELDS):
+        if field not in OPERATOR_FIELDS or getattr(config, field) != preserved[field]:
+            raise SpecError(field, "only an operator can set this", hint=_OPERATOR_HINT)
     for group, subfield in _OPERATOR_SUBFIELDS:
         policy = getattr(config, group)
         value = getattr(getattr(current, group), subfield)
         if subfield in explicit.get(group, ()) and getattr(policy, subfield) != value:
-            raise SpecError(f"{group}.{subfield}", "only an operator can set this", hint=_BY_HAND)
+            raise SpecError(
+                f"{group}.{subfield}", "only an operator can set this", hint=_OPERATOR_HINT
+            )
         preserved[group] = preserved.get(group, policy).model_copy(update={subfield: value})
     for label, text in config.labels.items():
-        is_deployer_label = label.startswith(LABELS) or label in (OWN_NAMES, SIGNATURE)
+        is_deployer_label = label.startswith(DEPLOYER_LABEL_PREFIXES) or label in (
+            OWN_NAMES,
+            SIGNATURE,
+        )
         if not is_deployer_label and current.labels.get(label) != text:
             raise SpecError(
                 "labels",
-                f"only an operator can set {label}: deployers' labels begin with {LABELS[0]}",
-                hint=_BY_HAND,
+                f"only an operator can set {label}: deployers' labels begin with {DEPLOYER_LABEL_PREFIXES[0]}",
+                hint=_OPERATOR_HINT,
             )
     for secret in config.secrets:
         if secret.source not in secrets and secret not in current.secrets:
@@ -79,7 +84,7 @@ def with_operators(
         name: text
         for name, text in current.labels.items()
         if name in (OWN_NAMES, PROJECT_LABEL)
-        or not (name.startswith(LABELS) or is_internal_label(name))
+        or not (name.startswith(DEPLOYER_LABEL_PREFIXES) or is_internal_label(name))
     }
     operator_secrets = [
         secret
@@ -102,8 +107,8 @@ def last_applied_settings(
     next `funker deploy --keep` reapplies these settings, so they must not contain anything that the
     deployer may not set. `config` is the result of `with_operator_settings`.
     """
-    settings = {name: value for name, value in requested.items() if name in DEPLOYERS}
-    settings |= {name: value for name, value in previous.items() if name in OPERATORS}
+    settings = {name: value for name, value in requested.items() if name in DEPLOYER_FIELDS}
+    settings |= {name: value for name, value in previous.items() if name in OPERATOR_FIELDS}
     for group, subfield in _OPERATOR_SUBFIELDS:
         options = {**(settings.get(group) or {})}
         options.pop(subfield, None)

@@ -13,7 +13,7 @@ from funker.backends.route_conflicts import require_free
 from funker.deploy import deployed_environment
 from funker.protocol.errors import FunkerError
 from funker.reconciler.api import preview_permissions
-from funker.reconciler.api.background_deploys import DEPLOYS, DeployOptions
+from funker.reconciler.api.background_deploys import MAX_CONCURRENT_DEPLOYS, DeployOptions
 from funker.reconciler.api.context import FleetContext, FleetRequest
 from funker.reconciler.api.deploy_permissions import with_operators
 from funker.spec import FunctionConfig, FunctionSpec
@@ -98,7 +98,9 @@ class Begin(FleetRequest):
             spec = fleet.deploys.spec_for(request, request.allowed(fleet), deployer)
             return spec, deployer.validate(spec, request.config.checks)
 
-        with ThreadPoolExecutor(DEPLOYS, thread_name_prefix="funker-fleet-validate") as threads:
+        with ThreadPoolExecutor(
+            MAX_CONCURRENT_DEPLOYS, thread_name_prefix="funker-fleet-validate"
+        ) as threads:
             futures = {
                 request.config.name: threads.submit(validate, request) for request in requests
             }

@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 #: Maximum concurrent calls. Each has a thread.
-SLOTS = 32
+MAX_CONCURRENT_CALLS = 32
 
 
 class FleetFunction:
@@ -65,7 +65,9 @@ class FleetFunction:
 
     def __init__(self, context: FleetContext) -> None:
         self.context = context
-        self._threads = ThreadPoolExecutor(SLOTS, thread_name_prefix="funker-fleet-call")
+        self._threads = ThreadPoolExecutor(
+            MAX_CONCURRENT_CALLS, thread_name_prefix="funker-fleet-call"
+        )
 
     async def __call__(self, call: Call) -> object:
         """Handle a call on behalf of `BuiltinFunction`. Raises `FunkerError`."""
@@ -101,7 +103,7 @@ def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[BuiltinFun
     router = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
     keys = router_client_keys(environ)
     return [
-        BuiltinFunction(name, handler, router=router, keys=keys, slots=SLOTS)
+        BuiltinFunction(name, handler, router=router, keys=keys, slots=MAX_CONCURRENT_CALLS)
         for name in (FLEET, *SCOPES)
     ]
 

@@ -25,12 +25,18 @@ from funker.reconciler.api.background_deploys import (
 from funker.reconciler.api.context import FleetContext, FleetRequest
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.parse.values import rfc3339
-from funker.spec.versions import MAX_MESSAGE, About, Version, rollback_target, rolled_back_numbers
+from funker.spec.versions import (
+    MAX_MESSAGE_CHARS,
+    About,
+    Version,
+    rollback_target,
+    rolled_back_numbers,
+)
 
 #: Maximum number of log lines in one response.
-MAX_LINES = 1000
+MAX_LOG_LINES = 1000
 #: Number of characters of log text after which a response gets no further lines.
-MAX_TEXT = 4 * 1024 * 1024
+MAX_LOG_CHARS = 4 * 1024 * 1024
 
 
 class Info(FleetRequest):
@@ -78,7 +84,7 @@ class Logs(_OfOne):
     """Return the tail of a function's log. Pass the returned `until` as the next `since`."""
 
     do = "logs"
-    tail: int = Field(default=MAX_LINES, ge=0, le=MAX_LINES)
+    tail: int = Field(default=MAX_LOG_LINES, ge=0, le=MAX_LOG_LINES)
     since: Annotated[AwareDatetime | None, BeforeValidator(lambda text: text or None)] = None
     #: If set, return only the lines of this replica.
     instance: str = ""
@@ -87,7 +93,7 @@ class Logs(_OfOne):
         name = fleet.find(self.name).name
         until = self.since or datetime.now(UTC)
         since = None if self.since is None else self.since.timestamp()
-        lines = list(fleet.backend.logs(name, tail=MAX_LINES, since=since))
+        lines = list(fleet.backend.logs(name, tail=MAX_LOG_LINES, since=since))
         # The next request starts after the last line. The engine's own errors have no timestamp.
         if times := [line.time for line in lines if line.time]:
             until = datetime.fromisoformat(times[-1]) + timedelta(microseconds=1)
@@ -155,7 +161,7 @@ class Rollback(_OfOne):
     is_deployers = True
     #: Defaults to the newest earlier version that wasn't rolled back.
     version: int | None = None
-    message: str = Field(default="", max_length=MAX_MESSAGE)
+    message: str = Field(default="", max_length=MAX_MESSAGE_CHARS)
     by: str = ""
 
     def handle(self, fleet: FleetContext) -> object:
@@ -237,7 +243,7 @@ def _last(lines: list[LogLine], max_lines: int) -> list[LogLine]:
     """Return up to `max_lines` lines from the end, limited by `MAX_LOG_CHARS`."""
     size = 0
     first = len(lines)
-    while first > max(0, len(lines) - max_lines) and size < MAX_TEXT:
+    while first > max(0, len(lines) - max_lines) and size < MAX_LOG_CHARS:
         first -= 1
         size += len(lines[first].text)
     return lines[first:]

@@ -17,8 +17,10 @@ from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel, read
 from funker.spec.function import FunctionSettings
 
 #: Maximum remaining lifetime of a preview, in seconds. Allows for `expires: 90d` being rounded up.
-LONGEST_S = 97 * 86_400
-_IN_FILE = "Change it for previews, below `environments: {preview: ...}` in funker.yaml."
+MAX_PREVIEW_TTL_S = 97 * 86_400
+_PREVIEW_SETTINGS_HINT = (
+    "Change it for previews, below `environments: {preview: ...}` in funker.yaml."
+)
 
 
 def with_rights(
@@ -41,7 +43,9 @@ def with_rights(
     if host and host not in [
         previews.placeholder_host(name + environment.suffix) for name in environment.names
     ]:
-        raise SpecError("http-host", "the operator chooses a preview's host names", hint=_IN_FILE)
+        raise SpecError(
+            "http-host", "the operator chooses a preview's host names", hint=_PREVIEW_SETTINGS_HINT
+        )
     for other in there:
         owner = other.labels.get(PROJECT_LABEL, "")
         names = (other.name, *other.names)
@@ -54,7 +58,7 @@ def with_rights(
             )
     if foreign := {*config.may_call} - {*environment.names, JOBS}:
         problem = f"a preview calls only its own functions, not {min(foreign)}"
-        raise SpecError("may-call", problem, hint=_IN_FILE)
+        raise SpecError("may-call", problem, hint=_PREVIEW_SETTINGS_HINT)
     prefix = f"{environment.project}-preview-"
     for secret in config.secrets:
         if not secret.source.startswith(prefix) or secret.source not in secrets:
@@ -71,7 +75,7 @@ def with_rights(
     try:
         return with_operators(config.changed(**previews.at(config.address)), allowed, secrets)
     except SpecError as error:
-        raise SpecError(error.field, error.problem, hint=_IN_FILE) from None
+        raise SpecError(error.field, error.problem, hint=_PREVIEW_SETTINGS_HINT) from None
 
 
 def _validated_environment(
@@ -96,10 +100,14 @@ def _validated_environment(
         raise SpecError("name", f"{config.name} isn't a valid name in {environment.environment}")
     if environment.shared:
         raise SpecError(
-            "shared", "only an operator can share production's functions", hint=_IN_FILE
+            "shared",
+            "only an operator can share production's functions",
+            hint=_PREVIEW_SETTINGS_HINT,
         )
-    if not 0 < environment.expires <= now + LONGEST_S:
+    if not 0 < environment.expires <= now + MAX_PREVIEW_TTL_S:
         raise SpecError(
-            "expires", "only an operator can keep a preview over 90 days", hint=_IN_FILE
+            "expires",
+            "only an operator can keep a preview over 90 days",
+            hint=_PREVIEW_SETTINGS_HINT,
         )
     return environment

@@ -15,7 +15,7 @@ from typing import Any
 from funker.backends.models import DeployedFunction
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.autoscaling.recommender import (
-    CHURN,
+    START_SATURATION_RATIO,
     ScaleDecision,
     ScaleHistory,
     Stats,
@@ -26,20 +26,20 @@ from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.versions import number_in
 
 #: Minimum seconds between log messages about a replica count that changes in the same direction.
-SAY_GAP = 10.0
+SCALE_LOG_INTERVAL_S = 10.0
 #: Seconds without a manual change of the replica count before the next one is logged again.
-SAY_HAND = 60.0
+MANUAL_CHANGE_LOG_INTERVAL_S = 60.0
 #: Seconds for which a limit must have been absent before its saturation warning is logged again.
-SAY_LIMIT = 600.0
+SATURATION_LOG_INTERVAL_S = 600.0
 #: Seconds without a working replica after which a function counts as failing. A one-shot replica is
 #: briefly absent after each call.
-FAILING = 5.0
+FAILING_AFTER_S = 5.0
 #: Initial delay before retrying a failed scaling operation, in seconds. Doubles with each failure.
-RETRY = 1.0
+RETRY_DELAY_S = 1.0
 #: Upper bound of that exponential backoff, in seconds.
-RETRY_MAX = 60.0
+MAX_RETRY_DELAY_S = 60.0
 #: Maximum seconds for which a rollout may wait for its first replica. A deploy times out by then.
-FIRST_REPLICA_S = 300.0
+FIRST_REPLICA_TIMEOUT_S = 300.0
 
 
 class Autoscaler:
@@ -170,7 +170,7 @@ class _ScaleState:
     def __post_init__(self) -> None:
         self.accept(self.seen, self.history.since)
         self.changed_at = self.served_at = self.history.since
-        self.awaits_replica_until = self.history.since + FIRST_REPLICA_S
+        self.awaits_replica_until = self.history.since + FIRST_REPLICA_TIMEOUT_S
 
     @property
     def is_scaled(self) -> bool:
@@ -190,7 +190,7 @@ class _ScaleState:
         was_scaled = previous.spec.scale is not None and not previous.pinned
         if was_redeployed := _deployed(function) != _deployed(previous):
             self.history.since = self.served_at = now
-            self.awaits_replica_until = now + FIRST_REPLICA_S
+            self.awaits_replica_until = now + FIRST_REPLICA_TIMEOUT_S
             self.history.forgive()
         if function.wanted == self.number:
             return []
@@ -205,7 +205,7 @@ class _ScaleState:
             self.accept(function, now)
             self.history.since = now
             return []
-        was_logged = now < self.hand_at + SAY_HAND
+        was_logged = now < self.hand_at + MANUAL_CHANGE_LOG_INTERVAL_S
         self.hand_at = now
         if was_logged:
             return []
@@ -233,7 +233,7 @@ class _ScaleState:
     def stats(self, capacity: int = 0) -> Stats:
         status = self.status
         function = self.seen
-        is_stalled = self.status_at - self.served_at >= FAILING
+        is_stalled = self.status_at - self.served_at >= FAILING_AFTER_S
         return Stats(
             wanted=self.number if self.is_scaled else function.wanted,
             ready=status.free + status.busy if function.routed else function.running,
@@ -281,7 +281,7 @@ class _ScaleState:
         if self.choice != self.seen.wanted and now >= self.retry_at:
             commands.append(SetReplicas(self.seen.name, self.choice, self.decision.reason))
         is_scale_up = self.number > self.logged_replicas
-        is_due = is_scale_up != self.logged_scale_up or now >= self.logged_at + SAY_GAP
+        is_due = is_scale_up != self.logged_scale_up or now >= self.logged_at + SCALE_LOG_INTERVAL_S
         # Don't log each retry of a failing function with a single replica.
         is_noteworthy = self.decision.cause != "failing" or not self.logged_failing
         if self.number != self.logged_replicas and is_due and is_noteworthy:
@@ -296,7 +296,10 @@ class _ScaleState:
             self.logged_at = now
             self.logged_scale_up = is_scale_up
         limit = self.decision.limit
-        if limit and now >= self.limit_seen_at.get(limit, float("-inf")) + SAY_LIMIT:
+        if (
+            limit
+            and now >= self.limit_seen_at.get(limit, float("-inf")) + SATURATION_LOG_INTERVAL_S
+        ):
             saturated = f"{self.seen.name} is saturated: {self.decision.saturated}"
             commands.append(LogMessage(saturated, self.seen.name))
         if limit:
@@ -314,7 +317,7 @@ class _ScaleState:
 
     def on_not_scaled(self, reason: str, now: float) -> None:
         self.scale_error = f"its number of replicas can't be set: {reason}"
-        self.delay = min(max(RETRY, 2 * self.delay), RETRY_MAX)
+        self.delay = min(max(RETRY_DELAY_S, 2 * self.delay), MAX_RETRY_DELAY_S)
         self.retry_at = now + self.delay
 
     def report(self, now: float, unix: float) -> dict[str, Any] | None:
@@ -389,7 +392,7 @@ def churn_hint(stats: Stats) -> str:
     """
     if not stats.one_shot or stats.recycle_s is None:
         return ""
-    if stats.arrivals * stats.recycle_s < CHURN * STARTS_PER_CORE * stats.cores:
+    if stats.arrivals * stats.recycle_s < START_SATURATION_RATIO * STARTS_PER_CORE * stats.cores:
         return ""
     return (
         f"{stats.arrivals:.2g} calls a second need nearly all replicas that can start; "

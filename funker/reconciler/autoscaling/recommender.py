@@ -28,27 +28,27 @@ from funker.spec import CallPolicy, ScalePolicy
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 
 #: Scale-down stabilization window: seconds for which the count stays at the highest target.
-WINDOW = 60.0
+STABILIZATION_WINDOW_S = 60.0
 #: Initial seconds without scale-up after a failure. Doubles with each further failure.
-BACKOFF = 5.0
+INITIAL_BACKOFF_S = 5.0
 #: Upper bound of that exponential backoff, in seconds.
-BACKOFF_MAX = 60.0
+MAX_BACKOFF_S = 60.0
 #: Assumed service time S until it has been measured, in seconds.
-SERVICE = 1.0
+DEFAULT_SERVICE_TIME_S = 1.0
 #: Assumed time R to replace a one-shot replica until it has been measured, in seconds.
-RECYCLE = 1.0
+DEFAULT_RECYCLE_TIME_S = 1.0
 #: Seconds that calls may queue for existing replicas. A new replica wouldn't be ready sooner.
 TOLERATED_QUEUE_TIME_S = 0.5
 #: Seconds for which a limit must keep calls queued before the function counts as saturated.
-SHORT = 5.0
+SATURATED_AFTER_S = 5.0
 #: Seconds without such queueing after which the function no longer counts as saturated.
-RELIEF = 10.0
+SATURATION_CLEARED_AFTER_S = 10.0
 #: Longest gap in queueing that doesn't restart the `SATURATED_AFTER_S` timer, in seconds.
-PAUSE = 2.0
+MAX_SATURATION_GAP_S = 2.0
 #: Fraction of the start capacity in use at which the engine counts as the bottleneck.
-CHURN = 0.75
+START_SATURATION_RATIO = 0.75
 #: CPU utilization at which more replicas no longer help.
-FULL = 0.8
+CPU_SATURATION_RATIO = 0.8
 
 
 #: What determined the count: in-flight and queued calls; the offered load; the policy's minimum or
@@ -110,7 +110,7 @@ class Stats:
 
     @property
     def is_full(self) -> bool:
-        return self.inflight * self.cores_each >= FULL * self.cores
+        return self.inflight * self.cores_each >= CPU_SATURATION_RATIO * self.cores
 
     @property
     def is_patient(self) -> bool:
@@ -176,7 +176,7 @@ class ScaleHistory:
 
     def highest(self, target: int, now: float) -> int:
         """Record a target, and return the highest target in the stabilization window."""
-        while self.targets and self.targets[0][0] < now - WINDOW:
+        while self.targets and self.targets[0][0] < now - STABILIZATION_WINDOW_S:
             self.targets.popleft()
         while self.targets and self.targets[-1][1] <= target:
             self.targets.pop()
@@ -250,8 +250,12 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
 def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     """Return the target count before the maximum is applied, with its cause and reason."""
     rate = stats.rate
-    service = SERVICE if stats.service_s is None else stats.service_s
-    recycle = (RECYCLE if stats.recycle_s is None else stats.recycle_s) if stats.one_shot else 0.0
+    service = DEFAULT_SERVICE_TIME_S if stats.service_s is None else stats.service_s
+    recycle = (
+        (DEFAULT_RECYCLE_TIME_S if stats.recycle_s is None else stats.recycle_s)
+        if stats.one_shot
+        else 0.0
+    )
     runnable = stats.inflight + (0 if stats.is_patient else stats.waiting)
     if (max_inflight := stats.calls.max_inflight) is not None:
         runnable = max(stats.inflight, min(runnable, max_inflight))
@@ -307,10 +311,10 @@ def _update_backoff(stats: Stats, history: ScaleHistory, now: float) -> None:
         history.trying = True
     if not stats.failing:
         return
-    if now - history.failed_at > BACKOFF_MAX + history.backoff:
+    if now - history.failed_at > MAX_BACKOFF_S + history.backoff:
         history.backoff = 0.0  # the last failure was long ago
     if now >= history.again_at:
-        history.backoff = min(max(BACKOFF, 2 * history.backoff), BACKOFF_MAX)
+        history.backoff = min(max(INITIAL_BACKOFF_S, 2 * history.backoff), MAX_BACKOFF_S)
         history.again_at = now + history.backoff
         history.resting = stats.ending and not stats.updating
         history.trying = False
@@ -327,7 +331,7 @@ def _limit(
     if stats.waiting and not stats.failing and not is_at_max_inflight:
         if stats.missing:
             limit = "machine"
-        elif stats.starting >= CHURN * max_starts or (
+        elif stats.starting >= START_SATURATION_RATIO * max_starts or (
             not stats.start_capacity and target > desired
         ):
             limit = "engine"
@@ -336,12 +340,12 @@ def _limit(
         elif desired >= policy.max:
             limit = "max"
     if limit:
-        if now - history.short_at > PAUSE:
+        if now - history.short_at > MAX_SATURATION_GAP_S:
             history.short_since = now
         history.short_at = now
-        if now - history.short_since >= SHORT:
+        if now - history.short_since >= SATURATED_AFTER_S:
             history.limit = limit
-    elif now - history.short_at > RELIEF:
+    elif now - history.short_at > SATURATION_CLEARED_AFTER_S:
         history.limit = ""
     return history.limit
 

@@ -16,11 +16,11 @@ import re
 from funker.protocol.status import CrashLoop
 
 #: Seconds after which a version counts as good, provided that it has served.
-PROVEN_S = 5.0
+STABLE_AFTER_S = 5.0
 #: Seconds for which a new version may fail to load with an error that could be transient.
 LOAD_GRACE_S = 30.0
 #: Matches the Python and JavaScript errors that indicate broken code and won't resolve on retry.
-_BROKEN = re.compile(
+_CODE_ERROR = re.compile(
     r"(Syntax|Indentation|Tab|Import|ModuleNotFound|Name|Attribute|Reference)Error\b"
     r"|Error \[ERR_MODULE_NOT_FOUND\]"
 )
@@ -63,12 +63,14 @@ class AutoRollback:
         if failing:
             if self._good == version:  # a dependency of all versions is probably down
                 self._good = ""
-            if not self._good or (now < self._since + LOAD_GRACE_S and not _BROKEN.match(failing)):
+            if not self._good or (
+                now < self._since + LOAD_GRACE_S and not _CODE_ERROR.match(failing)
+            ):
                 return ""
             first_line = failing.partition("\n")[0]
             return self._go_back(self._good, "can't be loaded", first_line)
         self._has_served |= serves
-        if self._has_served and now >= self._since + PROVEN_S:
+        if self._has_served and now >= self._since + STABLE_AFTER_S:
             self._good = version
         return ""
 

@@ -14,7 +14,7 @@ from funker.names.canaries import canary_of, function_of_canary
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.commands import Command, ReleaseCanary, WithdrawCanary
 from funker.reconciler.rollout.regression import CallCount
-from funker.spec.canary import CALLS, CANARY_TIMEOUT_S
+from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS
 from funker.telemetry.latency_regression import fails_more, is_failing
 
 
@@ -39,7 +39,7 @@ class _Evaluation:
         if is_worse or (may_be_worse and is_overdue):
             baseline = f"{old.errors} of {old.calls} in the current version"
             return WithdrawCanary(name, f"{new.errors} of {new.calls} calls failed, {baseline}")
-        if new.calls >= CALLS and not may_be_worse:
+        if new.calls >= PROMOTION_CALLS and not may_be_worse:
             return ReleaseCanary(name, f"{new.errors} of {new.calls} calls failed")
         if is_overdue:
             return WithdrawCanary(

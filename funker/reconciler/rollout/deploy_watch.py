@@ -34,7 +34,7 @@ AUTHOR = "reconciler"
 #: Seconds for which a handler may fail to load before a rollback. Replicas retry after 5 s.
 LOAD_GRACE_S = 15.0
 #: The spec fields that can change without restarting replicas.
-_POLICIES = frozenset(
+_POLICY_FIELDS = frozenset(
     {"labels", "replicas"}
     | {row.field.partition(".")[0] for row in SETTINGS.values() if row.label and not row.variable}
 )
@@ -136,4 +136,4 @@ def _is_automatic(version: Version) -> bool:
 
 
 def _has_same_replicas(spec: FunctionSpec, other: FunctionSpec) -> bool:
-    return is_same(spec, other.changed(**{field: getattr(spec, field) for field in _POLICIES}))
+    return is_same(spec, other.changed(**{field: getattr(spec, field) for field in _POLICY_FIELDS}))

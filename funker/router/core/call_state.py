@@ -59,8 +59,8 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
 
-from funker.protocol.call_ledger import HOLD_S
-from funker.protocol.defaults import LONGEST_STREAM_S
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
+from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Ack, Busy, Call, Cancel, Error
 from funker.router.core.events import Action, LogCall, LogDispatch, Send
@@ -74,9 +74,9 @@ from funker.router.core.scheduling.load_shedding import hopeless, refusal
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
-from funker.router.core.state.liveness import SWEEP_S
+from funker.router.core.state.liveness import SWEEP_INTERVAL_S
 from funker.router.core.state.open_calls import (
-    GRACE_S,
+    OUTCOME_GRACE_S,
     STOPPED,
     Caller,
     Callers,
@@ -88,16 +88,16 @@ from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, FunctionPool, Orphan, Replica, Replicas
 from funker.router.core.stats.call_log import record
 from funker.router.core.stats.records import RawContents
-from funker.telemetry.payload_samples import BEGINNING
+from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
 
 log = logging.getLogger(__name__)
 
 #: Once a call is running, the router frees a message larger than this, unless the call may run
 #: again.
-KEPT_BODY = 4096
+MAX_RETAINED_MESSAGE_BYTES = 4096
 
 #: The allowed transitions, as in the module docstring.
-NEXT: Mapping[Phase, frozenset[Phase]] = {
+TRANSITIONS: Mapping[Phase, frozenset[Phase]] = {
     Phase.RECOVERING: frozenset({Phase.QUEUED, Phase.QUERIED, Phase.RUNNING, Phase.RETRYING}),
     Phase.QUEUED: frozenset({Phase.SENT, Phase.RETRYING, Phase.RECOVERING, Phase.RUNNING}),
     Phase.RETRYING: frozenset({Phase.QUEUED, Phase.RECOVERING, Phase.RUNNING}),
@@ -121,7 +121,7 @@ NEXT: Mapping[Phase, frozenset[Phase]] = {
 
 def enter(call: OpenCall, phase: Phase) -> None:
     """Change the call's phase. All transitions go through this function."""
-    assert phase in NEXT[call.phase], f"{call.id}: {call.phase.name} → {phase.name}"
+    assert phase in TRANSITIONS[call.phase], f"{call.id}: {call.phase.name} → {phase.name}"
     _log_step(call, phase)
     call.phase = phase
 
@@ -253,7 +253,7 @@ class CallStates:
             self._end_cancelled(call, now)
         else:
             self._send_cancel(call)
-            call.hard_deadline = min(call.hard_deadline, now + GRACE_S)
+            call.hard_deadline = min(call.hard_deadline, now + OUTCOME_GRACE_S)
             self._deadlines.set(call.id, call.hard_deadline)
 
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
@@ -362,7 +362,7 @@ class CallStates:
             call, replica = selected
             if replica is None:
                 enter(call, Phase.RETRYING)
-                self._deadlines.set(call.id, min(call.deadline, now + SWEEP_S))
+                self._deadlines.set(call.id, min(call.deadline, now + SWEEP_INTERVAL_S))
                 continue
             if call.body_size > replica.max_body:
                 self._end(call, _too_large(call, replica), now)
@@ -496,9 +496,11 @@ class CallStates:
         if call.phase in (Phase.SENT, Phase.QUERIED):
             enter(call, Phase.RUNNING)
             call.started_at = now
-        if call.size > KEPT_BODY and not self._replicas.may_run_twice(call.message, call.function):
+        if call.size > MAX_RETAINED_MESSAGE_BYTES and not self._replicas.may_run_twice(
+            call.message, call.function
+        ):
             if self._replicas.policy(call.function).record:
-                call.beginning = bytes((call.message.body or b"")[: BEGINNING + 1])
+                call.beginning = bytes((call.message.body or b"")[: MAX_SAMPLE_BYTES + 1])
             call.message = call.message.replace(body=None)
             call.has_message = False
         self.actions.append(Send(call.caller.peer, frames))
@@ -528,8 +530,8 @@ class CallStates:
             self._leases.record_start(call)
         call.message = call.message.replace(seen=1)
         if not (call.cancelled or call.message.firm) and call.phase is not Phase.COMPLETED:
-            call.deadline = now + LONGEST_STREAM_S
-            call.hard_deadline = call.deadline + GRACE_S
+            call.deadline = now + MAX_STREAM_DURATION_S
+            call.hard_deadline = call.deadline + OUTCOME_GRACE_S
             self._deadlines.set(call.id, call.deadline)
 
     def on_busy(self, peer: bytes, id: str, now: float) -> None:
@@ -634,7 +636,7 @@ class CallStates:
         call.error = error
         if call.message.seen and not call.is_patient:
             # The replica retains the outcome for this long.
-            call.deadline = call.hard_deadline = now + HOLD_S
+            call.deadline = call.hard_deadline = now + OUTCOME_RETENTION_S
             self._deadlines.set(call.id, call.hard_deadline)
         self._log(call, error, now, replica, frames)
 
@@ -1000,11 +1002,13 @@ class CallStates:
 def _contents(call: OpenCall, error: Error | None, frames: Sequence[bytes]) -> RawContents:
     """Return the first bytes of the input and the result. `frames` are the outcome's, if any."""
     message = call.message
-    body = call.beginning or bytes((message.body or b"")[: BEGINNING + 1])
+    body = call.beginning or bytes((message.body or b"")[: MAX_SAMPLE_BYTES + 1])
     query = message.http["query"] if message.http else ""
     if error is not None:
         return RawContents(query, body, message.content_type, traceback=error.traceback)
-    result = bytes(frames[2][: BEGINNING + 1]) if len(frames) > 2 and not message.seen else b""
+    result = (
+        bytes(frames[2][: MAX_SAMPLE_BYTES + 1]) if len(frames) > 2 and not message.seen else b""
+    )
     return RawContents(query, body, message.content_type, result)
 
 

@@ -18,7 +18,7 @@ from funker.protocol.messages import Call
 from funker.util.fast_json import dumps, loads
 
 #: CALL fields that the router overwrites, or that only the router needs.
-_RENEWED = {
+_ROUTER_FIELDS = {
     "id",
     "function",
     "session",
@@ -33,7 +33,7 @@ _RENEWED = {
     "caller",
 }
 #: The fields that are copied unchanged, each with its default value, which is omitted.
-_KEPT = {name: value for name, value in Call._sent.items() if name not in _RENEWED}
+_COPIED_FIELDS = {name: value for name, value in Call._sent.items() if name not in _ROUTER_FIELDS}
 
 
 def addressed(function: str, session: str, link: int) -> bytes:
@@ -47,7 +47,11 @@ def header(
 ) -> bytes:
     """Encode a CALL header. `address` comes from `encode_address`. The deadline is relative."""
     values = call.__dict__
-    fields = {name: value for name, default in _KEPT.items() if (value := values[name]) != default}
+    fields = {
+        name: value
+        for name, default in _COPIED_FIELDS.items()
+        if (value := values[name]) != default
+    }
     if attempt != 1:
         fields["attempt"] = attempt
     if caller:
@@ -99,14 +103,14 @@ _stats_finders = {
 }
 #: Finds an HTTP 5xx status in a RESULT header.
 _server_error = re.compile(rb'"status":\s*(5\d\d)\b').search
-_FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
+_MAX_FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
 
 
 def read_id(frames: Sequence[bytes]) -> str | None:
     """Return the call id, or None if the message needs a full `decode`."""
     kind = frames[0]
     fullmatch = _headers.get(kind)
-    if fullmatch is None or not 2 <= len(frames) <= _FRAMES[kind]:
+    if fullmatch is None or not 2 <= len(frames) <= _MAX_FRAMES[kind]:
         return None
     match = fullmatch(frames[1])
     return match[1].decode() if match else None

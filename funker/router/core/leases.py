@@ -18,10 +18,15 @@ from funker.protocol.messages import Cancel, Error
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica, Replicas
-from funker.telemetry.proxy_stats import NO_LEASES, SWITCHING, RequestRecord, ServedRequests
+from funker.telemetry.proxy_stats import (
+    NO_LEASES,
+    SWITCHING_PROTOCOLS,
+    RequestRecord,
+    ServedRequests,
+)
 
 #: Number of recent leases to remember, because a lease's report may arrive after it has ended.
-REMEMBERED = 4096
+MAX_REMEMBERED_LEASES = 4096
 
 
 class _Lease(NamedTuple):
@@ -46,7 +51,7 @@ class Leases:
         """Record the start of a lease."""
         if (lease := self._lease_for(call)) is not None:
             self._begun[call.id] = lease
-            if len(self._begun) > REMEMBERED:
+            if len(self._begun) > MAX_REMEMBERED_LEASES:
                 self._begun.popitem(last=False)
 
     def on_served(
@@ -61,7 +66,7 @@ class Leases:
         demand = self._replicas.pool(lease.function).demand
         for status, took_ms, count in served.all():
             demand.arrived(now, count)
-            if status != SWITCHING:
+            if status != SWITCHING_PROTOCOLS:
                 demand.service.add(took_ms / 1000, now, count)
         for (status, took_ms), count in served.counts.items():
             code = "" if status else ReplicaLost.code

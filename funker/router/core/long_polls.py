@@ -21,11 +21,11 @@ from funker.protocol.messages import Query
 #: `status` changes when replicas join or leave, and `calls` when calls finish.
 TOPICS = ("status", "calls")
 #: Minimum interval between replies on the same topic.
-PAUSE_S = 0.1
+MIN_REPLY_INTERVAL_S = 0.1
 #: Upper bound of a long poll's timeout.
-WAIT_S = 60.0
+MAX_LONG_POLL_S = 60.0
 #: How long a topic without pending queries is kept.
-FORGET_S = 10.0
+IDLE_TOPIC_TTL_S = 10.0
 #: Maximum number of pending long polls. Further queries get an immediate reply.
 MAX_PENDING_POLLS = 10_000
 
@@ -47,9 +47,9 @@ class _Topic:
 
     def due_at(self) -> float:
         if not self.pending:
-            return self.replied_at + FORGET_S
+            return self.replied_at + IDLE_TOPIC_TTL_S
         if any(poll.query.seen != self.version for poll in self.pending):
-            return self.replied_at + PAUSE_S
+            return self.replied_at + MIN_REPLY_INTERVAL_S
         return min(poll.until for poll in self.pending)
 
 
@@ -71,7 +71,7 @@ class LongPolls:
         key = (query.what, query.function)
         if (topic := self._topics.get(key)) is None:
             topic = self._topics[key] = _Topic(next(self._versions))
-        deadline = now + min(query.wait_ms / 1000, WAIT_S)
+        deadline = now + min(query.wait_ms / 1000, MAX_LONG_POLL_S)
         topic.pending.append(PendingQuery(peer, query, deadline))
         self._waiting += 1
         self.due_at = min(self.due_at, topic.due_at())
@@ -90,7 +90,7 @@ class LongPolls:
         """Remove and return the queries that are due for a reply, each with the reply's version."""
         ready = []
         for key, topic in list(self._topics.items()):
-            may_reply = now >= topic.replied_at + PAUSE_S
+            may_reply = now >= topic.replied_at + MIN_REPLY_INTERVAL_S
             waiting = []
             for poll in topic.pending:
                 has_changed = poll.query.seen != topic.version
@@ -101,7 +101,7 @@ class LongPolls:
             if len(waiting) < len(topic.pending):
                 topic.pending = waiting
                 topic.replied_at = now
-            elif not waiting and now >= topic.replied_at + FORGET_S:
+            elif not waiting and now >= topic.replied_at + IDLE_TOPIC_TTL_S:
                 del self._topics[key]
         self._waiting -= len(ready)
         self.due_at = min((topic.due_at() for topic in self._topics.values()), default=float("inf"))

@@ -17,31 +17,31 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.messages import Call, Error
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch, DispatchLog
-from funker.router.core.state.liveness import KEEP_MAX_S, LOST_S
+from funker.router.core.state.liveness import LOST_AFTER_S, MAX_DETACHED_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica, Replicas
 
 #: How long an idempotent call waits for its replica before it runs again. Also the minimum wait at
 #: each router for other calls.
-RECOVERY_S = 3.0
+RECOVERY_WAIT_S = 3.0
 #: A router that has just started counts the wait from its start, but still waits at least this
 #: long.
-LEAST_S = 1.5
+MIN_RECOVERY_WAIT_S = 1.5
 #: How long to wait for a missing replica if the function is already at its desired replica count.
-REPLACED_S = 5.0
+REPLACED_REPLICA_WAIT_S = 5.0
 #: Interval between checks for a missing replica, a dispatch log being fetched, or pending keys.
 RECHECK_INTERVAL_S = 0.25
 #: After this long, a replica may have discarded an unclaimed outcome, so its BUSY proves nothing.
-KEPT_S = HOLD_S - 5
+GUARANTEED_RETENTION_S = OUTCOME_RETENTION_S - 5
 #: How long a caller has to reclaim an outcome that a previous router already forwarded. Short,
 #: because most callers have received it and exited, and a one-shot replica stays blocked meanwhile.
 FORWARDED_OUTCOME_RETENTION_S = 5.0
 #: Stale entries are pruned when awaited replicas outnumber open calls by more than this.
-STALE = 64
+MAX_STALE_AWAITED = 64
 
 
 class Lost(NamedTuple):
@@ -101,8 +101,10 @@ class Recovery:
     def begin(self, call: OpenCall, now: float) -> None:
         call.awaited_since = now
         call.missing_s = call.message.missing_ms / 1000
-        if now < self._started_at + RECOVERY_S:  # replicas have been able to join since the start
-            call.awaited_since = max(self._started_at, now + LEAST_S - RECOVERY_S)
+        if (
+            now < self._started_at + RECOVERY_WAIT_S
+        ):  # replicas have been able to join since the start
+            call.awaited_since = max(self._started_at, now + MIN_RECOVERY_WAIT_S - RECOVERY_WAIT_S)
 
     def locate(self, call: OpenCall, dispatch: Dispatch | None, now: float) -> Location:
         """Locate a call from its entry in a previous router's dispatch log."""
@@ -138,10 +140,14 @@ class Recovery:
                 return location
         function = self._lookup.function_of(call, now)
         if isinstance(function, Error) or self._replicas.may_run_twice(call.message, function):
-            has_timed_out = now >= call.awaited_since + RECOVERY_S
+            has_timed_out = now >= call.awaited_since + RECOVERY_WAIT_S
             return NextStep.SAFE_TO_QUEUE if has_timed_out else NextStep.WAIT
-        timeout_s = REPLACED_S if self._replicas.is_at_desired_count(function) else LOST_S
-        if now < call.awaited_since + max(RECOVERY_S, timeout_s - call.missing_s):
+        timeout_s = (
+            REPLACED_REPLICA_WAIT_S
+            if self._replicas.is_at_desired_count(function)
+            else LOST_AFTER_S
+        )
+        if now < call.awaited_since + max(RECOVERY_WAIT_S, timeout_s - call.missing_s):
             return NextStep.WAIT
         if accepted_by := call.message.accepted_by:
             return Lost(f"{accepted_by} had accepted the call and is gone; the call may have run")
@@ -165,12 +171,12 @@ class Recovery:
         ready = replica.ready
         if ready.once and not ready.keep_ms and self._dispatch_log.is_completed(id):
             return FORWARDED_OUTCOME_RETENTION_S
-        return max(KEPT_S, min(ready.keep_ms / 1000, KEEP_MAX_S))
+        return max(GUARANTEED_RETENTION_S, min(ready.keep_ms / 1000, MAX_DETACHED_S))
 
     def wait_for(self, peer: bytes, id: str) -> None:
         """Expect this replica to join with the call."""
         self._awaited.setdefault(peer, set()).add(id)
-        if len(self._awaited) > len(self._calls) + STALE:
+        if len(self._awaited) > len(self._calls) + MAX_STALE_AWAITED:
             awaited = {peer: ids & self._calls.keys() for peer, ids in self._awaited.items()}
             self._awaited = {peer: ids for peer, ids in awaited.items() if ids}
 
@@ -180,4 +186,4 @@ class Recovery:
 
 def _would_have_it(dispatch: Dispatch, now: float) -> bool:
     """Return whether the replica would still hold the call, had the call reached it."""
-    return not dispatch.completed and now <= dispatch.at + KEPT_S
+    return not dispatch.completed and now <= dispatch.at + GUARANTEED_RETENTION_S

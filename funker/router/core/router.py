@@ -45,16 +45,22 @@ from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import Histogram
 from funker.router.core.state.dispatch_log import DispatchLog, Unrecorded
-from funker.router.core.state.liveness import LOST_S, REJOIN_S, SUSPECT_S, SWEEP_S, Peer
+from funker.router.core.state.liveness import (
+    LOST_AFTER_S,
+    REPLICA_RECONNECT_GRACE_S,
+    SUSPECT_AFTER_S,
+    SWEEP_INTERVAL_S,
+    Peer,
+)
 from funker.router.core.state.open_calls import Caller, Callers, OpenCall, Phase
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
 from funker.telemetry.proxy_stats import ServedRequests
 
 #: Maximum length of a function name, which is repeated in the header of every call.
-MAX_NAME = 1024
+MAX_FUNCTION_NAME_CHARS = 1024
 #: Crash descriptions are truncated to this length.
-_MAX_HOW = 200
+_MAX_CRASH_DESCRIPTION_CHARS = 200
 
 
 class Router:
@@ -113,9 +119,9 @@ class Router:
             b"RESULT": self._calls.on_outcome,
             b"ACK": self._calls.on_ack,
         }
-        self._sweep_at = now + SWEEP_S
+        self._sweep_at = now + SWEEP_INTERVAL_S
         # By this time, the previous router's replicas have had time to rejoin.
-        self._settled_at = now + REJOIN_S
+        self._settled_at = now + REPLICA_RECONNECT_GRACE_S
         #: The stamp of the last PONG. Stamps count up from a value derived from the epoch, so that
         #: an echo meant for another router matches none of them.
         self.stamp = int.from_bytes(blake2b(epoch.encode(), digest_size=5).digest())
@@ -355,7 +361,7 @@ class Router:
         replica = self._replicas.get(peer)
         if replica is None or replica.draining:
             return
-        how = crashed.how[:_MAX_HOW]
+        how = crashed.how[:_MAX_CRASH_DESCRIPTION_CHARS]
         uptime_s = crashed.uptime_ms / 1000
         replica.pool.crashes.add(how, at=now, uptime_s=uptime_s, count=crashed.count)
         self.long_polls.changed("status", replica.function)
@@ -398,14 +404,14 @@ class Router:
                 self._calls.resolve_again(pool, now)
 
     def _sweep(self, now: float) -> None:
-        if now > self._sweep_at + SUSPECT_S:
+        if now > self._sweep_at + SUSPECT_AFTER_S:
             # The router itself was stalled and hasn't read its peers' messages, so reset their
             # timers.
             peers: list[Peer] = [*self._replicas, *self._callers.values()]
             for peer in peers:
                 peer.last_seen = now
                 peer.gone_at = peer.gone_at and now
-        self._sweep_at = now + SWEEP_S
+        self._sweep_at = now + SWEEP_INTERVAL_S
         if now >= self._settled_at:
             self.access.knows_tokens = True
         for replica in self._replicas:
@@ -455,7 +461,7 @@ class Router:
         In that case the callers decide what happens to the calls, or the replica gets another
         `LOST_AFTER_S` seconds.
         """
-        return any(now < call.caller.silent_at + LOST_S for call in replica.calls.values())
+        return any(now < call.caller.silent_at + LOST_AFTER_S for call in replica.calls.values())
 
     def _may_come_back(self, caller: Caller, now: float) -> bool:
         """Return whether a replica that holds one of the caller's calls has just come back.
@@ -466,7 +472,9 @@ class Router:
             self._replicas.get(call.replica) for call in caller.calls.values() if call.replica
         )
         return any(
-            holder is not None and not holder.is_suspect(now) and now < holder.silent_at + LOST_S
+            holder is not None
+            and not holder.is_suspect(now)
+            and now < holder.silent_at + LOST_AFTER_S
             for holder in holders
         )
 
@@ -484,6 +492,6 @@ def _incompatibility(ready: Ready) -> str | None:
     """Return why the replica can't be given calls, or None if it can."""
     if ready.protocol != PROTOCOL:
         return f"this router speaks protocol {PROTOCOL}, not {ready.protocol}"
-    if len(ready.function) > MAX_NAME:
-        return f"a function's name has at most {MAX_NAME} characters"
+    if len(ready.function) > MAX_FUNCTION_NAME_CHARS:
+        return f"a function's name has at most {MAX_FUNCTION_NAME_CHARS} characters"
     return None

@@ -20,27 +20,27 @@ from enum import Enum
 from typing import NamedTuple
 
 #: Control port query for a router's epoch and the age of its catalogue.
-STANDING = "standing"
+STANDING_QUERY = "standing"
 #: Control port query for a router's last catalogue.
-CATALOGUE = "catalogue"
+CATALOGUE_QUERY = "catalogue"
 #: A router is considered lost if its node doesn't respond for this long.
-SILENCE_S = 3.0
+UNREACHABLE_TIMEOUT_S = 3.0
 #: A router is considered hung if it accepts connections but doesn't reply for this long.
-MUTE_S = 30.0
+HUNG_TIMEOUT_S = 30.0
 #: Additional delay of a standby for each standby that precedes it.
-HEAD_START_S = 1.0
+TAKEOVER_STAGGER_S = 1.0
 #: The most silence that a single probe can account for, however long ago the previous probe was.
 MAX_SILENCE_PER_PROBE_S = 0.6
 #: The reconciler reports to only one of two active routers. A router steps down if its last
 #: catalogue is older than the other router's by more than this.
-OLDER_S = 6.0
+STALE_CATALOGUE_MARGIN_S = 6.0
 
 
 class ControlPort(Enum):
     """The state of another router's control port, which only an active router opens."""
 
     RESPONDING = "the router has replied to a query since the last probe"
-    LISTENS = "the port accepts connections, but no reply has arrived yet"
+    LISTENING = "the port accepts connections, but no reply has arrived yet"
     CLOSED = "the node refuses the connection: the router is a standby, or is gone"
     SILENT = "no reply: the node is dead or cut off, or packets were lost"
 
@@ -73,11 +73,11 @@ class Standby:
         if ControlPort.RESPONDING in ports:
             self._mute_s = self._silent_s = 0.0
             return False
-        if ControlPort.LISTENS in ports:
+        if ControlPort.LISTENING in ports:
             self._silent_s = 0.0
-            return self._mute_s >= MUTE_S
-        timeout_s = SILENCE_S if ControlPort.SILENT in ports else 0.0
-        return self._silent_s >= timeout_s + ahead * HEAD_START_S
+            return self._mute_s >= HUNG_TIMEOUT_S
+        timeout_s = UNREACHABLE_TIMEOUT_S if ControlPort.SILENT in ports else 0.0
+        return self._silent_s >= timeout_s + ahead * TAKEOVER_STAGGER_S
 
 
 def should_step_down(router: ServingRouter, others: Collection[ServingRouter]) -> bool:
@@ -86,8 +86,9 @@ def should_step_down(router: ServingRouter, others: Collection[ServingRouter]) -
 
 
 def _is_worse(router: ServingRouter, other: ServingRouter) -> bool:
-    if router.catalogue_age_s > other.catalogue_age_s + OLDER_S:
+    if router.catalogue_age_s > other.catalogue_age_s + STALE_CATALOGUE_MARGIN_S:
         return True
     return (
-        router.epoch > other.epoch and not other.catalogue_age_s > router.catalogue_age_s + OLDER_S
+        router.epoch > other.epoch
+        and not other.catalogue_age_s > router.catalogue_age_s + STALE_CATALOGUE_MARGIN_S
     )

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
-_NAME = "catalogue"
+_FILE_NAME = "catalogue"
 
 
 def keep(directory: Path, body: bytes) -> None:
-    temporary = directory / f"{_NAME}.new"
+    temporary = directory / f"{_FILE_NAME}.new"
     temporary.write_bytes(body)
-    temporary.replace(directory / _NAME)
+    temporary.replace(directory / _FILE_NAME)
 
 
 def kept(directory: Path) -> bytes | None:
     """Return the catalogue that a previous router cached, or None if there is none."""
     try:
-        return (directory / _NAME).read_bytes()
+        return (directory / _FILE_NAME).read_bytes()
     except OSError:
         return None

@@ -22,10 +22,10 @@ from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dis
 #: forwarded. A longer routing id is truncated and then matches no replica, which is safe.
 _ENTRY = struct.Struct("=32s40sdQ?")
 #: Entries per ring buffer. Older entries are overwritten, and the fate of their calls is unknown.
-ENTRIES = 1 << 16
+RING_ENTRIES = 1 << 16
 _COUNT = struct.Struct("=Q")
 #: Number of router logs to keep. Each takes 5.5 MiB.
-KEPT = 8
+MAX_ROUTER_LOGS = 8
 _is_epoch = re.compile(r"[0-9a-f]{32}").fullmatch
 
 
@@ -56,13 +56,13 @@ class DispatchLogFile:
         directory.mkdir(parents=True, exist_ok=True)
         log_files = [path for path in directory.iterdir() if _is_epoch(path.name)]
         old = sorted(log_files, key=lambda path: path.stat().st_mtime_ns)
-        for path in old[: 1 - KEPT]:
+        for path in old[: 1 - MAX_ROUTER_LOGS]:
             path.unlink(missing_ok=True)
         self._previous = old[-1].name if old else ""
         descriptor = os.open(directory / epoch, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
         with open(descriptor, "r+b") as file:
             # Allocate the file now: writing to a sparse mapping on a full tmpfs is fatal.
-            file.write(bytes(_size(ENTRIES)))
+            file.write(bytes(_size(RING_ENTRIES)))
             file.flush()
             self._map = mmap.mmap(file.fileno(), 0)
         self._count = 0
@@ -75,7 +75,7 @@ class DispatchLogFile:
         With `completed`, the router is about to forward the outcome instead. The peer of
         `NOT_DISPATCHED` records that the call is queued again.
         """
-        offset = _size(self._count % ENTRIES)
+        offset = _size(self._count % RING_ENTRIES)
         _ENTRY.pack_into(self._map, offset, id.encode(), peer, time.monotonic(), stamp, completed)
         self._count += 1
         _COUNT.pack_into(self._map, 0, self._count)
@@ -116,7 +116,7 @@ class DispatchLogFile:
         if self._remote is None or (remote_log := self._remote.fetch(epoch, after)) is None:
             return None
         if epoch not in self._fetched or self._fetched[epoch][0] is not remote_log:
-            while len(self._fetched) >= KEPT:
+            while len(self._fetched) >= MAX_ROUTER_LOGS:
                 del self._fetched[next(iter(self._fetched))]
             self._fetched[epoch] = (remote_log, _LogReader(remote_log.data, remote_log.shift))
         return self._fetched[epoch][1]
@@ -129,17 +129,17 @@ def written(directory: Path, epoch: str) -> bytes:
     try:
         with (directory / epoch).open("rb", buffering=0) as file:
             data = bytearray(file.readall())
-            if len(data) != _size(ENTRIES):
+            if len(data) != _size(RING_ENTRIES):
                 return b""
             (count,) = _COUNT.unpack_from(data)
             # Re-read the oldest entry last. If the router has appended meanwhile, it overwrote that
             # entry first, and the newer stamp shows the reader that entries are missing.
-            oldest = _size(count % ENTRIES)
+            oldest = _size(count % RING_ENTRIES)
             file.seek(oldest)
             data[oldest : oldest + _ENTRY.size] = file.read(_ENTRY.size)
     except FileNotFoundError:
         return b""
-    return bytes(data[: _size(min(count, ENTRIES))])
+    return bytes(data[: _size(min(count, RING_ENTRIES))])
 
 
 def _size(entries: int) -> int:
@@ -165,14 +165,14 @@ class _LogReader:
                 ring = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         except (OSError, ValueError):
             return None
-        return cls(ring) if len(ring) == _size(ENTRIES) else None
+        return cls(ring) if len(ring) == _size(RING_ENTRIES) else None
 
     def find(self, id: str, stamp: int) -> Dispatch | None:
         (count,) = _COUNT.unpack_from(self._ring, 0)
-        if len(self._given) > 2 * ENTRIES:  # mostly overwritten entries, so rebuild the index
+        if len(self._given) > 2 * RING_ENTRIES:  # mostly overwritten entries, so rebuild the index
             self._given = {}
             self._seen = 0
-        for n in range(max(self._seen, count - ENTRIES), count):
+        for n in range(max(self._seen, count - RING_ENTRIES), count):
             entry = self._entry(n)
             self._given[entry[0]] = Dispatch(
                 entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4]
@@ -181,8 +181,8 @@ class _LogReader:
         if (dispatch := self._given.get(id.encode())) is not None:
             return ABANDONED if dispatch.peer == ABANDONED.peer else dispatch
         # A missing entry is conclusive only if all overwritten entries predate this stamp.
-        is_complete = count <= ENTRIES or self._entry(count - ENTRIES)[3] < stamp
+        is_complete = count <= RING_ENTRIES or self._entry(count - RING_ENTRIES)[3] < stamp
         return NOT_DISPATCHED if is_complete else None
 
     def _entry(self, n: int) -> tuple[bytes, bytes, float, int, bool]:
-        return _ENTRY.unpack_from(self._ring, _size(n % ENTRIES))
+        return _ENTRY.unpack_from(self._ring, _size(n % RING_ENTRIES))

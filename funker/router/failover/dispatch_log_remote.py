@@ -18,7 +18,7 @@ import zmq
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_files import Keys, RouterKeys, secure
 from funker.protocol.messages import Query, Reply, decode, encode
-from funker.router.failover.dispatch_log_file import KEPT, RemoteLog
+from funker.router.failover.dispatch_log_file import MAX_ROUTER_LOGS, RemoteLog
 
 log = logging.getLogger(__name__)
 
@@ -27,9 +27,9 @@ DISPATCH_LOG_QUERY = "handouts"
 #: How long to wait for an anchor's reply. Timestamps in a fetched log may be early by up to this.
 FETCH_TIMEOUT_S = 2.0
 #: Delay between two rounds of fetches.
-PAUSE_S = 0.1
+FETCH_INTERVAL_S = 0.1
 #: Maximum number of logs waiting to be fetched. Bounded because callers supply the router epochs.
-WANTED = 64
+MAX_PENDING_FETCHES = 64
 #: The anchor's monotonic clock, which precedes the log in a reply.
 CLOCK = struct.Struct("=d")
 
@@ -55,7 +55,7 @@ class RemoteLogFetcher:
             remote_log = self._logs.get(epoch)
             if remote_log is not None and remote_log.at >= after:
                 return remote_log
-            if len(self._wanted) < WANTED:
+            if len(self._wanted) < MAX_PENDING_FETCHES:
                 self._wanted.add(epoch)
                 self._changed.notify()
             return None
@@ -77,9 +77,9 @@ class RemoteLogFetcher:
                     with self._changed:
                         self._logs.pop(epoch, None)
                         self._logs[epoch] = remote_log
-                        while len(self._logs) > KEPT:
+                        while len(self._logs) > MAX_ROUTER_LOGS:
                             del self._logs[next(iter(self._logs))]
-            time.sleep(PAUSE_S)
+            time.sleep(FETCH_INTERVAL_S)
 
     def _fetch_log(self, context: zmq.Context[zmq.Socket[bytes]], epoch: str) -> RemoteLog | None:
         """Fetch a router's log. Return None if no reachable anchor has it."""

@@ -27,8 +27,8 @@ from funker.protocol.key_files import CONTROL_PORT, ROUTER_NAME, ROUTER_PORT, Ro
 from funker.protocol.messages import Query, Reply, encode
 from funker.protocol.router_discovery import replies
 from funker.router.core.takeover import (
-    CATALOGUE,
-    STANDING,
+    CATALOGUE_QUERY,
+    STANDING_QUERY,
     ControlPort,
     ServingRouter,
     Standby,
@@ -45,8 +45,8 @@ ACTIVE_PROBE_INTERVAL_S = 1.0
 #: TCP connect timeout. The node's kernel responds, so a busy router doesn't cause a timeout.
 _CONNECT_TIMEOUT_S = 0.3
 #: A query without a reply is repeated after this long, because its connection may have broken.
-_REPEAT_S = 5.0
-_CHUNK = 2**18
+_QUERY_RETRY_INTERVAL_S = 5.0
+_READ_BYTES = 2**18
 
 
 class View(NamedTuple):
@@ -64,7 +64,7 @@ class View(NamedTuple):
     def serving(self) -> str:
         """The address of an active router. Empty if the probe found none."""
         by_port = {port: address for address, port in self.ports.items()}
-        return by_port.get(ControlPort.RESPONDING) or by_port.get(ControlPort.LISTENS) or ""
+        return by_port.get(ControlPort.RESPONDING) or by_port.get(ControlPort.LISTENING) or ""
 
     @property
     def ahead(self) -> int:
@@ -106,15 +106,15 @@ class OtherRouters:
                 continue
             if address not in self._links:
                 self._links[address] = _ControlLink(self._context, address, self._keys)
-            body = self._links[address].query(STANDING)
-            ports[address] = ControlPort.LISTENS if body is None else ControlPort.RESPONDING
+            body = self._links[address].query(STANDING_QUERY)
+            ports[address] = ControlPort.LISTENING if body is None else ControlPort.RESPONDING
             if body is not None:
                 active_routers.append(_serving_router(**json.loads(body)))
         return View(ports, local_address, tuple(active_routers))
 
     def catalogue(self, address: str) -> bytes:
         """Request the router's last catalogue. Return the reply to an earlier request, if any."""
-        return self._links[address].query(CATALOGUE) or b""
+        return self._links[address].query(CATALOGUE_QUERY) or b""
 
 
 class _ControlLink:
@@ -140,7 +140,7 @@ class _ControlLink:
                 self._sent_at.pop(_QUERIES[message.number], None)
                 self._replies[_QUERIES[message.number]] = message.body or b""
         now = time.monotonic()
-        if now >= self._sent_at.get(what, float("-inf")) + _REPEAT_S:
+        if now >= self._sent_at.get(what, float("-inf")) + _QUERY_RETRY_INTERVAL_S:
             self._sent_at[what] = now
             self._socket.send_multipart(encode(Query(number=_QUERIES.index(what), what=what)))
         return self._replies.pop(what, None)
@@ -150,7 +150,7 @@ class _ControlLink:
 
 
 #: The supported queries. A query's index is its `number` on the wire.
-_QUERIES = (STANDING, CATALOGUE)
+_QUERIES = (STANDING_QUERY, CATALOGUE_QUERY)
 
 
 def _serving_router(epoch: str, told_s: float | None) -> ServingRouter:
@@ -288,6 +288,6 @@ class Forwarder:
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with contextlib.suppress(OSError), contextlib.closing(writer):
-        while data := await reader.read(_CHUNK):
+        while data := await reader.read(_READ_BYTES):
             writer.write(data)
             await writer.drain()

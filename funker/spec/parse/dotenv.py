@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping
 from funker.spec.parse.interpolation import substituted
 from funker.spec.parse.values import SpecError
 
-_SKIPPED = re.compile(r"(?:\s+|#[^\n]*)*")
+_BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
 _NAME = re.compile(r"(?:export[^\S\n]+)?([\w.\[\]-]+)[^\S\n]*(?:([=:])[^\S\n]*|(?=\n)|$)")
 _QUOTED = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'""", re.DOTALL)
 _LINE = re.compile(r"[^\n]*")
@@ -42,7 +42,7 @@ def parse_dotenv(
     """
     variables: dict[str, str] = {}
     scope = ChainMap(dict(environ), variables)
-    position = _end(_SKIPPED, text, 0)
+    position = _end(_BLANKS_AND_COMMENTS, text, 0)
     while position < len(text):
         start = position
         try:
@@ -58,7 +58,7 @@ def parse_dotenv(
         except SpecError as error:
             line = text.count("\n", 0, start) + 1
             raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None
-        position = _end(_SKIPPED, text, position)
+        position = _end(_BLANKS_AND_COMMENTS, text, position)
     return variables
 
 

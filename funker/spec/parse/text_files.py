@@ -13,12 +13,12 @@ from funker.protocol.errors import FunkerError
 
 _MIB = 1024 * 1024
 #: Size limit for files that a deploy parses, such as lock files and modules.
-MAX_PARSED = 16 * _MIB
+MAX_PARSED_BYTES = 16 * _MIB
 #: Size limit for settings files. It is lower because parsing YAML takes seconds per MiB.
-MAX_SETTINGS = _MIB
+MAX_SETTINGS_BYTES = _MIB
 
 #: Encodings by BOM. Longest first, because the UTF-32 LE BOM starts with the UTF-16 LE BOM.
-_MARKS = (
+_BOM_ENCODINGS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF8, "utf-8-sig"),
@@ -35,7 +35,7 @@ class TextError(FunkerError):
 
 def decoded(content: bytes, where: object) -> str:
     """Decode a file's content and strip its BOM. Raises `TextError`, which names `where`."""
-    encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "utf-8")
+    encoding = next((name for mark, name in _BOM_ENCODINGS if content.startswith(mark)), "utf-8")
     try:
         return content.decode(encoding)
     except UnicodeDecodeError as error:
@@ -46,14 +46,14 @@ def decoded(content: bytes, where: object) -> str:
         ) from None
 
 
-def read_text(path: Path, *, limit: int = MAX_PARSED) -> str:
+def read_text(path: Path, *, limit: int = MAX_PARSED_BYTES) -> str:
     """Read a text file, with line endings normalized to LF. Raises `TextError`."""
     text = decoded(read_bytes(path, limit=limit), path).replace("\r\n", "\n")
     # Some Mac editors end lines with a lone CR.
     return text if "\n" in text else text.replace("\r", "\n")
 
 
-def read_bytes(path: Path, *, limit: int = MAX_PARSED) -> bytes:
+def read_bytes(path: Path, *, limit: int = MAX_PARSED_BYTES) -> bytes:
     """Read a file of at most `limit` bytes. Raises `TextError`."""
     try:
         with path.open("rb") as file:

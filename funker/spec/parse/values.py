@@ -18,19 +18,19 @@ if TYPE_CHECKING:
     from ipaddress import IPv4Network, IPv6Network
 
 #: A function's name is a DNS label, which has at most 63 octets.
-MAX_NAME = 63
+MAX_NAME_CHARS = 63
 #: Seconds in a year. The limits below catch mistakes such as a Unix timestamp used as a duration.
 YEAR_S = 365.25 * 86400
 #: Longest delay before a job or the next scheduled run.
 MAX_WAIT_S = 50 * YEAR_S
 #: Longest time until a key, invitation or environment expires.
-MAX_LIFE_S = 1000 * YEAR_S
+MAX_TTL_S = 1000 * YEAR_S
 
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
 #: A pattern of function names. A colon selects a built-in function's scope: `funker.fleet:deploy`.
 _PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?")
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(d|h|ms|m|s|us|µs|ns)")
-_SECONDS = {
+_SECONDS_PER_UNIT = {
     "d": 86400.0,
     "h": 3600.0,
     "m": 60.0,
@@ -42,8 +42,8 @@ _SECONDS = {
 }
 #: Range of supported Unix times. One day inside the range of `datetime` at each end, so that the
 #: bounds are valid in every time zone.
-_FIRST_DAY = datetime(1, 1, 2, tzinfo=UTC).timestamp()
-_LAST_DAY = datetime(9999, 12, 30, tzinfo=UTC).timestamp()
+_MIN_TIMESTAMP = datetime(1, 1, 2, tzinfo=UTC).timestamp()
+_MAX_TIMESTAMP = datetime(9999, 12, 30, tzinfo=UTC).timestamp()
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*(?:([kmgtp])i?)?b?", re.IGNORECASE)
 _CONSTRAINT = re.compile(r"\s*[A-Za-z_][\w.\-]*\s*(?:==|!=)\s*[A-Za-z0-9:\-_\s.*()?+\[\]\\^$|/]+")
 
@@ -67,15 +67,15 @@ def check_name(name: str) -> str:
 
     Raises `SpecError`, with a similar valid name as a suggestion.
     """
-    if len(name) <= MAX_NAME and _NAME.fullmatch(name):
+    if len(name) <= MAX_NAME_CHARS and _NAME.fullmatch(name):
         return name
     if not name:
         raise SpecError("name", "a function needs a name", hint="Give a name like `add`.")
-    if len(name) > MAX_NAME:
-        problem = f'"{name}" has {len(name)} characters; at most {MAX_NAME} are allowed'
+    if len(name) > MAX_NAME_CHARS:
+        problem = f'"{name}" has {len(name)} characters; at most {MAX_NAME_CHARS} are allowed'
     else:
         problem = f'"{name}" can\'t be the name of a function'
-    suggestion = re.sub(r"[^a-z0-9_-]+", "-", name.lower())[:MAX_NAME].strip("-_")
+    suggestion = re.sub(r"[^a-z0-9_-]+", "-", name.lower())[:MAX_NAME_CHARS].strip("-_")
     rule = "Use lower-case letters, digits, - and _; begin and end with a letter or digit"
     hint = f"{rule}, like `{suggestion}`." if suggestion else f"{rule}."
     raise SpecError("name", problem, hint=hint)
@@ -123,7 +123,9 @@ def _duration(text: str | float, field: str) -> float:
             f'"{stripped}" isn\'t a duration',
             hint="Write seconds (`90`) or numbers with units, like `500ms`, `1m30s` or `30d`.",
         )
-    return _finite(sum(float(number) * _SECONDS[unit] for number, unit in parts), stripped, field)
+    return _finite(
+        sum(float(number) * _SECONDS_PER_UNIT[unit] for number, unit in parts), stripped, field
+    )
 
 
 def parse_positive_duration(text: str | float, *, field: str) -> float:
@@ -135,7 +137,7 @@ def parse_positive_duration(text: str | float, *, field: str) -> float:
 
 def date_and_time(seconds: float) -> datetime:
     """Convert a Unix time to a UTC datetime, clamped to the supported range of dates."""
-    return datetime.fromtimestamp(min(max(_FIRST_DAY, seconds), _LAST_DAY), UTC)
+    return datetime.fromtimestamp(min(max(_MIN_TIMESTAMP, seconds), _MAX_TIMESTAMP), UTC)
 
 
 def rfc3339(moment: datetime, timespec: str = "auto") -> str:

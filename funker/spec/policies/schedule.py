@@ -19,7 +19,7 @@ from cronsim import CronSim, CronSimError
 
 from funker.spec.parse.values import SpecError, parse_duration
 
-_NAMED = {
+_MACROS = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
     "@monthly": "0 0 1 * *",
@@ -29,7 +29,7 @@ _NAMED = {
     "@hourly": "0 * * * *",
 }
 #: Margin around a daylight saving time (DST) change, within which a local time may occur twice.
-_CHANGE_S = 2 * 3600
+_DST_MARGIN_S = 2 * 3600
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+")
 
 
@@ -82,7 +82,7 @@ class _Every:
 class _Cron:
     def __init__(self, text: str, zone: tzinfo) -> None:
         # Some cron libraries write `?` for any day.
-        self._text = _NAMED.get(text, text).replace("?", "*")
+        self._text = _MACROS.get(text, text).replace("?", "*")
         self._zone = zone
         try:
             self.after(0)
@@ -90,11 +90,11 @@ class _Cron:
             raise SpecError("schedule", f'"{text}": {str(error).lower()}', hint=_HINT) from None
 
     def after(self, moment: float) -> int | None:
-        ticks = self._ticks(math.floor(moment), -_CHANGE_S)
+        ticks = self._ticks(math.floor(moment), -_DST_MARGIN_S)
         return next((tick for tick in ticks if tick > moment), None)
 
     def latest(self, moment: float) -> int | None:
-        ticks = self._ticks(math.floor(moment) + 1, _CHANGE_S)
+        ticks = self._ticks(math.floor(moment) + 1, _DST_MARGIN_S)
         return next((tick for tick in ticks if tick <= moment), None)
 
     def _ticks(self, moment: int, margin: int) -> Iterator[int]:

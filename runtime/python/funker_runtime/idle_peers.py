@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from funker.protocol.heartbeat import BYE_S
+from funker.protocol.heartbeat import BYE_ACK_TIMEOUT_S
 from funker.protocol.messages import Bye
 from funker_runtime.events import ROUTER, Send
 
 #: How long after an "idle" PONG a peer may still send a CALL.
-PROBE_S = 5.0
+IDLE_PEER_TTL_S = 5.0
 #: Expired entries are pruned once more peers than this are tracked.
-MANY = 256
+PRUNE_THRESHOLD = 256
 
 
 class IdlePeers:
@@ -21,7 +21,7 @@ class IdlePeers:
     def record(self, peer: bytes, now: float) -> None:
         """Record that the replica has reported itself idle to this peer."""
         self._idle_sent_at[peer] = now
-        if len(self._idle_sent_at) > MANY:
+        if len(self._idle_sent_at) > PRUNE_THRESHOLD:
             self._forget_old(now)
 
     def forget(self, peer: bytes) -> None:
@@ -31,7 +31,7 @@ class IdlePeers:
     def send(self, bye: Bye, now: float) -> list[Send]:
         """Return a BYE for each peer, and start waiting for their acknowledgements."""
         self._forget_old(now)
-        self._ack_deadline = now + BYE_S
+        self._ack_deadline = now + BYE_ACK_TIMEOUT_S
         return [Send(peer, bye) for peer in self._idle_sent_at]
 
     def all_acknowledged(self, now: float) -> bool:
@@ -48,5 +48,5 @@ class IdlePeers:
         self._idle_sent_at = {
             peer: sent_at
             for peer, sent_at in self._idle_sent_at.items()
-            if peer == ROUTER or now - sent_at <= PROBE_S
+            if peer == ROUTER or now - sent_at <= IDLE_PEER_TTL_S
         }

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-_INT = struct.calcsize("i")
+_INT_SIZE = struct.calcsize("i")
 
 #: Tests set this to False to exercise the fallbacks.
 LINUX = sys.platform == "linux"
@@ -62,11 +62,11 @@ def receive(link: socket.socket, size: int, *, fds: int, flags: int = 0) -> tupl
 
     Replaces `socket.recv_fds`, which ignores `flags` in Python 3.11.
     """
-    data, ancillary, _, _ = link.recvmsg(size, socket.CMSG_LEN(fds * _INT), flags)
+    data, ancillary, _, _ = link.recvmsg(size, socket.CMSG_LEN(fds * _INT_SIZE), flags)
     for level, kind, packed in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS):
-            count = len(packed) // _INT
-            return data, list(struct.unpack(f"{count}i", packed[: count * _INT]))
+            count = len(packed) // _INT_SIZE
+            return data, list(struct.unpack(f"{count}i", packed[: count * _INT_SIZE]))
     return data, []
 
 

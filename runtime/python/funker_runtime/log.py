@@ -23,21 +23,21 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from funker.protocol.defaults import LOG_LINE
+from funker.protocol.defaults import MAX_LOG_LINE_BYTES
 
 #: Maximum bytes per read.
-CHUNK = 65536
+READ_SIZE = 65536
 #: Maximum bytes per write. After poll(), a write of up to PIPE_BUF bytes never blocks.
-WRITE = 4096
+WRITE_SIZE = 4096
 #: High-water mark of unwritten bytes. Above it, the log stops reading from workers.
-BACKLOG = 256 * 1024
+HIGH_WATER_BYTES = 256 * 1024
 #: How long reading stays paused while stdout accepts nothing. After that, output is dropped.
-STALL_S = 0.1
+MAX_STALL_S = 0.1
 #: Maximum bytes to drain from a dead worker's pipe: the largest pipe capacity. A limit is needed
 #: because the worker's children may keep writing.
-REST = 1024 * 1024
+MAX_DRAIN_BYTES = 1024 * 1024
 
-STREAMS = {1: "stdout", 2: "stderr"}
+STREAM_NAMES = {1: "stdout", 2: "stderr"}
 
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
@@ -103,7 +103,7 @@ class Log:
 
     def endings(self) -> list[Source]:
         with contextlib.suppress(BlockingIOError):
-            os.read(self.ended, CHUNK)
+            os.read(self.ended, READ_SIZE)
         outputs = []
         while self._endings:
             outputs.append(self._endings.popleft())
@@ -125,9 +125,9 @@ class Log:
         while True:
             for fd, event in self._ready():
                 if fd == self._wakeup_read_fd:
-                    os.read(self._wakeup_read_fd, CHUNK)
+                    os.read(self._wakeup_read_fd, READ_SIZE)
                     self._do_tasks()
-                elif fd in STREAMS:
+                elif fd in STREAM_NAMES:
                     self._write(fd)
                 elif event and fd in self._sources:
                     self._read(fd)
@@ -156,7 +156,7 @@ class Log:
         """Return the remaining seconds of backpressure, or at most 0 if there is none."""
         if self._full_since is None:
             return 0.0
-        return self._full_since + STALL_S - time.monotonic()
+        return self._full_since + MAX_STALL_S - time.monotonic()
 
     def is_blocked(self) -> bool:
         """Return whether new output must be dropped because stdout is still blocked."""
@@ -176,7 +176,7 @@ class Log:
         output = self._sources[fd]
         output.in_hand = True
         try:
-            data = os.read(fd, CHUNK)
+            data = os.read(fd, READ_SIZE)
             if not data:
                 del self._sources[fd]  # a handler may close stdout and continue
             output.add(fd, data)
@@ -200,7 +200,7 @@ class Log:
 
     def _read_all(self, output: Source) -> None:
         for fd in output.sources:
-            remaining = REST
+            remaining = MAX_DRAIN_BYTES
             while remaining > 0 and fd in self._sources and (data := self._read(fd)):
                 remaining -= len(data)
 
@@ -214,12 +214,12 @@ class Log:
             self.raw(f"{text}\n".encode(errors="replace"), stream)
             return
         prefix = f'{{"time":"{_now()}","function":{self._function},"call":{_encode(call)}'
-        prefix += f',"stream":"{STREAMS[stream]}","text":'
+        prefix += f',"stream":"{STREAM_NAMES[stream]}","text":'
         pieces = [text]
         while pieces:
             piece = pieces.pop()
             line = f"{prefix}{_encode(piece)}}}\n".encode(errors="replace")
-            if len(line) > LOG_LINE:
+            if len(line) > MAX_LOG_LINE_BYTES:
                 middle = len(piece) // 2
                 pieces += [piece[middle:], piece[:middle]]
             else:
@@ -239,7 +239,7 @@ class Log:
         self._count()
 
     def _count(self, *, taken: bool = False) -> None:
-        if sum(map(len, self._waiting.values())) < BACKLOG:
+        if sum(map(len, self._waiting.values())) < HIGH_WATER_BYTES:
             self._full_since = None
         elif self._full_since is None or taken:
             self._full_since = time.monotonic()
@@ -247,7 +247,7 @@ class Log:
     def _write(self, stream: int) -> None:
         buffer = self._waiting[stream]
         try:
-            del buffer[: os.write(stream, buffer[:WRITE])]
+            del buffer[: os.write(stream, buffer[:WRITE_SIZE])]
         except BlockingIOError:
             return
         except OSError:  # a closed terminal or a full disk must not fail a call

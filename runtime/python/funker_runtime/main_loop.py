@@ -20,7 +20,7 @@ import zmq
 from funker.protocol.call_ledger import Identity
 from funker.protocol.connection import guard, receive, send
 from funker.protocol.debug_log import step_log
-from funker.protocol.defaults import FAILED_S
+from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_files import client_keys
 from funker.protocol.messages import Ack, Call, Error, Failed, Message, Ping, decode, encode
@@ -49,7 +49,7 @@ from funker_runtime.events import (
     Tick,
     WriteLog,
 )
-from funker_runtime.isolation.worker_events import OUTPUT_S, WARM_ROUNDS
+from funker_runtime.isolation.worker_events import OUTPUT_TIMEOUT_S, WARM_UP_ROUNDS
 from funker_runtime.log import Log
 from funker_runtime.replica import Replica, State
 from funker_runtime.settings import Settings
@@ -282,7 +282,7 @@ class MainLoop:
         dealer.connect(endpoint)
         self._poller.register(dealer, zmq.POLLIN)
         _rehearse()
-        for number in range(WARM_ROUNDS):
+        for number in range(WARM_UP_ROUNDS):
             dealer.send_multipart(encode(Ping(number=number)))
             while not dealer.poll(0):
                 self._step()
@@ -293,7 +293,7 @@ class MainLoop:
     def _exit(self, status: int) -> NoReturn:
         if self._router is not None:
             self._router.close(linger=LINGER_MS)
-        self._log.flush(OUTPUT_S)
+        self._log.flush(OUTPUT_TIMEOUT_S)
         self._workers.close()
         self._context.destroy(linger=LINGER_MS)  # closes the warm-up's socket, too
         os._exit(status)
@@ -321,7 +321,7 @@ def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.
     sock.setsockopt(zmq.ROUTER_MANDATORY, 1)  # fail if the peer is gone
     sock.setsockopt(zmq.SNDHWM, 0)  # never drop an outcome
     guard(sock, settings.max_body)
-    deadline = time.monotonic() + FAILED_S
+    deadline = time.monotonic() + LOAD_FAILURE_DELAY_S
     while True:
         try:
             sock.bind(settings.listen)

@@ -35,9 +35,9 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
-from funker.protocol.call_ledger import HOLD_S, CallLedger, Identity, Verdict
-from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, FAILED_S
-from funker.protocol.heartbeat import ACCEPT_S, NEVER, RouterPresence
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S, CallLedger, Identity, Verdict
+from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, LOAD_FAILURE_DELAY_S
+from funker.protocol.heartbeat import ACCEPT_DELAY_S, NEVER, RouterPresence
 from funker.protocol.messages import (
     Ack,
     Call,
@@ -81,31 +81,38 @@ from funker_runtime.events import (
     WriteLog,
 )
 from funker_runtime.idle_peers import IdlePeers
-from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, Run, Slot, Worker
+from funker_runtime.slot import (
+    HEARTBEAT_INTERVAL_S,
+    RECONNECT_GRACE_S,
+    WORKER_EXIT_TIMEOUT_S,
+    Run,
+    Slot,
+    Worker,
+)
 
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 #: How long a replica that was killed while loading stays FAILED, if its parent applies the restart
 #: backoff. Just long enough to notify the router.
-KILLED_S = 0.5
+KILLED_EXIT_DELAY_S = 0.5
 #: Uptime after which an idle worker's death counts as transient rather than as a broken handler.
 #: The replica then exits at once so that it is replaced, instead of reporting a load failure.
-STEADY_S = 1.0
+MIN_STABLE_UPTIME_S = 1.0
 #: A single-call replica recommends a health check only if loading took at least this long, because
 #: each check costs the engine 50 ms of CPU time.
-SLOW_S = 1.0
+HEALTH_CHECK_MIN_LOAD_S = 1.0
 #: How long to wait after SIGTERM for a router that relies on this replica. By default the engine
 #: kills the container after 10 s. An orphaned replica won't be killed, so it waits as long as it
 #: would hold an outcome, which covers the time in which a router may query it.
-ROUTER_S = 8.0
+DRAIN_TIMEOUT_S = 8.0
 #: Maximum running calls plus unacknowledged outcomes. Raised to twice the slots if that is more.
-MAX_HELD = 256
+MAX_HELD_CALLS = 256
 #: The hint for an oversized request body or result.
-LARGE_HINT = "stream it, or deploy the function with a larger `--max-body`"
+TOO_LARGE_HINT = "stream it, or deploy the function with a larger `--max-body`"
 #: How many call ids are remembered after their outcomes are dropped. A router may still query them
 #: for a few seconds.
-REMEMBERED = 4096
+MAX_REMEMBERED_CALLS = 4096
 
 
 class State(Enum):
@@ -139,7 +146,9 @@ class Replica:
         self._stage = State.BOOT
         self._identity = identity
         self._peers = IdlePeers()
-        self._ledger = CallLedger(identity, max_body=settings.max_body, remembered=REMEMBERED)
+        self._ledger = CallLedger(
+            identity, max_body=settings.max_body, remembered=MAX_REMEMBERED_CALLS
+        )
         self._router = RouterPresence()
         self._settings = settings
         self._kept = kept
@@ -169,7 +178,7 @@ class Replica:
         # Whether it was closed by SIGTERM.
         self._dismissed = False
         # How long to wait for a router while draining.
-        self._drain_timeout_s = ROUTER_S
+        self._drain_timeout_s = DRAIN_TIMEOUT_S
         # When a draining replica exits at the latest.
         self._exit_by = 0.0
 
@@ -204,7 +213,7 @@ class Replica:
                     error = Error(
                         code=code,
                         message=message,
-                        hint=LARGE_HINT if code == "payload_too_large" else "",
+                        hint=TOO_LARGE_HINT if code == "payload_too_large" else "",
                         exception_type=exception_type,
                         traceback=traceback,
                         process=process,
@@ -228,7 +237,7 @@ class Replica:
                     self._on_idle_death(event, now - self._ready_at)
                 self._on_pool_died(_death_before_call(event), now)
             case Terminate(orphaned):
-                self._drain_timeout_s = HOLD_S if orphaned else ROUTER_S
+                self._drain_timeout_s = OUTCOME_RETENTION_S if orphaned else DRAIN_TIMEOUT_S
                 self._on_terminate(now)
             case Tick():
                 # Timers run only on a Tick, not after other events: a worker that looks overdue may
@@ -342,7 +351,7 @@ class Replica:
             is_closed=self._closed,
             failure=self._load_error() if self._stage is State.FAILED else None,
         )
-        if verdict is Verdict.TAKE:
+        if verdict is Verdict.ACCEPT:
             self._take(peer, call, now)
         elif not isinstance(verdict, Verdict):
             self._send(peer, verdict)
@@ -369,16 +378,16 @@ class Replica:
 
     def _free_slots(self) -> Iterator[Slot]:
         """Return the slots that can accept a call."""
-        if self._closed or len(self._runs) >= max(MAX_HELD, 2 * len(self._slots)):
+        if self._closed or len(self._runs) >= max(MAX_HELD_CALLS, 2 * len(self._slots)):
             return iter(())
         return (slot for slot in self._slots if slot.is_free)
 
     def _take(self, peer: bytes, call: Call, now: float) -> None:
-        parked = (slot for slot in self._free_slots() if slot.worker is Worker.PARKED)
+        parked = (slot for slot in self._free_slots() if slot.worker is Worker.IDLE)
         slot = next(parked, None) or next(self._free_slots())
         run = Run(call, peer, slot, settings=self._settings, now=now)
         self._runs[call.id] = run
-        if slot.worker is Worker.PARKED:
+        if slot.worker is Worker.IDLE:
             self._start(slot, run, now)
         else:
             self._schedule(run)
@@ -392,12 +401,15 @@ class Replica:
         if run.caller != ROUTER:
             self._send(run.caller, self._identity.accept(run.call.id))
         elif self._router.is_up:
-            run.accept_at = now + ACCEPT_S
+            run.accept_at = now + ACCEPT_DELAY_S
         if run.call.upload:
-            from funker.protocol.flow_control import WINDOW, Inflow  # most replicas never need it
+            from funker.protocol.flow_control import (  # most replicas never need it
+                WINDOW_BYTES,
+                Inflow,
+            )
 
             run.body = Inflow()
-            run.window_end = WINDOW
+            run.window_end = WINDOW_BYTES
             run.record_chunk(now)
             self._request_body(run)
         self._schedule(run)
@@ -413,7 +425,10 @@ class Replica:
             if loaded.slots:
                 del self._slots[loaded.slots :]
             self._ready_at = now
-            if self._once and now < self._load_by - self._settings.load_timeout + SLOW_S:
+            if (
+                self._once
+                and now < self._load_by - self._settings.load_timeout + HEALTH_CHECK_MIN_LOAD_S
+            ):
                 self._health_check = ""
             self._register_with_router(now)
         elif slot.run is not None:
@@ -473,10 +488,10 @@ class Replica:
         """Extend the upload window as the worker consumes the request body."""
         if run is None or run.body is None or not run.is_undecided:
             return
-        from funker.protocol.flow_control import WINDOW
+        from funker.protocol.flow_control import WINDOW_BYTES
 
-        if size + WINDOW // 2 > run.window_end:
-            run.window_end = size + WINDOW
+        if size + WINDOW_BYTES // 2 > run.window_end:
+            run.window_end = size + WINDOW_BYTES
             self._request_body(run)
         run.record_chunk(now)
 
@@ -518,7 +533,7 @@ class Replica:
     def _fail_call(self, run: Run, error: Error, now: float) -> None:
         """Fail a call, but delay the outcome until the dying worker's last output has arrived."""
         run.verdict = error
-        run.verdict_by = now + DEATH_S
+        run.verdict_by = now + WORKER_EXIT_TIMEOUT_S
         self._schedule(run)
 
     def _stop_call(self, run: Run, error: Error, now: float) -> None:
@@ -531,7 +546,7 @@ class Replica:
 
     def _on_death(self, slot: Slot, death: Died, now: float) -> None:
         run = slot.run
-        was_idle = slot.worker is Worker.PARKED
+        was_idle = slot.worker is Worker.IDLE
         if (
             was_idle and self._settings.isolation != "none"
         ):  # a shared process is reported separately
@@ -540,7 +555,7 @@ class Replica:
         self._schedule(slot)
         if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and was_idle)):
             # An idle worker can die because of a background thread, or an out-of-memory kill.
-            is_transient = death.killed or self._kept or now >= self._ready_at + STEADY_S
+            is_transient = death.killed or self._kept or now >= self._ready_at + MIN_STABLE_UPTIME_S
             if self._stage is State.IDLE and is_transient:
                 self._status = 1
                 self._send_bye(now)
@@ -562,7 +577,7 @@ class Replica:
     def _on_idle_death(self, death: Died | PoolDied, uptime_s: float) -> None:
         """Report the death of a process that wasn't running a call."""
         # A call in another slot may have used up the replica's memory.
-        has_calls = any(slot.worker in (Worker.BUSY, Worker.ENDING) for slot in self._slots)
+        has_calls = any(slot.worker in (Worker.BUSY, Worker.EXITING) for slot in self._slots)
         self._report_crash(death.how, uptime_s, 0 if death.killed and has_calls else 1)
 
     def _report_crash(self, how: str, uptime_s: float, count: int) -> None:
@@ -590,7 +605,11 @@ class Replica:
         if run.call.body:  # frees memory
             run.call = run.call.replace(body=None)
         # A gateway that has lost its router doesn't need the outcome of a lease.
-        hold_s = GONE_S if run.call.visit else max(HOLD_S, run.call.keep_ms / 1000)
+        hold_s = (
+            RECONNECT_GRACE_S
+            if run.call.visit
+            else max(OUTCOME_RETENTION_S, run.call.keep_ms / 1000)
+        )
         run.hold_until = now + hold_s
         run.accept_at = NEVER
         if (slot := run.slot) is not None:
@@ -652,7 +671,9 @@ class Replica:
         self._send_bye(now)
         self._stage = State.FAILED
         self._failure = failure
-        self._failed_until = now + (KILLED_S if failure.killed and self._kept else FAILED_S)
+        self._failed_until = now + (
+            KILLED_EXIT_DELAY_S if failure.killed and self._kept else LOAD_FAILURE_DELAY_S
+        )
         self._register_with_router(now)
 
     def _close(self, now: float) -> None:
@@ -661,7 +682,9 @@ class Replica:
 
     def _start_draining(self, now: float) -> None:
         self._stage = State.DRAINING
-        self._exit_by = now + (self._drain_timeout_s if self._is_awaited(now) else DEATH_S)
+        self._exit_by = now + (
+            self._drain_timeout_s if self._is_awaited(now) else WORKER_EXIT_TIMEOUT_S
+        )
         for slot in self._slots:
             self._actions += slot.release()
 
@@ -719,14 +742,14 @@ class Replica:
             run.accept_at = NEVER
             self._send(ROUTER, self._identity.accept(run.call.id))
         if run.is_undecided and now >= run.remind_at:
-            run.remind_at = now + HOLD_S
+            run.remind_at = now + OUTCOME_RETENTION_S
             self._request_body(run, again=True)
         if run.verdict is not None and run.outcome is None and now >= run.verdict_by:
             self._finish(run, run.verdict, now)
         if run.outcome is not None and (gone or now >= run.hold_until):
             self._forget_outcome(run, now)
         elif now >= run.next_beat:
-            run.next_beat = now + BEAT_S
+            run.next_beat = now + HEARTBEAT_INTERVAL_S
             if run.caller_gone_at is None and run.caller != ROUTER:
                 self._send(run.caller, self._identity.pong(0, "busy"))
 

@@ -47,7 +47,12 @@ from typing import Any, NamedTuple
 
 from funker.client.caller_settings import router_address
 from funker.protocol.call_ledger import Identity
-from funker.protocol.defaults import LOAD_S, MAX_SLOTS, MAX_STREAM_S, TIMEOUT_S
+from funker.protocol.defaults import (
+    DEFAULT_HANDLER_TIMEOUT_S,
+    DEFAULT_LOAD_TIMEOUT_S,
+    DEFAULT_STREAM_IDLE_TIMEOUT_S,
+    MAX_SLOTS,
+)
 from funker.protocol.errors import FunkerError
 from funker.protocol.http_tokens import credential, http_token
 from funker.protocol.key_files import client_keys, takes_direct_calls
@@ -59,9 +64,9 @@ DEFAULT_HANDLER = "handler:handle"
 #: The gateway's address on the swarm's `funker` network.
 GATEWAY_URL = "http://funker-gateway:8080"
 #: The default limit on a call's log output, in bytes.
-LOG_LIMIT = 1024 * 1024
+DEFAULT_LOG_LIMIT = 1024 * 1024
 
-_UNITS = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+_SECONDS_PER_UNIT = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 class SettingError(Exception):
@@ -70,16 +75,16 @@ class SettingError(Exception):
 
 class Settings(NamedTuple):
     handler: str = DEFAULT_HANDLER
-    timeout: float = TIMEOUT_S
-    max_stream: float = MAX_STREAM_S
-    load_timeout: float = LOAD_S
+    timeout: float = DEFAULT_HANDLER_TIMEOUT_S
+    max_stream: float = DEFAULT_STREAM_IDLE_TIMEOUT_S
+    load_timeout: float = DEFAULT_LOAD_TIMEOUT_S
     max_body: int = MAX_BODY
     listen: str = f"tcp://127.0.0.1:{REPLICA_PORT}"
     router: str = ""
     #: Whether callers may bypass the router.
     direct: bool = True
     log: str = "json"
-    log_limit: int = LOG_LIMIT
+    log_limit: int = DEFAULT_LOG_LIMIT
     isolation: str = "container"
     #: 0 means that the kind of handler determines the number.
     slots: int = 1
@@ -108,15 +113,15 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
     isolation = _isolation(environ)
     return Settings(
         handler=environ.get("FUNKER_HANDLER") or DEFAULT_HANDLER,
-        timeout=_seconds(environ, "FUNKER_TIMEOUT", TIMEOUT_S),
-        max_stream=_seconds(environ, "FUNKER_MAX_STREAM", MAX_STREAM_S),
-        load_timeout=_seconds(environ, "FUNKER_LOAD_TIMEOUT", LOAD_S),
+        timeout=_seconds(environ, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S),
+        max_stream=_seconds(environ, "FUNKER_MAX_STREAM", DEFAULT_STREAM_IDLE_TIMEOUT_S),
+        load_timeout=_seconds(environ, "FUNKER_LOAD_TIMEOUT", DEFAULT_LOAD_TIMEOUT_S),
         max_body=_bytes(environ, "FUNKER_MAX_BODY", MAX_BODY),
         listen=endpoint(environ),
         router=_router(environ),
         direct=takes_direct_calls(environ),
         log=_log(environ),
-        log_limit=_bytes(environ, "FUNKER_LOG_LIMIT", LOG_LIMIT),
+        log_limit=_bytes(environ, "FUNKER_LOG_LIMIT", DEFAULT_LOG_LIMIT),
         isolation=isolation,
         slots=_slots(environ, isolation),
         max_calls=_number(environ, "FUNKER_MAX_CALLS", 0, "a number of calls such as 1000"),
@@ -130,7 +135,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
 
 def time_limit_ms(call: Mapping[str, Any]) -> float:
     """Return a call's timeout: the replica's, or the caller's if that is shorter."""
-    replica_timeout_ms = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", TIMEOUT_S)
+    replica_timeout_ms = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)
     return min(replica_timeout_ms, call.get("timeout_ms") or replica_timeout_ms)
 
 
@@ -277,7 +282,7 @@ def _seconds(environ: Mapping[str, str], name: str, default: float) -> float:
         return default
     match = re.fullmatch(r"\s*([0-9.]+)\s*(ms|s|m|h|)\s*", text)
     try:
-        seconds = float(match[1]) * _UNITS[match[2]] if match else math.nan
+        seconds = float(match[1]) * _SECONDS_PER_UNIT[match[2]] if match else math.nan
     except ValueError:
         seconds = math.nan
     if not 0 < seconds < math.inf:

@@ -17,7 +17,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.heartbeat import NEVER
 from funker.protocol.messages import Call, Error, Result
 from funker_runtime.events import Action, Kill, Release, Start
@@ -27,26 +27,26 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 #: How long a disconnected caller has to reconnect and resend its call.
-GONE_S = 2.0
+RECONNECT_GRACE_S = 2.0
 #: How long a worker delays its exit after returning a result, unless the caller acknowledges
 #: sooner. Process teardown would compete for CPU time with delivering the result.
-RELEASE_S = 0.01
+RELEASE_DELAY_S = 0.01
 #: Interval between heartbeats to the caller. A failed heartbeat also reveals a lost connection.
-BEAT_S = 0.5
+HEARTBEAT_INTERVAL_S = 0.5
 #: How long a worker has to exit, and its output to arrive, after a result or a kill.
-DEATH_S = 1.0
+WORKER_EXIT_TIMEOUT_S = 1.0
 #: How long a slot waits for its next worker, which normally takes a millisecond. After that, the
 #: slot accepts no calls until a worker is ready.
-REFILL_S = 2.0
+REFILL_TIMEOUT_S = 2.0
 
 
 class Worker(Enum):
     """The state of a slot's worker."""
 
     ABSENT = "absent"
-    PARKED = "parked"
+    IDLE = "parked"
     BUSY = "busy"
-    ENDING = "ending"
+    EXITING = "ending"
 
 
 class Run:
@@ -93,8 +93,8 @@ class Run:
         self.overdue_at = self.deadline_at
         self.started_at: float | None = None
         #: When to reject the call with BUSY if it still has no worker.
-        self.give_back_at = now + REFILL_S
-        self.next_beat = now + BEAT_S
+        self.give_back_at = now + REFILL_TIMEOUT_S
+        self.next_beat = now + HEARTBEAT_INTERVAL_S
         #: When to send ACCEPT to the router. NEVER if already sent or the caller isn't the router.
         self.accept_at = NEVER
         #: An error that is held back until the worker has exited, so it can include the last
@@ -137,9 +137,11 @@ class Run:
         if self.call.visit:  # a lease: the gateway times out each request instead
             self.overdue_at = NEVER
             if self.body is not None:
-                self.remind_at = now + HOLD_S
+                self.remind_at = now + OUTCOME_RETENTION_S
             return
-        self.silence = max(self.timeout, HOLD_S) if self._awaits_caller else self.timeout
+        self.silence = (
+            max(self.timeout, OUTCOME_RETENTION_S) if self._awaits_caller else self.timeout
+        )
         self.overdue_at = now + self.silence
         if self.call.firm:
             self.overdue_at = min(self.overdue_at, self.deadline_at)
@@ -175,7 +177,7 @@ class Run:
 
     def reconnect_deadline(self) -> float:
         """Return the deadline for a disconnected caller to reconnect."""
-        return NEVER if self.caller_gone_at is None else self.caller_gone_at + GONE_S
+        return NEVER if self.caller_gone_at is None else self.caller_gone_at + RECONNECT_GRACE_S
 
     def due(self) -> float:
         """Return when this call's next timer is due."""
@@ -215,7 +217,7 @@ class Slot:
         #: When the worker became idle.
         self.parked_at = now
         #: The deadline for the next worker to become ready.
-        self.refill_by = NEVER if once else now + REFILL_S
+        self.refill_by = NEVER if once else now + REFILL_TIMEOUT_S
         self.is_late = False
         #: The current call, which has no outcome yet.
         self.run: Run | None = None
@@ -234,16 +236,16 @@ class Slot:
     @property
     def has_worker(self) -> bool:
         """Whether a worker is idle or running a call."""
-        return self.worker in (Worker.PARKED, Worker.BUSY)
+        return self.worker in (Worker.IDLE, Worker.BUSY)
 
     @property
     def has_ended(self) -> bool:
         """Whether the replica can exit without waiting for this slot."""
-        return self.worker is Worker.ABSENT or (self.worker is Worker.PARKED and not self.once)
+        return self.worker is Worker.ABSENT or (self.worker is Worker.IDLE and not self.once)
 
     def on_worker_ready(self, now: float) -> None:
         """Record that a worker is idle, either a new one or the same one after a call."""
-        self.worker = Worker.PARKED
+        self.worker = Worker.IDLE
         self.parked_at = now
         self.finished_run = None
         self.refill_by = NEVER
@@ -261,7 +263,7 @@ class Slot:
         """Record that the worker has returned a result and is about to exit."""
         self.finished_run = run
         if self.once:
-            self.release_at = now + RELEASE_S
+            self.release_at = now + RELEASE_DELAY_S
 
     def free(self, now: float) -> None:
         """Free the slot after its call has an outcome or was rejected."""
@@ -269,9 +271,9 @@ class Slot:
             self.run.slot = None
         self.run = None
         if self.worker is Worker.BUSY:
-            self.worker = Worker.ENDING
+            self.worker = Worker.EXITING
             if not self.once:
-                self.end_by = now + DEATH_S
+                self.end_by = now + WORKER_EXIT_TIMEOUT_S
 
     def on_worker_exit(self, now: float) -> None:
         """Record that the worker has exited."""
@@ -279,7 +281,7 @@ class Slot:
         self.release_at = NEVER
         self.end_by = NEVER
         if not self.once:
-            self.refill_by = now + REFILL_S
+            self.refill_by = now + REFILL_TIMEOUT_S
 
     def release(self) -> list[Action]:
         """Allow the worker to exit after its result. Returns the action only once."""

@@ -17,11 +17,11 @@ import zmq
 from funker_runtime.events import BodyTaken, ResultChunk
 
 #: Maximum bytes per read.
-READ = 128 * 1024
+READ_SIZE = 128 * 1024
 #: How long to pause reading after a small read, so that small chunks are coalesced.
-REST_S = 0.002
+COALESCE_DELAY_S = 0.002
 #: A read of fewer bytes than this counts as small.
-_SMALL = 16 * 1024
+_SMALL_READ_BYTES = 16 * 1024
 _NEVER = float("inf")
 
 
@@ -69,8 +69,8 @@ class ResultStreams:
             if (chunk := self._read(stream)) is None:
                 continue
             chunks.append(chunk)
-            if len(chunk.data) < _SMALL:
-                stream.rests_until = now + REST_S
+            if len(chunk.data) < _SMALL_READ_BYTES:
+                stream.rests_until = now + COALESCE_DELAY_S
             self._watch(stream)
         return chunks
 
@@ -85,7 +85,7 @@ class ResultStreams:
     def _read(self, stream: _ResultStream) -> ResultChunk | None:
         """Read a chunk, or return None if there is none. Closes the socket at EOF."""
         try:
-            limit = min(READ, stream.window_end - stream.read)
+            limit = min(READ_SIZE, stream.window_end - stream.read)
             data = stream.socket.recv(limit, socket.MSG_DONTWAIT)
         except BlockingIOError:
             return None

@@ -12,14 +12,14 @@ import select
 import time
 from collections.abc import Iterable
 
-from funker.protocol.defaults import LOG_LINE
+from funker.protocol.defaults import MAX_LOG_LINE_BYTES
 from funker.protocol.messages import strip_partial_utf8, text_of_end
 from funker_runtime.log import Log
 
 #: How much of the end of a call's output is sent with an error.
-TAIL = 8192
+TAIL_BYTES = 8192
 #: How long a call's start may wait for the log thread to read earlier output.
-UNREAD_S = 0.1
+UNREAD_OUTPUT_TIMEOUT_S = 0.1
 
 
 class CallOutput:
@@ -52,7 +52,7 @@ class CallOutput:
     def add(self, data: bytes, stream: int) -> None:
         """Process more output. Empty `data` means EOF."""
         log = self._log
-        self._tail = (self._tail + data)[-TAIL:]
+        self._tail = (self._tail + data)[-TAIL_BYTES:]
         if log.is_blocked():
             self._lost += len(data)
             return
@@ -65,7 +65,7 @@ class CallOutput:
         self._beyond += len(data) - len(allowed)
         if not log.raw(allowed, stream):
             *lines, partial_line = (self._rests[stream] + allowed).split(b"\n")
-            if len(partial_line) >= LOG_LINE:
+            if len(partial_line) >= MAX_LOG_LINE_BYTES:
                 lines.append(strip_partial_utf8(partial_line))
                 partial_line = partial_line[len(lines[-1]) :]
             self._rests[stream] = partial_line
@@ -119,7 +119,7 @@ class Output:
 
     def begin(self, call: str) -> None:
         """Attribute further output to `call`, and reset the limit."""
-        deadline = time.monotonic() + UNREAD_S
+        deadline = time.monotonic() + UNREAD_OUTPUT_TIMEOUT_S
         while self._has_unread() and time.monotonic() < deadline:
             time.sleep(0.0005)
         self._call = call

@@ -21,7 +21,7 @@ import funker
 from funker.client.transport import fallback, router_session
 from funker.client.transport import pool as shared_transports
 from funker.client.transport.fallback import RoutedOrDirect, open_transport
-from funker.protocol.connection import UNWELCOME
+from funker.protocol.connection import MAX_ABORTED_HANDSHAKES
 from funker.protocol.key_files import make_keys, parse
 from funker.protocol.messages import (
     Call,
@@ -158,7 +158,7 @@ def test_an_error_without_router_and_function_names_both(pool, hub):
 @pytest.mark.usefixtures("impatient")
 def test_a_question_without_a_router_fails_after_the_router_wait(hub, monkeypatch):
     monkeypatch.setattr(fallback, "ROUTER_WAIT_S", NEVER_S)  # the default
-    monkeypatch.setattr(router_session, "QUERY_S", NEVER_S)
+    monkeypatch.setattr(router_session, "QUERY_TIMEOUT_S", NEVER_S)
     ways = open_transport(os.environ)
     with pytest.raises(funker.RouterUnavailable, match="no router at"):
         result_of(lambda: ways.query("status"))
@@ -271,7 +271,7 @@ def test_clients_rarely_retry_a_router_with_another_key(hub, monkeypatch):
     hub.client_file.write_text("".join(f"{name}={value}\n" for name, value in fields.items()))
     ways = open_transport(os.environ)
     connection = ways._routed._session.connection
-    until(lambda: connection.hang_ups >= UNWELCOME, "the first attempts")
+    until(lambda: connection.hang_ups >= MAX_ABORTED_HANDSHAKES, "the first attempts")
     started, before = time.monotonic(), connection.hang_ups
     time.sleep(1.5)
     attempts = connection.hang_ups - before

@@ -17,7 +17,7 @@ from funker.client.call_encoding import request
 from funker.client.transport.stream import ChunkDecoder
 from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import FunctionError, ReplicaLost
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.messages import BYTES, Error, Result
 from tests.warm_python import Popen
 
@@ -91,7 +91,7 @@ def relay(process):
 
 def begun(relay, function, **given):
     call = request(function, str(given).replace("'", '"').replace("True", "true").encode())
-    reader = relay.begin(call.replace(stream=WINDOW))
+    reader = relay.begin(call.replace(stream=WINDOW_BYTES))
     assert isinstance(reader, StreamReader)
     return reader
 

@@ -331,7 +331,7 @@ def test_a_web_app_serves_without_a_router_over_the_visits_that_are_open(
     await_visits(gateway)
     with _websocket(gateway):  # keeps a visit open until the router has stopped
         hub.stop()
-    time.sleep(4 * leases.KEPT_S)
+    time.sleep(4 * leases.IDLE_TIMEOUT_S)
     assert gateway("/function/web/").status == 200
     hub.start()
 

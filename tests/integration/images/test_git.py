@@ -21,7 +21,7 @@ import pytest
 from funker.images.errors import SourceError
 from funker.images.source.address import AddressError
 from funker.images.source.git import NoSuchRef, open_source
-from funker.images.source.git_cache import KEEP_S, RepositoryCache
+from funker.images.source.git_cache import CACHE_TTL_S, RepositoryCache
 from funker.images.source.git_command import FetchError, Unreachable
 from funker.images.source.reader import Source
 from funker.progress_log import shown_by
@@ -245,7 +245,7 @@ def age(cache: Path) -> None:
     """Make everything in the cache old enough for removal."""
     (directory,) = cache.iterdir()
     for path in directory.iterdir():
-        os.utime(path, (then := time.time() - KEEP_S - 1, then))
+        os.utime(path, (then := time.time() - CACHE_TTL_S - 1, then))
 
 
 def test_a_fetched_branch_is_used_until_an_update(fetch, repository, told, cache):

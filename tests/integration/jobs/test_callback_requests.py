@@ -84,7 +84,7 @@ async def test_a_hostile_server_only_causes_an_error(
 
 
 async def test_a_slow_host_delays_only_its_own_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(callback_sender, "SLOT_WAIT_S", 0.1)
+    monkeypatch.setattr(callback_sender, "SLOT_TIMEOUT_S", 0.1)
     callbacks = callback_sender.CallbackSender(AllowedHosts())
     async with server(b"") as (slow, heads), server(b"HTTP/1.1 200 OK\r\n\r\n") as (fast, _):
         url = f"http://127.0.0.1:{slow}"
@@ -132,7 +132,7 @@ async def test_certificates_are_verified(tmp_path: Path, monkeypatch: pytest.Mon
 async def test_the_next_address_of_a_host_is_tried(
     monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
-    monkeypatch.setattr(callback_sender, "CONNECT_S", 0.2, raising=False)
+    monkeypatch.setattr(callback_sender, "CONNECT_TIMEOUT_S", 0.2, raising=False)
     monkeypatch.setattr(callback_sender, "REQUEST_TIMEOUT_S", 5.0)
     async with server(b"HTTP/1.1 200 OK\r\n\r\n") as (port, heads):
         found = [

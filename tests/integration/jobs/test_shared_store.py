@@ -15,7 +15,7 @@ import funker
 from funker.backends.local.backend import Local
 from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.backends.local.state import StateDirectory
-from funker.jobs.queue.store import LEASE_S, Store
+from funker.jobs.queue.store import LEASE_TTL_S, Store
 from tests.integration.jobs.test_jobs import kill_jobs, place, runs
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.postgres import Postgres
@@ -80,7 +80,7 @@ def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_sec
     up: Machine, place: Path, postgres: Postgres
 ) -> None:
     note = funker.function("note")
-    jobs = [note.submit(place=str(place), n=n, sleep=LEASE_S + 4) for n in range(3)]
+    jobs = [note.submit(place=str(place), n=n, sleep=LEASE_TTL_S + 4) for n in range(3)]
     until(lambda: len(runs(place)) == 3, "their runs")
     jobs += [note.later(delay=1).submit(place=str(place), n=n) for n in range(3, 30)]
     postgres.stop("immediate")
@@ -88,7 +88,7 @@ def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_sec
         with pytest.raises(funker.QueueFull, match="no connection to the jobs' store"):
             note.submit(place=str(place), n=30)
         assert up.call("note", place=str(place), n=31) == 31
-        time.sleep(LEASE_S + 1)
+        time.sleep(LEASE_TTL_S + 1)
     finally:
         postgres.start()
     assert [job.result(PATIENCE) for job in jobs] == [*range(30)]

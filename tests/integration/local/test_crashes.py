@@ -14,9 +14,9 @@ import pytest
 
 from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
-from funker.protocol.call_ledger import HOLD_S
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.errors import ReplicaLost, RouterUnavailable
-from funker.router.core.recovery import KEPT_S
+from funker.router.core.recovery import GUARANTEED_RETENTION_S
 from tests.integration.local.conftest import PATIENCE
 from tests.waiting import until
 
@@ -122,7 +122,7 @@ def test_an_answer_given_just_before_the_router_died_delays_no_call(up: Any) -> 
     with up.backend.transport() as transport:
         invoke(transport, "add", body, content_type, deadline=PATIENCE)
         os.kill(router, signal.SIGKILL)
-    assert up.call(x=1, y=2, deadline=KEPT_S) == 3
+    assert up.call(x=1, y=2, deadline=GUARANTEED_RETENTION_S) == 3
 
 
 def test_up_restarts_a_killed_controller(up: Any) -> None:
@@ -156,7 +156,7 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
     up.deploy(ADD, replicas=3)
     _kill(up, _agent)
     # Only a replica with a call waits `HOLD_S` for the next router.
-    until(lambda: not up.processes(), "the end of all processes", within=0.75 * HOLD_S)
+    until(lambda: not up.processes(), "the end of all processes", within=0.75 * OUTCOME_RETENTION_S)
 
 
 @pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])

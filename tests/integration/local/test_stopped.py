@@ -12,7 +12,7 @@ import pytest
 
 from funker.client.call_encoding import decode_result
 from funker.client.jobs import build_jobs_call
-from funker.jobs.queue.runner import MAX_BYTES
+from funker.jobs.queue.runner import MAX_IN_FLIGHT_BYTES
 from funker.spec import Triggers
 from tests.integration.jobs.test_store_faults import full_disk
 from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
@@ -91,7 +91,7 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
     """Jobs of stopped functions take all the memory that jobs may have."""
     machine = told.machine
     machine.deploy(ADD, isolation="process")
-    shut = [f"shut{number}" for number in range(MAX_BYTES // LARGE + 1)]
+    shut = [f"shut{number}" for number in range(MAX_IN_FLIGHT_BYTES // LARGE + 1)]
     for name in shut:
         machine.deploy(ADD, name, isolation="process", replicas=0)
     with machine.backend.transport() as transport:

@@ -138,7 +138,7 @@ def test_a_function_of_a_later_release_stays_and_names_the_release(
             change()
     up.down()
     for manifest in up.state.code.glob("*.json"):
-        os.utime(manifest, (0, time.time() - 2 * snapshot.KEEP_S))
+        os.utime(manifest, (0, time.time() - 2 * snapshot.UNUSED_SNAPSHOT_TTL_S))
     up.up()
     assert up.call("other", x=1, y=2) == 3
     snapshot.prune(up.state, set())

@@ -299,7 +299,7 @@ async def test_a_refused_start_holds_up_no_other_function(said, router, fleet):
 
 
 async def test_a_call_without_a_replica_starts_one_without_a_poll(said, router, fleet, monkeypatch):
-    monkeypatch.setattr(loop, "POLL", NEVER_S)
+    monkeypatch.setattr(loop, "POLL_INTERVAL_S", NEVER_S)
     monkeypatch.setattr(loop, "SNAPSHOT_INTERVAL_S", NEVER_S)
     fleet.put(name="mul", wanted=0, running=0, scale=ScalePolicy(min=0, max=9), cores=2)
     await router.until("mul", wanted=0)

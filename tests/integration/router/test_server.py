@@ -21,7 +21,7 @@ import zmq
 import funker
 from funker.protocol.key_files import Keys
 from funker.protocol.messages import (
-    MAX_HEADER,
+    MAX_HEADER_BYTES,
     PROTOCOL,
     Accept,
     Ack,
@@ -36,7 +36,7 @@ from funker.protocol.messages import (
     Result,
     Snapshot,
 )
-from funker.router.server import DEMAND_S
+from funker.router.server import MIN_DEMAND_INTERVAL_S
 from tests.integration.conftest import answers_while
 from tests.integration.router.hub import PATIENCE, ROUNDING_S, WORK, Hub, key_file
 from tests.waiting import until
@@ -679,7 +679,7 @@ def test_the_reconciler_hears_at_once_of_calls_without_replicas(hub):
     told = []
     while not told or told[-1]["queued"] < 20:
         told.append(json.loads(reconciler.receive(Demand).body)["functions"]["work"])
-    assert len(told) <= 1 + (time.monotonic() - called_at) / DEMAND_S
+    assert len(told) <= 1 + (time.monotonic() - called_at) / MIN_DEMAND_INTERVAL_S
     assert (told[0]["starting"], told[0]["free"]) == (0, 0)
     assert told[-1]["arrivals_fast"] > 0
     assert earlier.gets_nothing(), "who has spoken last is told"
@@ -819,7 +819,7 @@ def test_an_error_is_never_answered_with_an_error(hub):
 def test_a_call_with_a_huge_header_is_refused_and_does_no_harm(hub, field):
     guest = hub.guest()
     guest.attach()
-    huge = "x" * (MAX_HEADER - 1000)
+    huge = "x" * (MAX_HEADER_BYTES - 1000)
     values = {"id": secrets.token_hex(16), "function": "work", "body": b"{}", field: huge}
     guest.send(Call(**values))
     error = guest.receive(Error)
@@ -829,7 +829,7 @@ def test_a_call_with_a_huge_header_is_refused_and_does_no_harm(hub, field):
 
 def test_a_replica_with_a_huge_name_does_no_harm(hub):
     guest, caller = hub.guest(name=b"R1"), hub.guest()
-    name = "x" * (MAX_HEADER // 2)
+    name = "x" * (MAX_HEADER_BYTES // 2)
     guest.send(Ready(function="work", replica=name, node=name[1000:], session="5e" * 16))
     hub.until("work", free=1)
     caller.attach()
@@ -840,7 +840,7 @@ def test_a_replica_with_a_huge_name_does_no_harm(hub):
 
 def test_a_client_process_sees_a_huge_header_at_once(hub):
     with pytest.raises(funker.PayloadTooLarge):
-        funker.function("x" * (MAX_HEADER + 1))()
+        funker.function("x" * (MAX_HEADER_BYTES + 1))()
 
 
 def test_open_calls_end_when_the_client_is_closed(hub, threads):

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from funker.router.core.takeover import SILENCE_S
+from funker.router.core.takeover import UNREACHABLE_TIMEOUT_S
 from tests.integration.router.hub import key_file
 from tests.limits import NEVER_S
 from tests.ports import free_port
@@ -168,5 +168,5 @@ def test_a_router_suspended_for_seconds_keeps_serving(routers: Routers) -> None:
     assert standby.says(WAITS)
     first.process.send_signal(signal.SIGSTOP)
     assert routers.start(4).says(WAITS), "a fresh one has never heard of it"
-    assert not standby.says("", within=SILENCE_S + 2)
+    assert not standby.says("", within=UNREACHABLE_TIMEOUT_S + 2)
     first.process.send_signal(signal.SIGCONT)

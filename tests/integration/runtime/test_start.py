@@ -10,7 +10,7 @@ import time
 import pytest
 
 import funker
-from funker.protocol.defaults import FAILED_S
+from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.protocol.messages import Bye
 from tests.limits import NEVER_S, without_limits
 from tests.waiting import result_of
@@ -61,7 +61,7 @@ def test_a_broken_replica_lingers_then_exits_for_a_fresh_try(serve, peer):
     assert "raise OSError('no database')" in failed.traceback
     (served.directory / "handler.py").write_text(FINE)
     assert served.next_exit().status == 1
-    assert time.monotonic() - started >= FAILED_S
+    assert time.monotonic() - started >= LOAD_FAILURE_DELAY_S
     assert served(x=1) == {"x": 1}
     assert "raise OSError('no database')" in served.stderr()
 
@@ -145,7 +145,7 @@ def test_a_taken_endpoint_is_an_error_after_a_wait(serve, peer):
     second = serve(FINE, FUNKER_LISTEN=f"tcp://{first.address}")
     third = serve(FINE, FUNKER_LISTEN="somewhere")
     assert second.next_exit().status == third.next_exit().status == 1
-    assert time.monotonic() - started >= FAILED_S
+    assert time.monotonic() - started >= LOAD_FAILURE_DELAY_S
     assert f"can't listen on tcp://{first.address}: Address already in use" in second.stderr()
     assert "can't listen on somewhere" in third.stderr()
     assert first(x=1) == {"x": 1}

@@ -15,7 +15,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
-from funker.spec.versions import KEPT, About, next_version
+from funker.spec.versions import MAX_VERSIONS, About, next_version
 from tests.unit.cli.fake_backend import MemoryStore
 
 
@@ -37,23 +37,23 @@ def spec(number: int) -> FunctionSpec:
 
 def test_the_last_versions_are_kept(store: LabelledStore) -> None:
     versions = VersionStore(store)
-    for number in range(1, KEPT + 3):
+    for number in range(1, MAX_VERSIONS + 3):
         versions.add("add", next_version(versions.of("add"), spec(number), About()))
     versions.add("add-more", next_version((), spec(1), About()))
     stored = versions.of("add")
-    assert [version.number for version in stored] == [*range(KEPT + 2, 2, -1)]
-    assert stored[0].spec == spec(KEPT + 2)
-    assert f"sha256:{KEPT}" in versions.all_text()
+    assert [version.number for version in stored] == [*range(MAX_VERSIONS + 2, 2, -1)]
+    assert stored[0].spec == spec(MAX_VERSIONS + 2)
+    assert f"sha256:{MAX_VERSIONS}" in versions.all_text()
     versions.forget("add")
     assert (versions.of("add"), len(versions.of("add-more"))) == ([], 1)
 
 
 def test_deploys_at_the_same_time_get_different_numbers(store: LabelledStore) -> None:
     versions = VersionStore(store)
-    firsts = [next_version((), spec(number), About()) for number in range(KEPT)]
-    with ThreadPoolExecutor(KEPT) as threads:
-        list(threads.map(versions.add, ["add"] * KEPT, firsts))
-    assert [version.number for version in versions.of("add")] == [*range(KEPT, 0, -1)]
+    firsts = [next_version((), spec(number), About()) for number in range(MAX_VERSIONS)]
+    with ThreadPoolExecutor(MAX_VERSIONS) as threads:
+        list(threads.map(versions.add, ["add"] * MAX_VERSIONS, firsts))
+    assert [version.number for version in versions.of("add")] == [*range(MAX_VERSIONS, 0, -1)]
 
 
 @pytest.mark.parametrize("of", ["shop_token", "a" * 70])

@@ -13,7 +13,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from funker.backends.errors import DeployFailed
-from funker.cli.exit_codes import DIFFERS
+from funker.cli.exit_codes import CHANGES_PENDING
 from funker.names.canaries import canary_of
 from funker.spec import FunctionSpec
 from funker.spec.canary import as_canary
@@ -77,7 +77,7 @@ def test_what_is_no_function_of_the_project_is_deployed_as_ever(typed, shop):
 
 def test_a_dry_run_shows_what_would_change_and_says_so(typed, shop):
     code, out, _ = typed("deploy", "--dry-run")
-    assert code == DIFFERS
+    assert code == CHANGES_PENDING
     assert "+ thumb  (new)\n    image: thumb:memory\n    timeout: 5s\n" in out
     assert "thumb" not in shop.deployed()
     typed("deploy")
@@ -85,7 +85,7 @@ def test_a_dry_run_shows_what_would_change_and_says_so(typed, shop):
     change("timeout: 5s", "replicas: 2")
     code, out, _ = typed("deploy", "--dry-run", "thumb")
     assert (code, out) == (
-        DIFFERS,
+        CHANGES_PENDING,
         "~ thumb\n    timeout: 5s → (default)\n    replicas: (default) → 2\n",
     )
     code, out, _ = typed("deploy", "--dry-run", "--json")
@@ -100,7 +100,7 @@ def test_what_left_the_file_goes_if_it_is_to(typed, shop):
     assert typed("deploy")[0] == 0
     assert "resize" in shop.deployed()
     code, out, _ = typed("deploy", "--prune", "--dry-run")
-    assert (code, out.splitlines()[-1]) == (DIFFERS, "- resize  (to be removed)")
+    assert (code, out.splitlines()[-1]) == (CHANGES_PENDING, "- resize  (to be removed)")
     assert typed("deploy", "--prune")[0] == 0
     assert {*shop.deployed()} == {"add", "echo", "thumb"}
 

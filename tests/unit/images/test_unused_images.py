@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.images.unused_images import KEPT, hashes, superfluous
+from funker.images.unused_images import MAX_UNUSED_IMAGES, hashes, superfluous
 
 DAY = 86_400.0
 NOW = 100 * DAY
@@ -40,9 +40,9 @@ def test_images_of_services_and_versions_stay(place):
 
 def test_many_newer_images_shorten_the_time():
     """Images of the last hour always stay, because a deploy may still use them."""
-    images = [image(n, days=n / 24 / 6) for n in range(1, KEPT + 8)]
+    images = [image(n, days=n / 24 / 6) for n in range(1, MAX_UNUSED_IMAGES + 8)]
     other = image(99, days=1, tags=["funker/other:0123456789ab"])
-    assert gone(*images, other) == [each["Id"] for each in images[KEPT:]]
+    assert gone(*images, other) == [each["Id"] for each in images[MAX_UNUSED_IMAGES:]]
     assert gone(*(image(n, days=0.01) for n in range(30))) == []
 
 

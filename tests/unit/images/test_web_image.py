@@ -10,8 +10,8 @@ import pytest
 
 from funker.images.dockerfiles import replica_user
 from funker.images.dockerfiles.runtime_dockerfile import (
-    ENTRYPOINT_APART,
-    PYTHON_APART,
+    RELOCATABLE_ENTRYPOINT,
+    RELOCATABLE_PYTHON,
     plan_runtime,
 )
 from funker.images.plan import LABEL_RUNTIME
@@ -75,14 +75,14 @@ def test_the_runtime_starts_the_original_command() -> None:
         "USER app",
         "STOPSIGNAL SIGTERM",
         "HEALTHCHECK NONE",
-        f"ENTRYPOINT {json.dumps(ENTRYPOINT_APART)}",
+        f"ENTRYPOINT {json.dumps(RELOCATABLE_ENTRYPOINT)}",
         'CMD ["/init", "fwatchdog"]',
     ]
 
 
 def test_an_unprivileged_user_takes_the_place_of_root() -> None:
     lines = planned(User="root")[0].dockerfile.splitlines()
-    added = json.dumps([*PYTHON_APART, "/opt/funker/replica_user.py", "10001"])
+    added = json.dumps([*RELOCATABLE_PYTHON, "/opt/funker/replica_user.py", "10001"])
     assert lines[3:5] == [f"RUN {added}", "USER 10001:10001"]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.jobs.queue import store as store_module
-from funker.jobs.queue.store import ROW_OVERHEAD, Ended, NewJob, State, Store
+from funker.jobs.queue.store import ROW_OVERHEAD_BYTES, Ended, NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.retention import Retention, sweep
 
@@ -33,9 +33,9 @@ async def test_old_jobs_are_removed_and_failed_jobs_stay_longer(store: Store) ->
 async def test_the_oldest_jobs_are_removed_with_any_batch_size(
     store: Store, monkeypatch: pytest.MonkeyPatch, at_a_time: int
 ) -> None:
-    monkeypatch.setattr(store_module, "SIZE_BATCH", at_a_time)
+    monkeypatch.setattr(store_module, "SCAN_BATCH_SIZE", at_a_time)
     dead = end(store, State.DEAD, NOW - 100)
     done = [end(store, State.DONE, NOW - age) for age in range(20, 0, -1)]
-    retention = Retention(done_s=DAY, done_bytes=10 * (ROW_OVERHEAD + 1000), dead_s=DAY)
+    retention = Retention(done_s=DAY, done_bytes=10 * (ROW_OVERHEAD_BYTES + 1000), dead_s=DAY)
     await sweep(StoreThread(store), retention, NOW)
     assert {job.id for job in store.ls()} == {dead, *done[-10:]}

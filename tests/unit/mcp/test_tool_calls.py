@@ -7,7 +7,7 @@ from base64 import b64encode
 
 import pytest
 
-from funker.mcp.tool_calls import MAX_STRUCTURED, MAX_TEXT, body_for, tool_result
+from funker.mcp.tool_calls import MAX_STRUCTURED_LENGTH, MAX_TEXT_LENGTH, body_for, tool_result
 from funker.protocol.messages import BYTES, JSON, Error, Result
 from funker.spec.signature import Parameter, Signature
 from funker_runtime.codec import multipart
@@ -132,8 +132,8 @@ def test_images_in_a_text_become_content_of_their_own():
     ("body", "content_type", "structured"),
     [
         pytest.param('{"a": 1.5}', JSON, {"a": 1.5}, id="an object"),
-        pytest.param("{}".ljust(MAX_STRUCTURED), JSON, {}, id="at the limit"),
-        pytest.param("{}".ljust(MAX_STRUCTURED + 1), JSON, None, id="over the limit"),
+        pytest.param("{}".ljust(MAX_STRUCTURED_LENGTH), JSON, {}, id="at the limit"),
+        pytest.param("{}".ljust(MAX_STRUCTURED_LENGTH + 1), JSON, None, id="over the limit"),
         pytest.param("[1]", JSON, None, id="an array"),
         pytest.param("{}", "text/plain", None, id="text"),
         pytest.param("", JSON, None, id="empty"),
@@ -141,7 +141,7 @@ def test_images_in_a_text_become_content_of_their_own():
         # With these, the whole response would be invalid JSON.
         pytest.param('{"a": NaN}', JSON, None, id="NaN"),
         pytest.param('{"a": 1e999}', JSON, None, id="infinite"),
-        pytest.param('{"a":' + "[" * (MAX_STRUCTURED - 5), JSON, None, id="deeply nested"),
+        pytest.param('{"a":' + "[" * (MAX_STRUCTURED_LENGTH - 5), JSON, None, id="deeply nested"),
     ],
 )
 def test_only_a_small_valid_json_object_is_also_structured_content(body, content_type, structured):
@@ -153,5 +153,5 @@ def test_only_a_small_valid_json_object_is_also_structured_content(body, content
     ("excess", "notice"), [(0, ""), (1, "\n… 1 more characters were cut. Ask for a part.")]
 )
 def test_a_long_text_is_truncated_with_a_notice(excess, notice):
-    content = result_of(b"a" * (MAX_TEXT + excess), "text/plain")["content"]
-    assert content == [text("a" * MAX_TEXT + notice)]
+    content = result_of(b"a" * (MAX_TEXT_LENGTH + excess), "text/plain")["content"]
+    assert content == [text("a" * MAX_TEXT_LENGTH + notice)]

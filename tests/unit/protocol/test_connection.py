@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from funker.protocol.connection import BREAKS_OFF, Connection
+from funker.protocol.connection import HANDSHAKE_ABORTED_REASON, Connection
 from funker.protocol.errors import FunkerError
 from funker.protocol.heartbeat import Connected, ConnectionChange, Disconnected, HungUp
 from funker.protocol.key_files import Keys
@@ -127,7 +127,10 @@ def test_a_router_with_keys_refuses_a_client_without(tmp_path: Path) -> None:
     while not connection.refusal:
         next_changes(connection)
     # If the router always notices first, it hangs up instead.
-    assert connection.refusal in ("one side has keys and the other has none", BREAKS_OFF)
+    assert connection.refusal in (
+        "one side has keys and the other has none",
+        HANDSHAKE_ABORTED_REASON,
+    )
     connection.close(linger=0)
     router.close()
 

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from funker.protocol.errors import PayloadTooLarge, ProtocolError
 from funker.protocol.messages import (
     KINDS,
-    MAX_HEADER,
+    MAX_HEADER_BYTES,
     Accept,
     Ack,
     Bye,
@@ -315,7 +315,7 @@ def test_a_message_without_a_required_field_names_the_field() -> None:
 
 
 def test_a_header_of_64_kib_is_the_largest() -> None:
-    header = b'{"number":1}'.ljust(MAX_HEADER)
+    header = b'{"number":1}'.ljust(MAX_HEADER_BYTES)
     assert decode([b"PING", header]) == Ping(number=1)
     with pytest.raises(ProtocolError, match="exceeds 65536"):
         decode([b"PING", header + b" "])
@@ -327,7 +327,7 @@ def test_long_texts_lose_their_beginnings_until_the_header_fits(unit: str, times
     text = unit * times + "the end"
     error = Error(id=ID, code="function_error", message=text, traceback=text, output_tail=text)
     frames = encode(error)
-    assert len(frames[1]) <= MAX_HEADER
+    assert len(frames[1]) <= MAX_HEADER_BYTES
     kept = decode(frames)
     assert isinstance(kept, Error)
     for field in (kept.message, kept.traceback, kept.output_tail):
@@ -342,13 +342,13 @@ def test_texts_that_fit_are_not_clipped() -> None:
 
 def test_a_failed_replicas_pong_with_a_long_traceback_can_be_sent() -> None:
     pong = Pong(number=1, state="failed", message="x" * 10**6, traceback="y" * 10**6)
-    assert len(encode(pong)[1]) <= MAX_HEADER
+    assert len(encode(pong)[1]) <= MAX_HEADER_BYTES
 
 
 @pytest.mark.parametrize(
     "message",
     [
-        Call(id=ID, function="f" * MAX_HEADER),
+        Call(id=ID, function="f" * MAX_HEADER_BYTES),
         Ready(function="add", replica="add.1", session=ID, held=[ID] * 2000),
     ],
     ids=["a huge name", "a huge list"],

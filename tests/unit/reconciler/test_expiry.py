@@ -52,7 +52,7 @@ class BackendWithStuckFunctions:
 def test_environments_that_cannot_be_removed_block_no_others(
     monkeypatch: pytest.MonkeyPatch, retry_s: float, attempts: list[str]
 ) -> None:
-    monkeypatch.setattr(expiry, "RETRY_S", retry_s)
+    monkeypatch.setattr(expiry, "RETRY_DELAY_S", retry_s)
     backend = BackendWithStuckFunctions("stuck1", "stuck2", "other")
     remover = expiry.Expiry(backend)
     for _ in range(5):

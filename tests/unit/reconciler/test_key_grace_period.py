@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.protocol.key_permissions import Key, function_key
-from funker.reconciler.key_grace_period import NEW_ROUTER_S, STAY_S, FormerKeys
+from funker.reconciler.key_grace_period import KEY_RETENTION_S, RECONNECT_WINDOW_S, FormerKeys
 
 ADD, SUB = (function_key(name, f"{name}'s public half", ("*",)) for name in ("add", "sub"))
 ADA = Key("ada", "ada's public half", serve=("ada",), token="hash")
@@ -15,16 +15,16 @@ def test_a_new_router_accepts_the_replicas_that_still_leave() -> None:
     assert keys.added_to([SUB], 1.0) == [SUB], "the router knows these replicas"
     keys.on_new_router(2.0)
     assert keys.added_to([SUB], 2.0) == [SUB, ADD]
-    assert keys.added_to([SUB], 2.0 + NEW_ROUTER_S) == [SUB]
+    assert keys.added_to([SUB], 2.0 + RECONNECT_WINDOW_S) == [SUB]
 
 
 def test_a_key_is_forgotten_when_all_replicas_have_left() -> None:
     keys = FormerKeys()
     keys.added_to([ADD], 0.0)
     keys.added_to([], 1.0)
-    keys.on_new_router(STAY_S)
-    assert keys.added_to([], STAY_S) == [ADD]
-    assert keys.added_to([], 1.0 + STAY_S) == []
+    keys.on_new_router(KEY_RETENTION_S)
+    assert keys.added_to([], KEY_RETENTION_S) == [ADD]
+    assert keys.added_to([], 1.0 + KEY_RETENTION_S) == []
 
 
 def test_a_replaced_key_is_refused_at_once() -> None:

@@ -12,7 +12,13 @@ from hypothesis import strategies as st
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import Key
 from funker.reconciler.commands import Command, LogMessage, Revive
-from funker.reconciler.planner import REPAIR_GRACE_S, RETRY, RETRY_MAX, STEADY, Planner
+from funker.reconciler.planner import (
+    MAX_REPAIR_DELAY_S,
+    REPAIR_DELAY_S,
+    REPAIR_GRACE_S,
+    RESOLVED_AFTER_S,
+    Planner,
+)
 from funker.spec import CallPolicy, ScalePolicy, Triggers
 from tests.deployed import deployed
 
@@ -86,8 +92,8 @@ def test_a_function_of_which_replicas_stay_away_is_revived_ever_more_rarely(
     watched.sees(add(running=1), seconds=300)
     pauses = [b - a for a, b in zip(watched.revivals, watched.revivals[1:], strict=False)]
     assert watched.revivals[0] == 100.0 + STEP + REPAIR_GRACE_S
-    assert pauses[:6] == [RETRY, 4, 8, 16, 32, RETRY_MAX]
-    assert set(pauses[6:]) <= {RETRY_MAX}
+    assert pauses[:6] == [REPAIR_DELAY_S, 4, 8, 16, 32, MAX_REPAIR_DELAY_S]
+    assert set(pauses[6:]) <= {MAX_REPAIR_DELAY_S}
 
 
 def test_a_try_that_helped_is_followed_by_the_next_at_once(watched: Watched) -> None:
@@ -95,9 +101,9 @@ def test_a_try_that_helped_is_followed_by_the_next_at_once(watched: Watched) -> 
     before = watched.now
     watched.revivals.clear()
     watched.sees(add(running=2), seconds=20)
-    assert watched.revivals[0] <= before + RETRY
+    assert watched.revivals[0] <= before + REPAIR_DELAY_S
     pauses = [b - a for a, b in zip(watched.revivals, watched.revivals[1:], strict=False)]
-    assert pauses[:2] == [RETRY, 4]
+    assert pauses[:2] == [REPAIR_DELAY_S, 4]
 
 
 def test_a_function_that_was_complete_again_is_revived_without_delay(watched: Watched) -> None:
@@ -116,7 +122,7 @@ def test_a_function_scaled_to_zero_is_not_revived(watched: Watched) -> None:
 def test_a_function_of_which_too_many_stay_is_revived_ever_more_rarely(watched: Watched) -> None:
     watched.sees(add(running=2, wanted=0), seconds=30)
     pauses = [b - a for a, b in zip(watched.revivals, watched.revivals[1:], strict=False)]
-    assert pauses[:3] == [RETRY, 4, 8]
+    assert pauses[:3] == [REPAIR_DELAY_S, 4, 8]
 
 
 def test_an_update_may_run_more_than_are_wanted(watched: Watched) -> None:
@@ -129,9 +135,9 @@ def test_a_problem_that_comes_and_goes_is_reported_once(watched: Watched) -> Non
     bad = add(problem="no suitable node")
     said = []
     for _ in range(20):
-        said += watched.sees(bad, seconds=2) + watched.sees(add(), seconds=STEADY - 1)
+        said += watched.sees(bad, seconds=2) + watched.sees(add(), seconds=RESOLVED_AFTER_S - 1)
     assert said == ["add: no suitable node"]
-    assert watched.sees(add(), seconds=STEADY) == ["add: all problems are solved"]
+    assert watched.sees(add(), seconds=RESOLVED_AFTER_S) == ["add: all problems are solved"]
     assert watched.sees(bad, seconds=5) == ["add: no suitable node"]
 
 
@@ -150,7 +156,9 @@ def test_problems_known_to_the_router_are_reported_too(watched: Watched) -> None
         "add: its handler can't be loaded: No module named 'numpy'"
     ]
     healed = {"epoch": "1", "functions": {"add": {"failing": None}}}
-    assert watched.sees(add(), status=healed, seconds=STEADY) == ["add: all problems are solved"]
+    assert watched.sees(add(), status=healed, seconds=RESOLVED_AFTER_S) == [
+        "add: all problems are solved"
+    ]
 
 
 def test_a_router_that_restarted_is_noticed_by_its_epoch(watched: Watched) -> None:
@@ -295,11 +303,11 @@ def test_whatever_happens_nothing_is_done_or_said_without_end(
             assert len(watched.revivals) == tried
         wanted_before = wanted if there else None
     pauses = [b - a for a, b in zip(watched.revivals, watched.revivals[1:], strict=False)]
-    assert all(pause >= RETRY for pause in pauses)
+    assert all(pause >= REPAIR_DELAY_S for pause in pauses)
     if wanted_before is not None:
         # Without changes there are no more messages.
         last = add(running=3, wanted=wanted_before)
-        watched.sees(last, seconds=2 * STEADY)
+        watched.sees(last, seconds=2 * RESOLVED_AFTER_S)
         assert watched.sees(last, seconds=60) == []
 
 
@@ -310,7 +318,7 @@ def test_a_function_with_missing_replicas_is_revived_again_and_again(
     watched = Watched()
     watched.sees(add(running=running), seconds=steps * STEP)
     tried = len(watched.revivals)
-    watched.sees(add(running=running), seconds=REPAIR_GRACE_S + RETRY_MAX)
+    watched.sees(add(running=running), seconds=REPAIR_GRACE_S + MAX_REPAIR_DELAY_S)
     assert len(watched.revivals) > tried
 
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from funker.protocol.call_ledger import Identity
-from funker.protocol.defaults import LOAD_S
-from funker.protocol.heartbeat import BYE_S, HOLD_S
+from funker.protocol.defaults import DEFAULT_LOAD_TIMEOUT_S
+from funker.protocol.heartbeat import BYE_ACK_TIMEOUT_S, OUTCOME_RETENTION_S
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Cancel, Error, Ping, Pong, Result
 from funker_runtime.events import (
     Action,
@@ -29,10 +29,21 @@ from funker_runtime.events import (
     Tick,
     WriteLog,
 )
-from funker_runtime.idle_peers import PROBE_S
-from funker_runtime.replica import FAILED_S, KILLED_S, STEADY_S, Replica, State
+from funker_runtime.idle_peers import IDLE_PEER_TTL_S
+from funker_runtime.replica import (
+    KILLED_EXIT_DELAY_S,
+    LOAD_FAILURE_DELAY_S,
+    MIN_STABLE_UPTIME_S,
+    Replica,
+    State,
+)
 from funker_runtime.settings import Settings
-from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, RELEASE_S
+from funker_runtime.slot import (
+    HEARTBEAT_INTERVAL_S,
+    RECONNECT_GRACE_S,
+    RELEASE_DELAY_S,
+    WORKER_EXIT_TIMEOUT_S,
+)
 
 SESSION = "5e55" * 8
 FUNCTION, ALIAS, REPLICA = "shop_add", "add", "shop_add.1"
@@ -149,7 +160,7 @@ def kept() -> Replica:
 def test_a_supervised_replica_exits_soon_after_a_kill_while_loading() -> None:
     replica = kept()
     assert replica.on(Died("was killed by SIGKILL", "", killed=True), 1.0) == []
-    assert replica.on(Tick(), 1.0 + KILLED_S) == [Exit(1)]
+    assert replica.on(Tick(), 1.0 + KILLED_EXIT_DELAY_S) == [Exit(1)]
 
 
 def test_a_supervised_replica_leaves_at_once_when_its_idle_worker_dies() -> None:
@@ -184,7 +195,7 @@ def test_in_boot_a_process_that_dies_makes_it_failed_with_its_last_output() -> N
 
 def test_loading_that_takes_too_long_is_killed_and_makes_it_failed() -> None:
     life = Life(State.BOOT)
-    assert life.waits(LOAD_S - JUST) == []
+    assert life.waits(DEFAULT_LOAD_TIMEOUT_S - JUST) == []
     assert life.waits(JUST) == [Kill()]
     assert life.state is State.FAILED
     assert life.sees(Loaded()) == []
@@ -227,7 +238,7 @@ def test_accepting_a_call_sends_a_bye_to_all_peers_with_an_idle() -> None:
 def test_old_and_disconnected_peers_get_no_bye() -> None:
     life = Life()
     life.hears(Ping(number=1), peer=EVE)
-    life.waits(PROBE_S + JUST)
+    life.waits(IDLE_PEER_TTL_S + JUST)
     life.hears(Ping(number=1), peer=BOB)
     life.sees(PeerDisconnected(BOB))
     assert life.hears(a_call()) == [Start(a_call()), accept()]
@@ -302,13 +313,13 @@ def test_in_idle_the_end_of_a_worker_means_failed_and_a_bye_to_peers_with_an_idl
     logged, *sent = life.sees(Died("exited with status 3", "tail"))
     assert (type(logged), sent) == (WriteLog, [bye(EVE)])
     assert life.state is State.FAILED
-    assert life.waits(FAILED_S)[-1] == Exit(1)
+    assert life.waits(LOAD_FAILURE_DELAY_S)[-1] == Exit(1)
 
 
 @pytest.mark.parametrize(
     ("death", "after"),
     [
-        (Died("exited with status 3", "tail"), STEADY_S),
+        (Died("exited with status 3", "tail"), MIN_STABLE_UPTIME_S),
         (Died("was killed by SIGKILL", "tail", killed=True), 0.0),
     ],
     ids=["it had been there for a while", "somebody killed it"],
@@ -398,7 +409,7 @@ def test_a_handler_that_raises_is_reported_when_its_last_output_is_in() -> None:
 def test_a_handler_that_raises_is_reported_without_output_if_its_process_lingers() -> None:
     life = Life(State.RUNNING)
     life.sees(Raised("ValueError: no", "ValueError", "Traceback"))
-    actions = without_beats(life.waits(DEATH_S))
+    actions = without_beats(life.waits(WORKER_EXIT_TIMEOUT_S))
     assert actions == [
         error(
             "function_error", "ValueError: no", exception_type="ValueError", traceback="Traceback"
@@ -450,13 +461,13 @@ def test_the_earlier_of_time_out_and_deadline_kills_the_handler(
 
 def test_a_call_fails_on_time_even_if_its_worker_can_t_die() -> None:
     life = Life(State.RUNNING, call=a_call(timeout_ms=1000))
-    actions = without_beats(life.waits(1 + DEATH_S))
+    actions = without_beats(life.waits(1 + WORKER_EXIT_TIMEOUT_S))
     assert actions == [
         Kill(),
         error("function_timeout", "ran longer than its time-out of 1 s"),
     ]
     life.hears(Ack(id=ID))
-    assert without_beats(life.waits(DEATH_S)) == [Exit(0)]
+    assert without_beats(life.waits(WORKER_EXIT_TIMEOUT_S)) == [Exit(0)]
 
 
 def test_cancel_kills_the_handler_and_the_caller_is_told_when_it_is_dead() -> None:
@@ -477,26 +488,26 @@ def test_cancel_of_another_call_changes_nothing() -> None:
 
 def test_in_running_the_caller_gets_a_sign_of_life_each_half_second() -> None:
     life = Life(State.RUNNING)
-    assert life.waits(BEAT_S - JUST) == []
+    assert life.waits(HEARTBEAT_INTERVAL_S - JUST) == []
     assert life.waits(JUST) == [pong(ANN, "busy", number=0)]
-    assert life.waits(3 * BEAT_S) == [pong(ANN, "busy", number=0)] * 3
+    assert life.waits(3 * HEARTBEAT_INTERVAL_S) == [pong(ANN, "busy", number=0)] * 3
 
 
 def test_in_running_a_caller_that_is_gone_has_some_time_to_come_back() -> None:
     life = Life(State.RUNNING)
     life.sees(PeerDisconnected(ANN))
-    assert life.waits(GONE_S - JUST) == []  # without a peer for signs of life
+    assert life.waits(RECONNECT_GRACE_S - JUST) == []  # without a peer for signs of life
     assert life.hears(a_call(resend=True), peer=BOB) == [accept(BOB)]
-    assert Kill() not in life.waits(2 * GONE_S)
+    assert Kill() not in life.waits(2 * RECONNECT_GRACE_S)
     assert life.sees(Returned("application/json", b"3"))[0].peer == BOB  # type: ignore[union-attr]
 
 
 def test_in_running_a_caller_that_stays_away_cancels_its_call() -> None:
     life = Life(State.RUNNING)
     life.sees(PeerDisconnected(ANN))
-    life.waits(GONE_S / 2)
+    life.waits(RECONNECT_GRACE_S / 2)
     life.sees(PeerDisconnected(ANN))  # for the second time: only the first counts
-    assert life.waits(GONE_S / 2 - JUST) == []
+    assert life.waits(RECONNECT_GRACE_S / 2 - JUST) == []
     assert life.waits(JUST) == [Kill()]
     # No caller asked for the outcome in all this time, so the replica doesn't hold it.
     told = error("cancelled", "its caller is gone")
@@ -508,7 +519,7 @@ def test_a_connection_that_is_gone_after_the_caller_has_come_back_doesnt_matter(
     life = Life(State.RUNNING)
     life.hears(a_call(resend=True), peer=BOB)
     life.sees(PeerDisconnected(ANN))
-    assert Kill() not in life.waits(10 * GONE_S)
+    assert Kill() not in life.waits(10 * RECONNECT_GRACE_S)
 
 
 def test_of_two_callers_with_the_same_id_the_later_gets_the_outcome() -> None:
@@ -546,7 +557,7 @@ def test_in_holding_another_id_is_answered_busy() -> None:
 
 def test_a_worker_that_has_answered_ends_after_a_while_also_without_acknowledgement() -> None:
     life = Life(State.HOLDING)
-    assert life.waits(RELEASE_S - JUST) == []
+    assert life.waits(RELEASE_DELAY_S - JUST) == []
     assert life.waits(JUST) == [Release()]
     assert life.hears(Ack(id=ID)) == []
 
@@ -573,9 +584,11 @@ def test_an_acknowledgement_before_the_outcome_changes_nothing() -> None:
 def test_in_holding_an_outcome_that_nobody_acknowledges_is_kept_for_its_time() -> None:
     life = Life(State.HOLDING)
     life.sees(Died("exited with status 0", ""))
-    kept = life.waits(HOLD_S - JUST)
+    kept = life.waits(OUTCOME_RETENTION_S - JUST)
     assert without_beats(kept) == []
-    assert kept == [pong(ANN, "busy", number=0)] * (round(HOLD_S / BEAT_S) - 1)
+    assert kept == [pong(ANN, "busy", number=0)] * (
+        round(OUTCOME_RETENTION_S / HEARTBEAT_INTERVAL_S) - 1
+    )
     assert without_beats(life.waits(JUST)) == [Exit(0)]
 
 
@@ -593,7 +606,7 @@ def test_nobody_needs_the_outcome_of_a_visit_for_long() -> None:
     life.hears(a_call(visit=True, keep_ms=100_000))
     life.sees(Returned("application/json", b"3"))
     life.sees(Died("exited with status 0", ""))
-    assert without_beats(life.waits(GONE_S - JUST)) == []
+    assert without_beats(life.waits(RECONNECT_GRACE_S - JUST)) == []
     assert without_beats(life.waits(JUST)) == [Exit(0)]
 
 
@@ -601,11 +614,11 @@ def test_in_holding_a_caller_that_is_gone_has_some_time_to_come_back() -> None:
     life = Life(State.HOLDING)
     life.sees(Died("exited with status 0", ""))
     life.sees(PeerDisconnected(ANN))
-    assert life.waits(GONE_S - JUST) == []
+    assert life.waits(RECONNECT_GRACE_S - JUST) == []
     assert life.hears(a_call(resend=True), peer=BOB) == [answer(peer=BOB)]
-    assert without_beats(life.waits(GONE_S)) == []
+    assert without_beats(life.waits(RECONNECT_GRACE_S)) == []
     life.sees(PeerDisconnected(BOB))
-    assert without_beats(life.waits(GONE_S)) == [Exit(0)]
+    assert without_beats(life.waits(RECONNECT_GRACE_S)) == [Exit(0)]
 
 
 def test_in_holding_sigterm_changes_nothing() -> None:
@@ -660,26 +673,26 @@ def test_leaving_doesnt_wait_for_disconnected_peers() -> None:
 
 def test_leaving_waits_300_ms_for_peers_without_an_acknowledgement() -> None:
     life = leaving_with(ANN)
-    assert life.waits(BYE_S - JUST) == []
+    assert life.waits(BYE_ACK_TIMEOUT_S - JUST) == []
     assert life.waits(JUST) == [Exit(0)]
 
 
 def test_leaving_waits_for_the_worker_to_die() -> None:
     life = leaving_with(ANN, worker_dead=False)
     assert life.hears(Ack(id=SESSION)) == []
-    assert life.waits(DEATH_S / 2) == []
+    assert life.waits(WORKER_EXIT_TIMEOUT_S / 2) == []
     assert life.sees(Died("was killed by SIGKILL", "")) == [Exit(0)]
 
 
 def test_leaving_ends_with_the_worker_once_the_300_ms_are_over() -> None:
     life = leaving_with(ANN, worker_dead=False)
-    assert life.waits(BYE_S + 0.1) == []
+    assert life.waits(BYE_ACK_TIMEOUT_S + 0.1) == []
     assert life.sees(Died("was killed by SIGKILL", "")) == [Exit(0)]
 
 
 def test_leaving_doesnt_wait_for_ever_for_a_worker_that_cant_die() -> None:
     life = leaving_with(ANN, worker_dead=False)
-    assert life.waits(DEATH_S - JUST) == []
+    assert life.waits(WORKER_EXIT_TIMEOUT_S - JUST) == []
     assert life.waits(JUST) == [Exit(0)]
 
 
@@ -715,7 +728,7 @@ def test_in_failed_a_call_gets_the_reason() -> None:
 def test_a_failed_replica_exits_with_1_after_5_seconds_for_a_fresh_try() -> None:
     life = Life(State.FAILED)
     assert life.sees(Died("exited with status 1", "")) == []
-    assert life.waits(FAILED_S - JUST) == []
+    assert life.waits(LOAD_FAILURE_DELAY_S - JUST) == []
     assert life.waits(JUST) == [Exit(1)]
 
 

@@ -7,8 +7,14 @@ from typing import Any
 import pytest
 
 from funker.protocol.call_ledger import Identity
-from funker.protocol.flow_control import WINDOW
-from funker.protocol.heartbeat import ACCEPT_S, BYE_S, HOLD_S, RESEND_WINDOW_S, SILENCE_S
+from funker.protocol.flow_control import WINDOW_BYTES
+from funker.protocol.heartbeat import (
+    ACCEPT_DELAY_S,
+    BYE_ACK_TIMEOUT_S,
+    OUTCOME_RETENTION_S,
+    RESEND_WINDOW_S,
+    SILENCE_TIMEOUT_S,
+)
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -47,9 +53,9 @@ from funker_runtime.events import (
     Terminate,
     Tick,
 )
-from funker_runtime.replica import FAILED_S, ROUTER_S, Replica, State
+from funker_runtime.replica import DRAIN_TIMEOUT_S, LOAD_FAILURE_DELAY_S, Replica, State
 from funker_runtime.settings import Settings
-from funker_runtime.slot import BEAT_S, RELEASE_S
+from funker_runtime.slot import HEARTBEAT_INTERVAL_S, RELEASE_DELAY_S
 
 SESSION = "5e55" * 8
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -71,7 +77,7 @@ class Life:
             self.sees(Loaded())
         if state in (State.RUNNING, State.HOLDING):
             self.hears(a_call())
-            self.waits(ACCEPT_S)
+            self.waits(ACCEPT_DELAY_S)
             self.hears(Ack(id=SESSION))
         if state is State.HOLDING:
             self.sees(Returned("application/json", b"3"))
@@ -101,7 +107,7 @@ class Life:
         actions: list[Action] = []
         end = self.now + seconds
         while self.now < end:
-            actions += self.waits(min(BEAT_S, end - self.now))
+            actions += self.waits(min(HEARTBEAT_INTERVAL_S, end - self.now))
             actions += self.hears(Pong(number=0, epoch="one", stamp=1))
         return [a for a in actions if not isinstance(a, Send) or not isinstance(a.message, Ping)]
 
@@ -208,14 +214,14 @@ def test_a_replica_with_a_direct_call_doesnt_join_the_router() -> None:
 
 def test_the_router_is_pinged_and_its_stamp_echoed() -> None:
     life = Life()
-    assert life.waits(BEAT_S) == [ping()]
+    assert life.waits(HEARTBEAT_INTERVAL_S) == [ping()]
     life.hears(Pong(number=0, epoch="one", stamp=7))
-    assert life.waits(BEAT_S) == [ping(echo=7)]
+    assert life.waits(HEARTBEAT_INTERVAL_S) == [ping(echo=7)]
 
 
 def test_a_silent_router_is_dialled_anew_once() -> None:
     life = Life()
-    assert Reconnect() not in life.waits(SILENCE_S - JUST)
+    assert Reconnect() not in life.waits(SILENCE_TIMEOUT_S - JUST)
     assert life.waits(JUST) == [Reconnect()]
     life.sees(PeerDisconnected(ROUTER))
     assert life.waits(60) == []
@@ -224,11 +230,11 @@ def test_a_silent_router_is_dialled_anew_once() -> None:
 
 def test_a_router_on_a_busy_machine_gets_to_answer() -> None:
     life = Life()
-    life.waits(SILENCE_S)
+    life.waits(SILENCE_TIMEOUT_S)
     life.sees(RouterConnected())
-    assert Reconnect() not in life.waits(2 * SILENCE_S - JUST)
+    assert Reconnect() not in life.waits(2 * SILENCE_TIMEOUT_S - JUST)
     life.hears(Pong(number=0, epoch="one", stamp=7))
-    assert Reconnect() not in life.waits(SILENCE_S)
+    assert Reconnect() not in life.waits(SILENCE_TIMEOUT_S)
 
 
 def test_a_call_from_an_earlier_connection_gets_no_reply() -> None:
@@ -259,18 +265,18 @@ def test_without_a_link_nothing_is_said() -> None:
 def test_a_call_starts_and_the_router_hears_so_after_a_moment() -> None:
     life = Life()
     assert life.hears(a_call()) == [Start(a_call())]
-    assert life.waits(ACCEPT_S - JUST) == []
+    assert life.waits(ACCEPT_DELAY_S - JUST) == []
     assert life.waits(JUST) == [Send(ROUTER, Accept(id=ID, replica="add.1"))]
-    assert life.waits(BEAT_S / 2) == []
+    assert life.waits(HEARTBEAT_INTERVAL_S / 2) == []
 
 
 def test_of_a_short_call_the_router_hears_the_outcome_alone() -> None:
     life = Life()
     life.hears(a_call())
-    life.waits(ACCEPT_S - JUST)
+    life.waits(ACCEPT_DELAY_S - JUST)
     answer = Result(id=ID, replica="add.1", times={"run": 2}, body=b"3")
     assert life.sees(Returned("application/json", b"3")) == [Send(ROUTER, answer)]
-    assert life.waits(RELEASE_S) == [Release()]
+    assert life.waits(RELEASE_DELAY_S) == [Release()]
 
 
 def test_a_repeated_call_gets_accept_early() -> None:
@@ -284,7 +290,7 @@ def test_a_router_that_comes_back_hears_of_a_call_at_once() -> None:
     life = Life()
     life.hears(a_call())
     life.sees(PeerDisconnected(ROUTER))
-    assert life.waits(ACCEPT_S) == []
+    assert life.waits(ACCEPT_DELAY_S) == []
     assert life.sees(RouterConnected()) == [ready(ID, link=2), bye(ID), ping()]
 
 
@@ -292,7 +298,7 @@ def test_a_forgetful_router_learns_about_a_call_at_once() -> None:
     life = Life()
     life.hears(a_call())
     assert life.hears(Pong(number=0, epoch="one", known=False)) == [ready(ID), bye(ID)]
-    assert life.waits(ACCEPT_S) == []
+    assert life.waits(ACCEPT_DELAY_S) == []
 
 
 def test_a_call_for_another_session_is_not_taken() -> None:
@@ -338,7 +344,7 @@ def test_a_router_that_is_gone_doesnt_stop_the_call() -> None:
 
 def test_the_router_hears_no_signs_of_life_but_pings() -> None:
     life = Life(State.RUNNING)
-    assert life.waits(BEAT_S) == [ping()]
+    assert life.waits(HEARTBEAT_INTERVAL_S) == [ping()]
 
 
 def test_a_cancelled_call_ends_with_its_error() -> None:
@@ -369,7 +375,7 @@ def test_an_acknowledged_answer_lets_it_leave_when_its_worker_is_dead() -> None:
 def test_an_answer_that_nobody_acknowledges_is_held_for_a_while() -> None:
     life = Life(State.HOLDING)
     life.sees(Died("exited with status 0", ""))
-    assert life.lives(HOLD_S - 2 * JUST) == []
+    assert life.lives(OUTCOME_RETENTION_S - 2 * JUST) == []
     assert Exit(0) in life.waits(3 * JUST)
 
 
@@ -415,7 +421,7 @@ def test_the_replica_waits_briefly_for_other_callers_to_acknowledge_the_bye() ->
     life.sees(Terminate())
     life.hears(Ack(id=SESSION))
     life.sees(Died("was killed by SIGKILL", ""))
-    assert life.waits(BYE_S - JUST) == []
+    assert life.waits(BYE_ACK_TIMEOUT_S - JUST) == []
     assert life.waits(2 * JUST) == [Exit(0)]
 
 
@@ -466,7 +472,8 @@ def test_a_new_router_keeps_a_replica_from_leaving_for_a_few_seconds() -> None:
 
 
 @pytest.mark.parametrize(
-    ("end", "seconds"), [(Terminate(), ROUTER_S), (Terminate(orphaned=True), HOLD_S)]
+    ("end", "seconds"),
+    [(Terminate(), DRAIN_TIMEOUT_S), (Terminate(orphaned=True), OUTCOME_RETENTION_S)],
 )
 def test_the_next_router_is_awaited_for_some_seconds(end: Terminate, seconds: float) -> None:
     life = Life()
@@ -479,7 +486,7 @@ def test_the_next_router_is_awaited_for_some_seconds(end: Terminate, seconds: fl
 def test_leaving_doesnt_wait_for_a_router_after_a_long_outage() -> None:
     life = Life()
     life.sees(PeerDisconnected(ROUTER))
-    life.waits(HOLD_S)
+    life.waits(OUTCOME_RETENTION_S)
     assert life.sees(Terminate()) == [Kill()]
     assert life.sees(Died("was killed by SIGKILL", "")) == [Exit(0)]
 
@@ -538,7 +545,7 @@ def test_a_failed_replica_waits_as_long_as_the_router_says() -> None:
 def test_without_a_router_a_failed_replica_waits_its_own_time() -> None:
     life = Life(State.FAILED)
     life.sees(PeerDisconnected(ROUTER))
-    assert life.waits(FAILED_S - JUST) == []
+    assert life.waits(LOAD_FAILURE_DELAY_S - JUST) == []
     assert life.waits(2 * JUST) == [Exit(1)]
 
 
@@ -549,29 +556,29 @@ def test_an_idle_worker_that_dies_takes_the_readiness_back_first() -> None:
 
 def visited() -> Life:
     life = Life(isolation="none")
-    life.hears(a_call(visit=True, upload=True, stream=WINDOW))
+    life.hears(a_call(visit=True, upload=True, stream=WINDOW_BYTES))
     return life
 
 
 def test_a_visit_keeps_asking_for_its_end() -> None:
-    again = Send(ROUTER, More(id=ID, seen=0, room=WINDOW, again=True))
-    assert visited().lives(2 * HOLD_S + 3 * BEAT_S) == [again, again]
+    again = Send(ROUTER, More(id=ID, seen=0, room=WINDOW_BYTES, again=True))
+    assert visited().lives(2 * OUTCOME_RETENTION_S + 3 * HEARTBEAT_INTERVAL_S) == [again, again]
 
 
 def test_a_dismissed_replica_ends_a_visit_that_no_router_can_end() -> None:
     life = visited()
     life.sees(Terminate())
     life.sees(PeerDisconnected(ROUTER))
-    assert Kill() not in life.waits(HOLD_S - JUST)
-    assert Kill() in life.waits(BEAT_S)
+    assert Kill() not in life.waits(OUTCOME_RETENTION_S - JUST)
+    assert Kill() in life.waits(HEARTBEAT_INTERVAL_S)
     life.sees(Died("was killed", ""))
-    assert Exit(0) in life.waits(2 * BEAT_S + BYE_S)
+    assert Exit(0) in life.waits(2 * HEARTBEAT_INTERVAL_S + BYE_ACK_TIMEOUT_S)
 
 
 def test_a_visit_outlasts_any_outage_of_the_router_and_a_sigterm_with_a_router() -> None:
     life = visited()
     life.sees(PeerDisconnected(ROUTER))
-    assert Kill() not in life.waits(3 * HOLD_S)
+    assert Kill() not in life.waits(3 * OUTCOME_RETENTION_S)
     life.sees(RouterConnected())
     life.sees(Terminate())
-    assert Kill() not in life.lives(3 * HOLD_S)
+    assert Kill() not in life.lives(3 * OUTCOME_RETENTION_S)

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from funker.protocol.call_ledger import Identity
-from funker.protocol.defaults import MAX_STREAM_S
-from funker.protocol.flow_control import WINDOW
-from funker.protocol.heartbeat import ACCEPT_S, BYE_S, HOLD_S
+from funker.protocol.defaults import DEFAULT_STREAM_IDLE_TIMEOUT_S
+from funker.protocol.flow_control import WINDOW_BYTES
+from funker.protocol.heartbeat import ACCEPT_DELAY_S, BYE_ACK_TIMEOUT_S, OUTCOME_RETENTION_S
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -54,9 +54,20 @@ from funker_runtime.events import (
     Tick,
     WriteLog,
 )
-from funker_runtime.replica import MAX_HELD, REMEMBERED, ROUTER_S, Replica, State
+from funker_runtime.replica import (
+    DRAIN_TIMEOUT_S,
+    MAX_HELD_CALLS,
+    MAX_REMEMBERED_CALLS,
+    Replica,
+    State,
+)
 from funker_runtime.settings import Settings
-from funker_runtime.slot import BEAT_S, DEATH_S, GONE_S, REFILL_S
+from funker_runtime.slot import (
+    HEARTBEAT_INTERVAL_S,
+    RECONNECT_GRACE_S,
+    REFILL_TIMEOUT_S,
+    WORKER_EXIT_TIMEOUT_S,
+)
 
 SESSION = "5e55" * 8
 ANN, BOB = b"ann", b"bob"
@@ -217,13 +228,13 @@ def test_outcomes_are_held_beside_other_calls_until_they_are_acknowledged() -> N
     life.hears(Ack(id=ONE))
     assert life.hears(a_call(ONE, resend=True, body=None)) == [lost(ONE)]
     assert life.sees(Returned("application/json", b"3"), *ended()) == [answer(TWO)]
-    assert life.waits(HOLD_S) == []
+    assert life.waits(OUTCOME_RETENTION_S) == []
     assert life.hears(a_call(TWO, resend=True, body=None)) == [lost(TWO)]
 
 
 def test_no_more_outcomes_are_held_than_so_many() -> None:
     life = Life(1)
-    for number in range(MAX_HELD):
+    for number in range(MAX_HELD_CALLS):
         life.runs(f"{number:032x}")
         life.sees(Returned("application/json", b"3"), *ended())
     one_more = "f" * 32
@@ -268,14 +279,14 @@ def test_a_caller_that_is_gone_cancels_its_own_call_only() -> None:
     life.runs(ONE)
     life.runs(TWO, peer=BOB)
     life.sees(PeerDisconnected(BOB))
-    assert life.waits(GONE_S) == [Kill(1)]
+    assert life.waits(RECONNECT_GRACE_S) == [Kill(1)]
 
 
 def test_a_worker_that_has_answered_and_stays_is_killed() -> None:
     life = Life(1)
     life.runs(ONE)
     life.sees(Returned("application/json", b"3"))
-    assert life.waits(DEATH_S - JUST) == []
+    assert life.waits(WORKER_EXIT_TIMEOUT_S - JUST) == []
     assert life.waits(2 * JUST) == [Kill()]
     life.runs(TWO)
     assert life.sees(*ended()) == [Start(a_call(TWO), 0), accept(TWO)]
@@ -285,7 +296,7 @@ def test_the_next_worker_isnt_killed_for_the_one_before() -> None:
     life = Life(2)
     life.runs(ONE, TWO)
     life.sees(Returned("application/json", b"3"))
-    life.now += 2 * DEATH_S
+    life.now += 2 * WORKER_EXIT_TIMEOUT_S
     # All this happened earlier, unread: the first slot has another worker already.
     told = life.sees(Returned("application/json", b"3", slot=1), *ended(), Tick())
     assert Kill(0) not in told
@@ -299,7 +310,7 @@ def test_a_call_isnt_accepted_if_no_worker_comes_for_it() -> None:
     life.runs(ONE)
     life.sees(Returned("application/json", b"3"), Died("exited with status 0", ""))
     life.runs(TWO)
-    assert life.waits(REFILL_S) == [busy(TWO)]
+    assert life.waits(REFILL_TIMEOUT_S) == [busy(TWO)]
     assert life.hears(a_call(TWO)) == [busy(TWO)]  # nor another call
     assert life.hears(Ping(number=1))[0].message.state == "busy"  # type: ignore[union-attr]
     life.sees(Loaded())
@@ -326,7 +337,7 @@ def test_a_call_that_waits_for_its_worker_may_end_without_it(
     life.sees(Returned("application/json", b"3"))
     patience = 500 if isinstance(then, Tick) else None
     assert life.hears(a_call(TWO, deadline_ms=patience), peer=BOB) == []
-    actions = life.sees(then) + life.waits(GONE_S)
+    actions = life.sees(then) + life.waits(RECONNECT_GRACE_S)
     sent = [action for action in actions if isinstance(action, Send)]
     assert sent == [error(TWO, code, message, peer=BOB, retry_safe=True)]
     assert life.hears(a_call(THREE)) == []
@@ -366,7 +377,7 @@ def test_a_call_of_the_router_is_no_reason_for_a_bye_and_a_direct_one_neither() 
     life = Life(linked=True)
     assert life.hears(a_call(ONE), peer=ROUTER) == [Start(a_call(ONE), 0)]
     assert life.hears(a_call(TWO)) == [Start(a_call(TWO), 1), accept(TWO)]
-    assert life.waits(ACCEPT_S) == [accept(ONE, ROUTER)]
+    assert life.waits(ACCEPT_DELAY_S) == [accept(ONE, ROUTER)]
 
 
 def test_the_output_of_a_call_follows_the_answer_while_the_next_call_waits() -> None:
@@ -414,8 +425,8 @@ def test_sigterm_ends_an_idle_replica_after_the_acknowledgement() -> None:
     assert life.hears(Ack(id=SESSION), peer=ROUTER) == [Exit(0)]
     life = Life(linked=True)  # no peer gets this: the next router may
     life.sees(Terminate())
-    assert Exit(0) not in life.waits(BYE_S)
-    assert life.waits(ROUTER_S)[-1] == Exit(0)
+    assert Exit(0) not in life.waits(BYE_ACK_TIMEOUT_S)
+    assert life.waits(DRAIN_TIMEOUT_S)[-1] == Exit(0)
     assert Life().sees(Terminate()) == [Exit(0)]
 
 
@@ -467,7 +478,7 @@ def test_signs_of_life_go_to_each_direct_caller() -> None:
     life = Life()
     life.runs(ONE)
     life.runs(TWO, peer=BOB)
-    life.now += BEAT_S
+    life.now += HEARTBEAT_INTERVAL_S
     said = [action for action in life.sees(Tick()) if isinstance(action, Send)]
     assert {action.peer for action in said} == {ANN, BOB}
     assert {action.message.state for action in said} == {"busy"}  # type: ignore[attr-defined]
@@ -485,7 +496,7 @@ def test_a_replica_never_denies_a_call_that_has_run() -> None:
 
 def test_a_replica_remembers_the_last_calls() -> None:
     life = Life(slots=1)
-    ids = [f"{number:032x}" for number in range(REMEMBERED + 1)]
+    ids = [f"{number:032x}" for number in range(MAX_REMEMBERED_CALLS + 1)]
     for id in ids:
         life.runs(id)
         life.sees(Returned("application/json", b"3"), Died("exited with status 0", ""), Loaded())
@@ -556,7 +567,7 @@ def test_the_time_out_is_for_the_next_part_and_the_deadline_for_the_first() -> N
 
 def test_a_whole_answer_may_take_any_time() -> None:
     life = streaming()
-    while life.now < 1000 + 2 * MAX_STREAM_S:
+    while life.now < 1000 + 2 * DEFAULT_STREAM_IDLE_TIMEOUT_S:
         assert life.waits(59) == []
         life.sees(ResultChunk(b""))
 
@@ -565,7 +576,7 @@ def test_a_caller_that_reads_nothing_is_given_up_after_the_holding_time() -> Non
     life = Life()
     life.hears(a_call(ONE, stream=3, timeout_ms=1000))
     life.sees(ResultStreamStarted("text/plain"), ResultChunk(b"abc"))
-    assert life.waits(HOLD_S - 1) == []
+    assert life.waits(OUTCOME_RETENTION_S - 1) == []
     assert life.waits(1) == [Kill(0)]
     told = life.sees(Died("was killed by SIGKILL", ""))[-1]
     assert isinstance(told, Send)
@@ -576,15 +587,19 @@ def test_a_caller_that_reads_nothing_is_given_up_after_the_holding_time() -> Non
 def test_a_large_body_is_asked_for_and_given_to_the_worker() -> None:
     life = Life()
     call = a_call(ONE, upload=True)
-    assert life.hears(call) == [Start(call, 0), accept(ONE), Send(ANN, More(id=ONE, room=WINDOW))]
+    assert life.hears(call) == [
+        Start(call, 0),
+        accept(ONE),
+        Send(ANN, More(id=ONE, room=WINDOW_BYTES)),
+    ]
     assert life.hears(Part(id=ONE, body=b"abc")) == [GiveBody(b"abc", last=False)]
     assert life.hears(Part(id=ONE, body=b"abc")) == [], "it is here"
     lost = life.hears(Part(id=ONE, at=4, body=b"e"))
-    assert lost == [Send(ANN, More(id=ONE, seen=3, room=WINDOW, again=True))]
+    assert lost == [Send(ANN, More(id=ONE, seen=3, room=WINDOW_BYTES, again=True))]
     assert life.hears(Part(id=ONE, at=3, last=True, body=b"d")) == [GiveBody(b"d", last=True)]
     assert life.sees(BodyTaken(4)) == [], "there is room enough"
-    (more,) = life.sees(BodyTaken(WINDOW))
-    assert more == Send(ANN, More(id=ONE, seen=4, room=2 * WINDOW))
+    (more,) = life.sees(BodyTaken(WINDOW_BYTES))
+    assert more == Send(ANN, More(id=ONE, seen=4, room=2 * WINDOW_BYTES))
 
 
 def test_a_worker_is_killed_for_streaming_without_a_request() -> None:

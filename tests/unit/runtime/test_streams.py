@@ -9,7 +9,7 @@ import zmq
 
 from funker_runtime import streams as front_streams
 from funker_runtime.events import ResultChunk
-from funker_runtime.streams import READ, ResultStreams
+from funker_runtime.streams import READ_SIZE, ResultStreams
 
 
 @pytest.fixture
@@ -24,12 +24,12 @@ def worker():
 
 
 def test_the_front_reads_what_a_dead_worker_has_left(worker, monkeypatch):
-    monkeypatch.setattr(front_streams, "REST_S", 60)
+    monkeypatch.setattr(front_streams, "COALESCE_DELAY_S", 60)
     ours, streams = worker
-    streams.admit(3, 10 * READ)
+    streams.admit(3, 10 * READ_SIZE)
     ours.sendall(b"first")
     assert streams.events() == [ResultChunk(b"first", 3)]
-    data = b"x" * (READ + 10)
+    data = b"x" * (READ_SIZE + 10)
     ours.sendall(data)
     ours.close()
     assert streams.events() == [], "the answer rests after a small read"

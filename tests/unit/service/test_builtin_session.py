@@ -6,7 +6,12 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.heartbeat import ACCEPT_S, BYE_S, HOLD_S, SILENCE_S
+from funker.protocol.heartbeat import (
+    ACCEPT_DELAY_S,
+    BYE_ACK_TIMEOUT_S,
+    OUTCOME_RETENTION_S,
+    SILENCE_TIMEOUT_S,
+)
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -99,13 +104,13 @@ def test_a_call_is_started_answered_and_forgotten(life: Life) -> None:
     assert life.hears(call) == [StartHandler(call)]
     assert life.ends() == [ANSWER]
     assert life.hears(Ack(id=ID)) == []
-    assert life.waits(HOLD_S) == []
+    assert life.waits(OUTCOME_RETENTION_S) == []
 
 
 def test_the_router_gets_accept_only_for_a_longer_call(life: Life) -> None:
     life.hears(a_call())
-    assert life.waits(ACCEPT_S) == [Accept(id=ID, replica="here")]
-    assert life.waits(HOLD_S) == []
+    assert life.waits(ACCEPT_DELAY_S) == [Accept(id=ID, replica="here")]
+    assert life.waits(OUTCOME_RETENTION_S) == []
 
 
 def test_a_repeated_call_starts_nothing(life: Life) -> None:
@@ -132,7 +137,7 @@ def test_the_next_attempt_of_an_acknowledged_call_runs(life: Life) -> None:
 def test_an_unacknowledged_outcome_is_forgotten(life: Life) -> None:
     life.hears(a_call())
     life.ends()
-    life.waits(HOLD_S)
+    life.waits(OUTCOME_RETENTION_S)
     (error,) = life.hears(a_call(resend=True))
     assert isinstance(error, Error)
     assert error.code == "replica_lost"
@@ -152,7 +157,7 @@ def test_a_new_router_gets_the_held_calls_and_their_outcomes(life: Life, how: st
         said = life.hears(Pong(number=0, epoch="two", stamp=1))
         assert said == [ready(ID, OTHER_ID, free=1)]
     assert life.hears(a_call(resend=True, body=None)) == [ANSWER]
-    assert life.waits(ACCEPT_S) == []  # READY has the call
+    assert life.waits(ACCEPT_DELAY_S) == []  # READY has the call
 
 
 def test_a_call_that_certainly_hasn_t_run_is_busy(life: Life) -> None:
@@ -208,7 +213,7 @@ def test_a_ping_gets_a_pong(life: Life) -> None:
 
 
 def test_a_silent_router_causes_a_reconnect(life: Life) -> None:
-    life.now += SILENCE_S
+    life.now += SILENCE_TIMEOUT_S
     assert life.session.on_time(life.now) == [Redial()]
     assert life.session.due() > life.now
 
@@ -229,5 +234,5 @@ def test_after_close_running_calls_end_and_new_ones_are_refused(life: Life) -> N
 def test_the_wait_for_the_ack_of_a_bye_is_short(life: Life) -> None:
     life.session.close(life.now)
     assert not life.session.is_done
-    life.waits(BYE_S)
+    life.waits(BYE_ACK_TIMEOUT_S)
     assert life.session.is_done

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.names.environments import Environment
-from funker.protocol.key_permissions import ALL, Key, function_key
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, Key, function_key
 from funker.spec.environments import (
     PROJECT_LABEL,
     EnvironmentLabel,
@@ -106,7 +106,7 @@ def test_a_label_that_a_hand_has_changed_says_nothing(text: str) -> None:
 @pytest.mark.parametrize(
     ("written", "meant"),
     [
-        (ALL, ALL),
+        (DEFAULT_CALL_GRANTS, DEFAULT_CALL_GRANTS),
         (("price",), ("price-staging",)),
         (("price", "mail"), ("mail", "price-staging")),
         (("pr*", "*rt"), ("pr*", "*rt", "cart-staging")),

@@ -8,7 +8,7 @@ import pytest
 
 from funker.spec import FunctionSpec
 from funker.spec.versions import (
-    KEPT,
+    MAX_VERSIONS,
     About,
     NoVersion,
     Version,
@@ -57,11 +57,11 @@ def test_the_default_is_the_last_good_version(steps: Any, then: int) -> None:
 def test_any_number_of_bad_releases_can_be_taken_back() -> None:
     versions = history(1, 2)
     for bad in range(3, 30):
-        versions = [next_version(versions, spec(bad), About()), *versions][:KEPT]
+        versions = [next_version(versions, spec(bad), About()), *versions][:MAX_VERSIONS]
         target = rollback_target("add", versions)
         assert target.spec == spec(2)
         back = next_version(versions, spec(2), About(), back_to=target.number)
-        versions = [back, *versions][:KEPT]
+        versions = [back, *versions][:MAX_VERSIONS]
 
 
 @pytest.mark.parametrize("steps", [(), (1,), (1, 1), (1, 2, "back")])

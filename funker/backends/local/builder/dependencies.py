@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
 #: An error includes this many lines from the start of a tool's output, and as many from the end.
-_TAIL = 10
-_COMPLETE = ".complete"
-_PIECE = 1024 * 1024
+_ERROR_EXCERPT_LINES = 10
+_COMPLETE_MARKER = ".complete"
+_COPY_CHUNK_BYTES = 1024 * 1024
 
 
 class RequirementsFailed(BackendError):
@@ -68,11 +68,11 @@ def cached(
         directory.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         with directory.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            if not ((directory / _COMPLETE).exists() and (directory / has).exists()):
+            if not ((directory / _COMPLETE_MARKER).exists() and (directory / has).exists()):
                 if directory.exists():  # incomplete
                     shutil.rmtree(directory)
                 make(directory)
-                (directory / _COMPLETE).touch()
+                (directory / _COMPLETE_MARKER).touch()
     except OSError as error:
         raise RequirementsFailed(
             f"the cache of environments can't be used: {error}",
@@ -145,8 +145,8 @@ def run(
     )
     if result.returncode:
         lines = result.stdout.splitlines()
-        if len(lines) > 2 * _TAIL:  # some tools print the cause first, others last
-            lines = [*lines[:_TAIL], "...", *lines[-_TAIL:]]
+        if len(lines) > 2 * _ERROR_EXCERPT_LINES:  # some tools print the cause first, others last
+            lines = [*lines[:_ERROR_EXCERPT_LINES], "...", *lines[-_ERROR_EXCERPT_LINES:]]
         output = "\n".join(lines)
         raise RequirementsFailed(f"{failure}:\n{output}", hint=hint, output=output)
 
@@ -170,7 +170,7 @@ def copy(directory: Path, files: Iterable[SourceFile]) -> None:
             case _:
                 digest = hashlib.sha256()
                 with file.open() as content, target.open("wb") as copied:
-                    while chunk := content.read(_PIECE):
+                    while chunk := content.read(_COPY_CHUNK_BYTES):
                         digest.update(chunk)
                         copied.write(chunk)
                 if digest.hexdigest() != file.digest:

@@ -14,7 +14,7 @@ from funker.backends.errors import BackendError
 #: Instructions that set image metadata, which has no meaning for a plain process.
 _IGNORED = {"ARG", "LABEL", "EXPOSE", "STOPSIGNAL", "USER"}
 _BASE = re.compile(r"(\$\{?FUNKER_BASE\}?|funker-python(:\S*)?)(\s+AS\s+\S+)?", re.IGNORECASE)
-_HERE = {".", "./", "/app", "/app/"}
+_APP_DIRECTORIES = {".", "./", "/app", "/app/"}
 _INIT = ("/usr/bin/tini", "--")
 _PYTHONS = {"python", "python3"}
 
@@ -84,11 +84,11 @@ def _is_supported(instruction: str, rest: str) -> bool:
         case "FROM":
             return _BASE.fullmatch(rest) is not None
         case "WORKDIR":
-            return rest in _HERE
+            return rest in _APP_DIRECTORIES
         case "COPY":
             *sources, target = rest.split()
             # Allow only copies that don't move files.
-            return target in _HERE and all(
+            return target in _APP_DIRECTORIES and all(
                 source in ("./", ".") or re.fullmatch(r"(\./)?[\w.-]+", source) is not None
                 for source in sources
             )

@@ -35,9 +35,16 @@ _FIND_RUNTIME = """\
 import os, sys; where = os.environ.get("FUNKER_RUNTIME"); where and sys.path.append(where)
 """
 #: Variables to remove, because they would add other packages or redirect the installation.
-_FOREIGN = ("PYTHONPATH", "PYTHONHOME", "VIRTUAL_ENV", "PIP_TARGET", "PIP_PREFIX", "PIP_USER")
+_EXCLUDED_VARIABLES = (
+    "PYTHONPATH",
+    "PYTHONHOME",
+    "VIRTUAL_ENV",
+    "PIP_TARGET",
+    "PIP_PREFIX",
+    "PIP_USER",
+)
 #: Environment variables that configure pip and uv.
-_INSTALLING = {
+_INSTALLER_SETTINGS = {
     "PIP_DISABLE_PIP_VERSION_CHECK": "1",
     "PIP_NO_INPUT": "1",
     "PIP_QUIET": "1",
@@ -65,7 +72,7 @@ def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
         run(
             [python, "-m", "pip", "install", "--target", str(directory), package],
             directory.parent,
-            {**_clean_environ(environ), **_INSTALLING},
+            {**_clean_environ(environ), **_INSTALLER_SETTINGS},
             f"{package} can't be installed",
             f"Try it: pip download {package}",
         )
@@ -78,7 +85,7 @@ def _for_this_python(content: str) -> str:
 
 
 def _clean_environ(environ: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in environ.items() if name not in _FOREIGN}
+    return {name: value for name, value in environ.items() if name not in _EXCLUDED_VARIABLES}
 
 
 def _make(source: Source, environ: Mapping[str, str], venv: Path) -> None:
@@ -98,7 +105,12 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
     path = os.pathsep.join(
         [*(str(tool_directory / "bin") for tool_directory in tools), environ.get("PATH", "")]
     )
-    variables = {"PATH": path, "PIP_PYTHON": venv_python, "UV_PYTHON": venv_python, **_INSTALLING}
+    variables = {
+        "PATH": path,
+        "PIP_PYTHON": venv_python,
+        "UV_PYTHON": venv_python,
+        **_INSTALLER_SETTINGS,
+    }
     with tempfile.TemporaryDirectory(prefix=".source-", dir=venv.parent) as directory:
         copy(Path(directory), step.files(source.files))
         _install_for_good(Path(directory), step.directory)

@@ -25,7 +25,7 @@ from funker.backends.local.state import StateDirectory
 from funker.images.runtime import runtime_files, runtime_paths, runtime_version
 
 #: The user's environment variables that replicas inherit. A container would have its own.
-_KEPT = ("PATH", "LANG", "LC_ALL", "LC_CTYPE", "TZ")
+_INHERITED_VARIABLES = ("PATH", "LANG", "LC_ALL", "LC_CTYPE", "TZ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ def _copy_module(source: Path, content: bytes, target: Path) -> None:
 
 
 def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) -> dict[str, str]:
-    inherited = {name: environ[name] for name in _KEPT if name in environ}
+    inherited = {name: environ[name] for name in _INHERITED_VARIABLES if name in environ}
     # As in an image, programs in the function's virtual environment come first.
     path = os.pathsep.join([str(Path(interpreter).parent), inherited.get("PATH", os.defpath)])
     return {

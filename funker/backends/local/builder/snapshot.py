@@ -36,17 +36,17 @@ if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
 #: How long `prune` keeps an unused snapshot, because a deploy may be about to use it.
-KEEP_S = 3600.0
+UNUSED_SNAPSHOT_TTL_S = 3600.0
 
 #: Python arguments that run a replica. A command may follow.
-_SERVE = ("-m", "funker_runtime")
+_REPLICA_ARGUMENTS = ("-m", "funker_runtime")
 #: Format version of manifests. A manifest without one is version 1, and `restore` upgrades it.
 #: Version 3 added `inside`, the function's directory within the snapshot.
 FORMAT = 3
 #: Environments work with one version of Python only, because they contain compiled code.
-_PYTHON = sys.implementation.cache_tag
+_PYTHON_TAG = sys.implementation.cache_tag
 #: Matches references to snapshots in function files.
-_USED = re.compile(rb"sha256:([0-9a-f]{64})")
+_SNAPSHOT_REFERENCE = re.compile(rb"sha256:([0-9a-f]{64})")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,8 +94,8 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
 
     directory = state.code / name
     manifest = _manifest(state, name)
-    leading_arguments = manifest["arguments"][: len(_SERVE)]
-    command = manifest["arguments"][len(_SERVE) :]
+    leading_arguments = manifest["arguments"][: len(_REPLICA_ARGUMENTS)]
+    command = manifest["arguments"][len(_REPLICA_ARGUMENTS) :]
     # The oldest release ran JavaScript without Python.
     is_node = manifest.get("node") or Path(manifest["interpreter"]).name == "node"
     source = read_source(
@@ -104,7 +104,9 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
         within=directory,
         handler=manifest["handler"],
         runtime="node" if is_node else None,
-        command=json.dumps(command) if command and leading_arguments == [*_SERVE] else None,
+        command=json.dumps(command)
+        if command and leading_arguments == [*_REPLICA_ARGUMENTS]
+        else None,
     )
     installed = _install(source, environ)
     with state.errors(), state.changing():
@@ -190,7 +192,7 @@ def _link(directory: Path, targets: Mapping[str, Path]) -> None:
 
 
 def _write(state: StateDirectory, name: str, manifest: Mapping[str, Any]) -> None:
-    fields = {"format": FORMAT, "funker": __version__, "python": _PYTHON, **manifest}
+    fields = {"format": FORMAT, "funker": __version__, "python": _PYTHON_TAG, **manifest}
     state.write(state.code / f"{name}.json", json.dumps(fields), mode=0o400)
 
 
@@ -235,7 +237,11 @@ def load(state: StateDirectory, name: str) -> Snapshot:
     links = [link for path in linked if (link := directory / path).is_symlink()]
     needed = [Path(interpreter), Path(node), *links]
     # -P: the replica must not import a function's `json.py`.
-    isolated = ["-P"] if [*manifest["arguments"][: len(_SERVE)]] == [*_SERVE] else []
+    isolated = (
+        ["-P"]
+        if [*manifest["arguments"][: len(_REPLICA_ARGUMENTS)]] == [*_REPLICA_ARGUMENTS]
+        else []
+    )
     return Snapshot(
         directory=directory / str(manifest.get("inside", "")),
         handler=str(manifest["handler"]),
@@ -243,7 +249,7 @@ def load(state: StateDirectory, name: str) -> Snapshot:
         command=[interpreter, *isolated, *manifest["arguments"]],
         node=node,
         packages=tuple(manifest["packages"]),
-        is_complete=manifest.get("python") == _PYTHON and all(path.exists() for path in needed),
+        is_complete=manifest.get("python") == _PYTHON_TAG and all(path.exists() for path in needed),
         dependencies=tuple(needed),
     )
 
@@ -260,7 +266,8 @@ def prune(state: StateDirectory, used: set[str]) -> None:
     expired = [
         manifest
         for manifest in state.code.glob("*.json")
-        if manifest.stem not in used and time.time() - manifest.stat().st_mtime > KEEP_S
+        if manifest.stem not in used
+        and time.time() - manifest.stat().st_mtime > UNUSED_SNAPSHOT_TTL_S
     ]
     if not expired:
         return
@@ -268,7 +275,7 @@ def prune(state: StateDirectory, used: set[str]) -> None:
         digest.decode()
         for file in state.functions.iterdir()
         if file.is_file()
-        for digest in _USED.findall(file.read_bytes())
+        for digest in _SNAPSHOT_REFERENCE.findall(file.read_bytes())
     }
     for manifest in expired:
         if manifest.stem not in referenced:
@@ -278,11 +285,11 @@ def prune(state: StateDirectory, used: set[str]) -> None:
 
 def _arguments(source: Source) -> list[str]:
     if source.command or not source.has_custom_dockerfile:
-        return [*_SERVE, *source.command]
+        return [*_REPLICA_ARGUMENTS, *source.command]
     file = next(file for file in source.files if file.path == "Dockerfile")
     text = file.read().decode(errors="replace")
     entrypoint, command = dockerfile_reader.command(text, where=str(file.location))
-    return entrypoint or [*_SERVE, *command]
+    return entrypoint or [*_REPLICA_ARGUMENTS, *command]
 
 
 def _seal(directory: Path) -> None:

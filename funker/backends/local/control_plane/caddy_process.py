@@ -17,7 +17,7 @@ from funker.backends.local.state import StateDirectory
 log = logging.getLogger(__name__)
 
 #: Delay before retrying a port that is in use.
-RETRY_S = 1.0
+RETRY_DELAY_S = 1.0
 #: The variables with Caddy's ports, and their defaults.
 PORTS = {"FUNKER_HTTPS_PORT": "443", "FUNKER_REDIRECT_PORT": "80"}
 
@@ -60,7 +60,7 @@ class CaddyProcess(ServingProcess):
             if problem != self.refused:
                 log.error("caddy: %s", problem)
             self.refused = problem
-            self.due = time.monotonic() + RETRY_S
+            self.due = time.monotonic() + RETRY_DELAY_S
             return
         self.refused = ""
         super().start()

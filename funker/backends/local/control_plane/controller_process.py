@@ -14,16 +14,16 @@ from ruamel.yaml import YAML
 
 from funker import packaged
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
-from funker.backends.local.forked_module import GRACE_S, start
+from funker.backends.local.forked_module import GRACE_PERIOD_S, start
 from funker.backends.local.paths import GATEWAY
 from funker.backends.local.process import ProcessFiles
-from funker.backends.local.restart_policy import BACKOFF_MAX_S, BACKOFF_S
+from funker.backends.local.restart_policy import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 from funker.backends.local.state import StateDirectory
 from funker.spec.parse.values import parse_address
 
 #: A process that ran at least this long is restarted without backoff. Callers wait only 3 s for a
 #: router.
-STEADY_S = 1.0
+MIN_STABLE_UPTIME_S = 1.0
 
 
 def controller_processes(
@@ -74,7 +74,7 @@ class ControllerProcess:
     """One controller process. `command` is `python3 -m MODULE`."""
 
     #: Seconds from SIGTERM to SIGKILL.
-    grace = GRACE_S
+    grace = GRACE_PERIOD_S
 
     def __init__(
         self, state: StateDirectory, name: str, command: list[str], environment: Mapping[str, str]
@@ -117,7 +117,9 @@ class ControllerProcess:
             return ""
         uptime_s = time.monotonic() - self._started_at
         self._wait = (
-            0.0 if uptime_s >= STEADY_S else min(max(self._wait * 2, BACKOFF_S), BACKOFF_MAX_S)
+            0.0
+            if uptime_s >= MIN_STABLE_UPTIME_S
+            else min(max(self._wait * 2, INITIAL_BACKOFF_S), MAX_BACKOFF_S)
         )
         # The first restart is immediate.
         self.due = time.monotonic() + (self._wait if self.starts > 1 else 0.0)

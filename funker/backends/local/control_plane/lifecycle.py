@@ -33,18 +33,18 @@ from funker.protocol.messages import Pong
 from funker.protocol.status import FunctionStatus, RouterStatus
 
 #: Lines of the controller's log to include in an error.
-_TAIL = 10
+_ERROR_TAIL_LINES = 10
 #: How long to wait for the router's first reply after it starts.
-_ROUTER_S = 20.0
+_ROUTER_START_TIMEOUT_S = 20.0
 #: How long to wait for the previous agent's gateway to release the port.
-_PORT_S = 5.0
+_PORT_RELEASE_TIMEOUT_S = 5.0
 #: How long to wait for Caddy to listen. The previous Caddy may still hold the ports.
-_CADDY_S = 5.0
-_POLL_S = 0.02
+_CADDY_START_TIMEOUT_S = 5.0
+_POLL_INTERVAL_S = 0.02
 #: How long to wait for gateways to return their idle leases on a draining replica.
-_RETURN_S = 0.25
+_LEASE_RETURN_WAIT_S = 0.25
 #: States of replicas that can accept calls, now or after their current ones.
-_SERVING = ("free", "busy")
+_SERVING_STATES = ("free", "busy")
 
 
 def up(
@@ -88,11 +88,11 @@ def up(
     if status is None:
         report_progress("starting the local controller")
         if any(state.run.glob(f"{GATEWAY}*")):
-            port_timeout_s = _PORT_S
+            port_timeout_s = _PORT_RELEASE_TIMEOUT_S
         _start(state, new_options.environment(environ), parent)
         status = agent_api.send_request(state, "status")
         changes.append(f"started the local controller (process {status['pid']}) for {state.root}")
-    wait_for_router(state, timeout_s=_ROUTER_S)
+    wait_for_router(state, timeout_s=_ROUTER_START_TIMEOUT_S)
     if options is None:
         return changes
     changes += _listen(state, options, old_options, timeout_s=port_timeout_s)
@@ -176,13 +176,13 @@ def _request_listen(state: StateDirectory, address: str, *, timeout_s: float) ->
     while problem := agent_api.send_request(state, "http", address=address)["http"]["refused"]:
         if time.monotonic() > deadline:
             return str(problem)
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
     return ""
 
 
 def _wait_for_https(state: StateDirectory) -> int:
     """Wait until Caddy accepts connections, and return its port. Raises `ControllerFailed`."""
-    deadline = time.monotonic() + _CADDY_S
+    deadline = time.monotonic() + _CADDY_START_TIMEOUT_S
     while True:
         status = agent_api.send_request(state, "status")
         port = status["https"]["port"]
@@ -197,7 +197,7 @@ def _wait_for_https(state: StateDirectory) -> int:
                 return int(port)
         if time.monotonic() > deadline:
             break
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
     if problem := status["https"]["refused"]:
         raise ControllerFailed(
             f"functions have no HTTPS: {problem}",
@@ -241,7 +241,7 @@ def hurry(state: StateDirectory) -> None:
         status = agent_api.send_request(state, "status")
         os.kill(status["pid"], signal.SIGTERM)
         while not agent_api.send_request(state, "status")["leaving"]:
-            time.sleep(_POLL_S)
+            time.sleep(_POLL_INTERVAL_S)
 
 
 def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None) -> None:
@@ -286,7 +286,7 @@ def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None
 
 
 def _log_tail(state: StateDirectory) -> str:
-    return "\n".join(state.agent_log.read_text(errors="replace").splitlines()[-_TAIL:])
+    return "\n".join(state.agent_log.read_text(errors="replace").splitlines()[-_ERROR_TAIL_LINES:])
 
 
 def _other_is_up(state: StateDirectory) -> bool:
@@ -298,7 +298,7 @@ def _other_is_up(state: StateDirectory) -> bool:
         try:
             state.hold().close()
         except AgentRunning:
-            time.sleep(_POLL_S)  # there is no notification for the new socket
+            time.sleep(_POLL_INTERVAL_S)  # there is no notification for the new socket
         else:
             return False
 
@@ -377,10 +377,14 @@ def wait_for_replica(
             if status and status.triggers is not None:
                 old = [replica for replica in status.replicas if replica.replica in instead_of]
                 serving = {
-                    replica.replica for replica in status.replicas if replica.state in _SERVING
+                    replica.replica
+                    for replica in status.replicas
+                    if replica.state in _SERVING_STATES
                 }
                 if serving - instead_of and all(replica.leaving for replica in old):
-                    leases_returned_at = min(leases_returned_at, time.monotonic() + _RETURN_S)
+                    leases_returned_at = min(
+                        leases_returned_at, time.monotonic() + _LEASE_RETURN_WAIT_S
+                    )
                     if not old or time.monotonic() >= leases_returned_at:
                         return
-            time.sleep(_POLL_S)
+            time.sleep(_POLL_INTERVAL_S)

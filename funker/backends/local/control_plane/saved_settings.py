@@ -27,7 +27,7 @@ OFF = "off"
 _FIELDS = {"https": "FUNKER_HTTPS", "remote_deploy": "FUNKER_REMOTE_DEPLOY"}
 
 #: Matches the gateway's address in the log. Needed until 0.3, because 0.1.0 has no `options.json`.
-_SERVING = re.compile(r'serving http://([^\s"]+)')
+_SERVING_LOG_LINE = re.compile(r'serving http://([^\s"]+)')
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -122,7 +122,7 @@ def _of_earlier_release(state: StateDirectory, running: Mapping[str, Any] | None
         settings = {"FUNKER_REMOTE_DEPLOY": "1"} if running.get("remote_deploy") else {}
         return UpOptions(http=address, settings=settings)
     try:
-        addresses = _SERVING.findall(state.agent_log.read_text(errors="replace"))
+        addresses = _SERVING_LOG_LINE.findall(state.agent_log.read_text(errors="replace"))
     except OSError:
         addresses = []
     return UpOptions(http=addresses[-1] if addresses else "")

@@ -19,7 +19,7 @@ from funker.backends.swarm.images import for_nodes
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK, ensure_network, without_gone
 from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
-from funker.backends.swarm.services.tasks import POLL
+from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import report_progress
 
@@ -27,7 +27,7 @@ NETWORK = "funker-registry"
 #: The registry, and the proxy (`registry-door`) that forwards to it on each node.
 COMPONENTS = ("registry", "registry-door")
 
-_IMAGE = "registry:3"
+_DEFAULT_IMAGE = "registry:3"
 #: Timeout for a started registry to respond.
 _READY_TIMEOUT_S = 30.0
 
@@ -80,7 +80,7 @@ def users(services: Sequence[Service]) -> list[str]:
 def _image(current: Service | None) -> str:
     """Return the registry's current image, or the default if there is none or it is local."""
     image = str(container_of(current)["Image"]) if current else ""
-    return image if "@" in image else _IMAGE
+    return image if "@" in image else _DEFAULT_IMAGE
 
 
 def _placement(engine: Engine, current: Service | None) -> str:
@@ -107,4 +107,4 @@ def _wait_until_ready(engine: Engine) -> None:
                 f"the registry doesn't respond at {components.BUILTIN_REGISTRY}: {problem}",
                 hint="See `docker service logs funker_registry` and `… funker_registry-door`.",
             )
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL_S)

@@ -20,7 +20,7 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted
 from funker.backends.swarm.services.service_spec import NANOSECONDS, same
-from funker.backends.swarm.services.tasks import POLL, error_of
+from funker.backends.swarm.services.tasks import POLL_INTERVAL_S, error_of
 from funker.progress_log import report_progress
 
 #: Timeout for each replica to be replaced and pass its health check. The image is already pulled.
@@ -69,7 +69,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
     last_progress_at = time.monotonic()
     unschedulable_since = math.inf
     while True:
-        time.sleep(POLL)  # the swarm emits no task events
+        time.sleep(POLL_INTERVAL_S)  # the swarm emits no task events
         state = progress(service["Spec"], services.tasks(service), engine.api.nodes())
         for task in state.running:
             if task["ID"] not in probed and readiness.is_listening(engine, service, task):
@@ -79,7 +79,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
                     f"{name}: {state.count_ready(probed)} of {state.expected} replicas up"
                 )
         ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
-        if len(ended) >= readiness.MAX_ENDS:
+        if len(ended) >= readiness.MAX_FAILED_TASKS:
             problem = next(filter(None, map(error_of, ended)), "")
             raise readiness.failed(engine, service, "keeps exiting", problem)
         is_complete = state.is_complete(probed)

@@ -28,7 +28,7 @@ from funker.images.controller_image import NAME
 #: The label that records the gateway's replica count as set by `up`, to detect manual scaling.
 GATEWAYS_LABEL = "funker.gateways"
 #: The default placement constraints in compose.yaml, across all releases.
-_ANYWHERE = ("node.platform.os==linux", "node.role==manager")
+_DEFAULT_CONSTRAINTS = ("node.platform.os==linux", "node.role==manager")
 
 
 def read_settings(services: Iterable[Service]) -> dict[str, str]:
@@ -46,7 +46,9 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
     if "caddy" in by_component:
         settings["FUNKER_CADDY_IMAGE"] = str(container_of(by_component["caddy"])["Image"])
         constraint = constraints_of(by_component["caddy"]["Spec"])[-1]
-        settings["FUNKER_CADDY_PLACEMENT"] = "" if constraint in _ANYWHERE else constraint
+        settings["FUNKER_CADDY_PLACEMENT"] = (
+            "" if constraint in _DEFAULT_CONSTRAINTS else constraint
+        )
     if "router" in by_component:
         router = by_component["router"]
         settings["FUNKER_PUBLISH"] = _port(router)
@@ -93,7 +95,7 @@ def _placement(router: Service) -> str:
     """Return FUNKER_PLACEMENT, ignoring the node constraint that `up` adds for a local image."""
     constraint = constraints_of(router["Spec"])[0]
     is_automatic = constraint.startswith("node.id==") and "@" not in container_of(router)["Image"]
-    return "" if constraint in _ANYWHERE or is_automatic else constraint
+    return "" if constraint in _DEFAULT_CONSTRAINTS or is_automatic else constraint
 
 
 def _jobs_placement(jobs: Service) -> str:
@@ -102,7 +104,7 @@ def _jobs_placement(jobs: Service) -> str:
     if CONSTRAINT not in constraints and not in_database(jobs["Spec"]):
         return ""
     placement = next(constraint for constraint in constraints if constraint != CONSTRAINT)
-    return "" if placement in _ANYWHERE else placement
+    return "" if placement in _DEFAULT_CONSTRAINTS else placement
 
 
 def _registry_of(service: Service) -> str:

@@ -45,15 +45,15 @@ from funker.backends.swarm.services.tasks import Task, error_of, state_of
 log = logging.getLogger(__name__)
 
 LABEL = "funker.jobs"
-_HERE = "here"
-CONSTRAINT = f"node.labels.{LABEL}=={_HERE}"
+_LABEL_VALUE = "here"
+CONSTRAINT = f"node.labels.{LABEL}=={_LABEL_VALUE}"
 
 #: States of tasks whose container may have run.
-_HAS_RUN = ("running", "complete", "shutdown", "failed", "orphaned")
+_HAS_RUN_STATES = ("running", "complete", "shutdown", "failed", "orphaned")
 #: The exit code of the job service when it finds no store (see `funker.jobs.server`).
-_NO_STORE = 3
+_NO_STORE_EXIT_CODE = 3
 #: A job service that has been running for this long must have found its store.
-_LASTING_S = 5.0
+_STORE_OPEN_TIME_S = 5.0
 
 Spec = Mapping[str, Any]
 
@@ -211,7 +211,7 @@ def _read_cluster_state(
     )
     saved = saved_settings.recall(engine).get("jobs") or {}
     past_nodes = [
-        task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN and task.get("NodeID")
+        task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN_STATES and task.get("NodeID")
     ]
     saved_node_id = str(saved.get("node", ""))
     eligible = (
@@ -242,17 +242,18 @@ def in_database(jobs: Spec) -> bool:
 
 
 def _has_label(node: Node) -> bool:
-    return (node["Spec"].get("Labels") or {}).get(LABEL) == _HERE
+    return (node["Spec"].get("Labels") or {}).get(LABEL) == _LABEL_VALUE
 
 
 def _has_no_store(recent_tasks: Sequence[Task], now: float) -> bool:
     """Whether the job service has exited for lack of a store, and hasn't found one since."""
     codes = [(task["Status"].get("ContainerStatus") or {}).get("ExitCode") for task in recent_tasks]
     has_recovered = any(
-        state_of(task) == "running" and now - unix_time(task["Status"]["Timestamp"]) > _LASTING_S
+        state_of(task) == "running"
+        and now - unix_time(task["Status"]["Timestamp"]) > _STORE_OPEN_TIME_S
         for task in recent_tasks
     )
-    return _NO_STORE in codes and not has_recovered
+    return _NO_STORE_EXIT_CODE in codes and not has_recovered
 
 
 def _summary(store: JobsVolume) -> str:
@@ -347,7 +348,7 @@ def _set_labels(engine: Engine, nodes: Sequence[Node], targets: Sequence[Node]) 
         if _has_label(node) != (node["ID"] in chosen):
             spec = {**node["Spec"], "Labels": dict(node["Spec"].get("Labels") or {})}
             if node["ID"] in chosen:
-                spec["Labels"][LABEL] = _HERE
+                spec["Labels"][LABEL] = _LABEL_VALUE
             else:
                 del spec["Labels"][LABEL]
             engine.api.update_node(node["ID"], node["Version"]["Index"], spec)

@@ -21,7 +21,7 @@ from funker.protocol.key_files import CLIENT_FILE
 
 #: The label that release 0.1.0 wrote, with the same digest on both secrets.
 _PAIR_LABEL = "funker.keys"
-_FIELD = "ROUTER_PUBLIC"
+_PUBLIC_KEY_FIELD = "ROUTER_PUBLIC"
 
 
 def are_first(pair: Iterable[Item]) -> bool:
@@ -54,7 +54,7 @@ def label(engine: Engine, client: Item, router: Item, image: str) -> None:
 def _router_key(engine: Engine, client: Item, image: str) -> str:
     container = docker.types.ContainerSpec(
         image,
-        command=["grep", f"^{_FIELD}=", CLIENT_FILE],
+        command=["grep", f"^{_PUBLIC_KEY_FIELD}=", CLIENT_FILE],
         secrets=[docker.types.SecretReference(client.id, client.name, CLIENT_FILE)],
     )
     local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
@@ -63,7 +63,7 @@ def _router_key(engine: Engine, client: Item, image: str) -> str:
     outputs = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels)
     printed = outputs.get(local_node_id, "")
     field, _, public = printed.strip().partition("=")
-    if field != _FIELD:
+    if field != _PUBLIC_KEY_FIELD:
         raise MissingResource(
             f"the secret {client.name} of release 0.1.0 couldn't be read: {printed or 'no output'}",
             hint="Run `funker up` again.",

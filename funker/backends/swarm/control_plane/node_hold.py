@@ -26,13 +26,13 @@ from funker.backends.swarm.services.tasks import Task, state_of
 #: Components whose address is known to clients, or that have a node-local volume.
 COMPONENTS = ("router", "gateway", "caddy", "registry")
 
-_PREFIX = "funker.avoid."
+_LABEL_PREFIX = "funker.avoid."
 #: Attempts to update a node when concurrent updates by the swarm cause version conflicts.
-_ATTEMPTS = 5
+_MAX_WRITE_ATTEMPTS = 5
 
 
 def constraint(component: str) -> str:
-    return f"node.labels.{_PREFIX}{component}!=true"
+    return f"node.labels.{_LABEL_PREFIX}{component}!=true"
 
 
 def choose(
@@ -64,7 +64,7 @@ def choose(
 @contextlib.contextmanager
 def holding(engine: Engine, component: str, node_ids: Collection[str]) -> Iterator[None]:
     """Within the block, only schedule the component on `node_ids`, or anywhere if that is empty."""
-    label = f"{_PREFIX}{component}"
+    label = f"{_LABEL_PREFIX}{component}"
     others = [node for node in engine.api.nodes() if node_ids and node["ID"] not in node_ids]
     try:
         for node in others:
@@ -78,7 +78,7 @@ def holding(engine: Engine, component: str, node_ids: Collection[str]) -> Iterat
 def release(engine: Engine) -> None:
     """Remove all hold labels, including those that a killed `funker up` has left behind."""
     for node in engine.api.nodes():
-        if any(name.startswith(_PREFIX) for name in node["Spec"].get("Labels") or {}):
+        if any(name.startswith(_LABEL_PREFIX) for name in node["Spec"].get("Labels") or {}):
             _relabel(engine, node["ID"])
 
 
@@ -89,7 +89,7 @@ def _relabel(engine: Engine, node_id: str, *, add: str = "") -> None:
             node = engine.api.inspect_node(node_id)
             current = node["Spec"].get("Labels") or {}
             labels = {
-                name: value for name, value in current.items() if not name.startswith(_PREFIX)
+                name: value for name, value in current.items() if not name.startswith(_LABEL_PREFIX)
             }
             if add:
                 labels[add] = "true"
@@ -98,7 +98,7 @@ def _relabel(engine: Engine, node_id: str, *, add: str = "") -> None:
         except docker.errors.NotFound:  # the node has left the swarm
             pass
         except docker.errors.APIError as error:
-            if "out of sequence" in str(error.explanation) and attempt < _ATTEMPTS:
+            if "out of sequence" in str(error.explanation) and attempt < _MAX_WRITE_ATTEMPTS:
                 continue
             raise
         return

@@ -16,7 +16,13 @@ from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_reader import Service, replicas_wanted, variables_of
-from funker.backends.swarm.services.tasks import POLL, Task, TaskWatch, error_of, state_of
+from funker.backends.swarm.services.tasks import (
+    POLL_INTERVAL_S,
+    Task,
+    TaskWatch,
+    error_of,
+    state_of,
+)
 from funker.client.jobs import build_jobs_call
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
@@ -31,11 +37,11 @@ _READY_TIMEOUT_S = 60.0
 #: components that are starting.
 _QUERIES_PER_RELAY = 10
 #: Number of failed tasks of one component at which the controller has failed.
-MAX_ENDS = 3
+MAX_FAILED_TASKS = 3
 #: Log lines of a component that are included in an error.
-_TAIL = 20
+_LOG_TAIL_LINES = 20
 #: Timeout of one health check of the job service.
-_JOBS_CHECK_S = 3.0
+_JOBS_CHECK_TIMEOUT_S = 3.0
 #: The port that a ready replica listens on in the `funker` network, by component.
 _PORTS = {"router": str(ROUTER_PORT), "gateway": "8080"}
 #: A readiness probe that runs in the anchor. It checks TCP, and for the gateway also HTTP, because
@@ -69,13 +75,13 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
             return
         for component, watch in watches.items():
             watch.observe(Services(engine).tasks(services[component]), time.monotonic())
-            if len(watch.ended) >= MAX_ENDS:
+            if len(watch.ended) >= MAX_FAILED_TASKS:
                 raise failed(engine, services[component], "keeps exiting")
         if time.monotonic() > deadline:
             if status is None:
                 raise failed(engine, services["router"], "runs, but doesn't respond")
             raise failed(engine, services["reconciler"], "hasn't sent the functions to the router")
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def is_listening(engine: Engine, service: Service, task: Task) -> bool:
@@ -113,7 +119,7 @@ def works(engine: Engine, service: Service, *, since: float) -> bool:
             age = status.snapshot_age_s if status else None
             return age is not None and age < elapsed
         case "jobs":
-            return job_service_responds(engine, _JOBS_CHECK_S)
+            return job_service_responds(engine, _JOBS_CHECK_TIMEOUT_S)
         case _:
             return True
 
@@ -140,7 +146,7 @@ def all_gateways(engine: Engine) -> None:
                     f"{max(1, running)}`.",
                 )
             report_progress(f"{service['Spec']['Name']}: {running} of {desired} replicas up")
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL_S)
 
 
 def job_service_responds(engine: Engine, timeout_s: float) -> bool:
@@ -154,7 +160,7 @@ def job_service_responds(engine: Engine, timeout_s: float) -> bool:
             request = build_jobs_call(jobs_admin_api.ls(limit=1), deadline=remaining)
             if isinstance(controller.run(request), Result):
                 return True
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL_S)
     return False
 
 
@@ -173,7 +179,7 @@ def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> 
                 status = RouterStatus.from_json(controller.query("status"))
                 if status.snapshot_age_s is not None:
                     break
-                time.sleep(POLL)
+                time.sleep(POLL_INTERVAL_S)
             return status
     except FunkerError:
         return None
@@ -198,5 +204,5 @@ def failed(engine: Engine, service: Service, problem: str, details: str = "") ->
     return ControllerFailed(
         f"{name} {problem}{': ' + details if details else ''}",
         hint=f"See `docker service ps --no-trunc {name}`.",
-        output_tail=logs.tail(engine, service, _TAIL),
+        output_tail=logs.tail(engine, service, _LOG_TAIL_LINES),
     )

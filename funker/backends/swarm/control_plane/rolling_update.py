@@ -38,8 +38,8 @@ Spec = Mapping[str, Any]
 #: browsers use.
 ORDER = ("registry", "registry-door", "anchor", "router", "reconciler", "jobs", "caddy", "gateway")
 
-_CONTINUE = "Repeat `funker up` to continue, or remove the services with `funker down`."
-_RESTORED = "The controller was rolled back, and has its previous version and settings."
+_CONTINUE_HINT = "Repeat `funker up` to continue, or remove the services with `funker down`."
+_ROLLED_BACK_HINT = "The controller was rolled back, and has its previous version and settings."
 
 
 def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]) -> None:
@@ -194,7 +194,7 @@ class RollingUpdate:
     ) -> None:
         if error is None or not (self._steps or self._created):
             return
-        outcome = self._roll_back() if self._had_services else _CONTINUE
+        outcome = self._roll_back() if self._had_services else _CONTINUE_HINT
         if isinstance(error, BackendError):
             error.add_hint(outcome)
         else:
@@ -216,8 +216,8 @@ class RollingUpdate:
             for name in self._created:
                 self._services.remove(self._services.existing(name))
         except BackendError as error:
-            return f"{_RESTORED} But a new service remains: {error.message}."
-        return _RESTORED
+            return f"{_ROLLED_BACK_HINT} But a new service remains: {error.message}."
+        return _ROLLED_BACK_HINT
 
     def _keep_update(self, step: _Step, error: BackendError) -> str:
         """Handle a failed rollback of `step`: reapply its new spec, provided that it had worked."""

@@ -16,7 +16,7 @@ from funker.backends.swarm.services.store import SwarmStore
 
 #: Marks the configs with saved settings. The value is the version of the format.
 LABEL = "funker.memory"
-_VERSION = 1
+_FORMAT_VERSION = 1
 
 
 def recall(engine: Engine) -> dict[str, Any]:
@@ -25,7 +25,7 @@ def recall(engine: Engine) -> dict[str, Any]:
     if not configs:
         return {}
     newest = configs[0]
-    if int(newest.labels[LABEL]) > _VERSION:
+    if int(newest.labels[LABEL]) > _FORMAT_VERSION:
         raise BackendError(
             f"the config {newest.name} was written by a later release of Funker",
             hint="Use that release, or a later one.",
@@ -42,6 +42,6 @@ def keep(engine: Engine, changes: Mapping[str, Any]) -> None:
     old = store.items("config", LABEL)
     # Concurrent changes get the same name, so only the first one is stored.
     name = f"funker-memory-{old[0].id if old else 0}"
-    if store.put("config", name, json.dumps(settings).encode(), {LABEL: str(_VERSION)}):
+    if store.put("config", name, json.dumps(settings).encode(), {LABEL: str(_FORMAT_VERSION)}):
         for config in old:
             store.remove(config)

@@ -13,16 +13,16 @@ from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import Service, stack_of
 from funker.backends.swarm.services.service_spec import same
-from funker.backends.swarm.services.tasks import OVER, Task, error_of, state_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
 from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that checks a port by publishing it.
 _PORT_CHECK_SERVICE = "funker-port"
 #: Substrings of the engine's and the swarm's errors for a port that is in use.
-_TAKEN = ("already in use", "already allocated")
+_PORT_IN_USE_ERRORS = ("already in use", "already allocated")
 #: Hints for a port conflict, by component. Other components have a CLI option for their port.
-_REMEDIES = {
+_PORT_HINTS = {
     "caddy": "Stop the program that uses the port, or choose others: FUNKER_HTTPS_PORT=8443 "
     "FUNKER_REDIRECT_PORT=8000."
 }
@@ -99,9 +99,11 @@ def check_port(
     hostnames = ", ".join(sorted(names.get(task.get("NodeID", ""), "a node") for task in taken))
     problem = error_of(taken[0])
     status = (
-        "is taken" if any(fragment in problem for fragment in _TAKEN) else f"({problem}) isn't free"
+        "is taken"
+        if any(fragment in problem for fragment in _PORT_IN_USE_ERRORS)
+        else f"({problem}) isn't free"
     )
-    hint = _REMEDIES.get(components.component_of({"Spec": desired_spec}), "Choose another.")
+    hint = _PORT_HINTS.get(components.component_of({"Spec": desired_spec}), "Choose another.")
     raise ControllerFailed(
         f"the port {port} {status} on {hostnames}", hint=f"{hint} Nothing was changed."
     )
@@ -109,7 +111,7 @@ def check_port(
 
 def _are_settled(tasks: Sequence[Task]) -> bool:
     return bool(tasks) and all(
-        state_of(task) in ("running", *OVER) or error_of(task) for task in tasks
+        state_of(task) in ("running", *TERMINAL_STATES) or error_of(task) for task in tasks
     )
 
 

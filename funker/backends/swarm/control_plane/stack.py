@@ -59,19 +59,19 @@ from funker.spec import FunctionSpec, SpecError
 from funker.spec.parse.values import parse_address
 
 #: The override file that each setting adds to compose.yaml.
-_FILES = {
+_OVERRIDE_FILES = {
     "FUNKER_PUBLISH": "compose.publish.yaml",
     "FUNKER_HTTP": "compose.http.yaml",
     "FUNKER_HTTPS": "compose.https.yaml",
 }
 _SOCKET = "/var/run/docker.sock"
-_CADDY = "caddy:2"
+_DEFAULT_CADDY_IMAGE = "caddy:2"
 #: Timeout for the job service to connect to a new router and respond.
-_JOBS_S = 60.0
+_JOBS_READY_TIMEOUT_S = 60.0
 #: The shorter timeout for a job service that is already known to be unable to run.
-_BRIEFLY_S = 3.0
+_BLOCKED_JOBS_TIMEOUT_S = 3.0
 #: Timeout for the containers of removed services to release their volume.
-VOLUME_S = 10.0
+VOLUME_RELEASE_TIMEOUT_S = 10.0
 
 
 def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str]:
@@ -111,7 +111,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         variables = {**_variables(settings, pinning.node), "FUNKER_IMAGE": image}
         variables.setdefault("FUNKER_DOCKER_SOCKET", _socket(engine, info))
         if "FUNKER_HTTPS" in settings:
-            caddy = variables.get("FUNKER_CADDY_IMAGE", _CADDY)
+            caddy = variables.get("FUNKER_CADDY_IMAGE", _DEFAULT_CADDY_IMAGE)
             variables["FUNKER_CADDY_IMAGE"] = for_nodes(engine, caddy, before)
         stack = auth.added_to(_stack(variables, has_store=bool(store)))
         specs = compose.specs_by_component(stack, STACK)
@@ -132,7 +132,9 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             readiness.wait(engine, but=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
         lines += _remove_caddy(engine, before, specs)
         _keep(engine, settings)
-        if not readiness.job_service_responds(engine, _BRIEFLY_S if are_jobs_blocked else _JOBS_S):
+        if not readiness.job_service_responds(
+            engine, _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else _JOBS_READY_TIMEOUT_S
+        ):
             raise jobs_node.problem(engine) or readiness.silent_jobs(engine)
         readiness.all_gateways(engine)
     lines += auth.changes
@@ -273,7 +275,7 @@ def _jobs_label_restored(
 
 
 def _stack(variables: Mapping[str, str], *, has_store: bool) -> dict[str, Any]:
-    files = ["compose.yaml", *(file for name, file in _FILES.items() if name in variables)]
+    files = ["compose.yaml", *(file for name, file in _OVERRIDE_FILES.items() if name in variables)]
     if has_store:
         files.append("compose.postgresql.yaml")
     return compose.load([packaged.text(name) for name in files], variables)
@@ -429,7 +431,7 @@ def _remove_volumes(engine: Engine) -> list[str]:
 
 
 def _remove_volume(engine: Engine, name: str) -> bool:
-    deadline = time.monotonic() + VOLUME_S
+    deadline = time.monotonic() + VOLUME_RELEASE_TIMEOUT_S
     while True:
         try:
             engine.api.remove_volume(name)

@@ -10,7 +10,7 @@ from funker.backends.swarm.services.placement import Node, able, node_state
 from funker.backends.swarm.services.service_reader import replicas_wanted
 from funker.backends.swarm.services.service_spec import same
 from funker.backends.swarm.services.tasks import (
-    OVER,
+    TERMINAL_STATES,
     Task,
     comparable,
     error_of,
@@ -84,8 +84,8 @@ def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Nod
             and same(comparable(task["Spec"]), comparable(template))
         )
 
-    live = [task for task in tasks if task.get("DesiredState") not in OVER]
-    live = [task for task in live if state_of(task) not in OVER]
+    live = [task for task in tasks if task.get("DesiredState") not in TERMINAL_STATES]
+    live = [task for task in live if state_of(task) not in TERMINAL_STATES]
     return Progress(
         expected=max(1, replicas),
         new=[task for task in live if is_new(task)],

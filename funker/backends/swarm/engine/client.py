@@ -17,7 +17,7 @@ from funker.backends.swarm.engine.ssh import Tunnel
 from funker.backends.swarm.engine.tls import EngineTLS
 
 #: Read timeout of API requests. Pulls and builds stream their progress, so they stay within it.
-TIMEOUT = 60
+API_TIMEOUT_S = 60
 
 
 def connect(context: str | None = None) -> Engine:
@@ -70,7 +70,7 @@ class Engine:
                 managers = [peer.get("Addr", "") for peer in swarm.get("RemoteManagers") or []]
                 raise _not_a_manager(self.host, managers)
             case "locked":
-                raise NotAManager(f"the swarm of {self.host} is locked", hint=_UNLOCK)
+                raise NotAManager(f"the swarm of {self.host} is locked", hint=_UNLOCK_HINT)
             case "pending" | "error" as state:
                 raise NotAManager(
                     f"{self.host} hasn't joined its swarm ({state}): {swarm.get('Error') or ''}",
@@ -104,7 +104,7 @@ class Engine:
         client = docker.DockerClient(
             base_url=base_url,
             version=self._version or "auto",
-            timeout=TIMEOUT,
+            timeout=API_TIMEOUT_S,
             tls=EngineTLS(self._where.tls) if self._where.tls else False,
         )
         self._version = client.api.api_version
@@ -118,7 +118,7 @@ class Engine:
         if "not a swarm manager" in message:
             return _not_a_manager(self.host, []) if "Worker" in message else _not_a_swarm(self.host)
         if "needs to be unlocked" in message:
-            return NotAManager(f"the swarm of {self.host} is locked", hint=_UNLOCK)
+            return NotAManager(f"the swarm of {self.host} is locked", hint=_UNLOCK_HINT)
         if "does not have a leader" in message or "no leader" in message:
             return NotAManager(
                 "the swarm has no leader: too few of its managers are up",
@@ -129,10 +129,10 @@ class Engine:
 
     def _unreachable(self, exc: Exception) -> EngineUnavailable:
         message = _first_cause(exc)
-        hint = _NO_ENGINE
+        hint = _NO_ENGINE_HINT
         if self._tunnel is not None:
             message = self._tunnel.complaint() or message
-            hint = f"Try `docker -H {self.host} info`; {_SSH_NEEDS}"
+            hint = f"Try `docker -H {self.host} info`; {_SSH_HINT}"
         elif "Permission denied" in message:
             hint = "Join the group `docker` (then log in again), or use sudo."
         elif "certificate" in message.lower():
@@ -142,12 +142,12 @@ class Engine:
         return EngineUnavailable(f"can't reach {self.host}: {message}", hint=hint)
 
 
-_NO_ENGINE = (
+_NO_ENGINE_HINT = (
     "Start Docker, or select an engine with --context or DOCKER_HOST. To run without Docker: "
     "`funker up --backend local`."
 )
-_SSH_NEEDS = "the host needs the docker command, and ssh must log in without a password."
-_UNLOCK = "Run `docker swarm unlock` on that node."
+_SSH_HINT = "the host needs the docker command, and ssh must log in without a password."
+_UNLOCK_HINT = "Run `docker swarm unlock` on that node."
 
 
 def _not_a_swarm(host: str) -> NotASwarm:

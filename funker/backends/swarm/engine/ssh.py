@@ -21,9 +21,9 @@ from urllib.parse import urlsplit
 from funker.backends.errors import EngineUnavailable
 
 #: ssh's `ConnectTimeout`, the same as in the Docker CLI.
-_CONNECT_TIMEOUT = 30
+_CONNECT_TIMEOUT_S = 30
 #: How long to wait for an ssh process that has lost its connection to print its error and exit.
-_ERROR_S = 2.0
+_EXIT_TIMEOUT_S = 2.0
 
 
 def arguments(url: str) -> list[str]:
@@ -38,7 +38,7 @@ def arguments(url: str) -> list[str]:
             f"{url} isn't an ssh address",
             hint="Write ssh://USER@HOST or ssh://USER@HOST:PORT; ssh handles authentication.",
         )
-    command = ["ssh", "-o", f"ConnectTimeout={_CONNECT_TIMEOUT}", "-T"]
+    command = ["ssh", "-o", f"ConnectTimeout={_CONNECT_TIMEOUT_S}", "-T"]
     if parsed.username:
         command += ["-l", parsed.username]
     if port:
@@ -74,7 +74,7 @@ class Tunnel:
     def complaint(self) -> str:
         """Return the stderr of the last ssh process that failed."""
         for thread in self._threads[-1:]:
-            thread.join(_ERROR_S)
+            thread.join(_EXIT_TIMEOUT_S)
         return self._error
 
     def close(self) -> None:
@@ -87,7 +87,7 @@ class Tunnel:
         for process in list(self._processes):
             process.terminate()
         for thread in self._threads:
-            thread.join(_ERROR_S)
+            thread.join(_EXIT_TIMEOUT_S)
         self._directory.cleanup()
 
     def _accept(self) -> None:

@@ -51,7 +51,7 @@ _REPLY_TIMEOUT_S = 30.0
 #: How long the relay gets to cancel its calls and exit once its stdin is closed.
 _SHUTDOWN_TIMEOUT_S = 3.0
 #: How much of the end of the relay's stderr is included in errors.
-_STDERR_TAIL = 8 * 1024
+_STDERR_TAIL_BYTES = 8 * 1024
 #: The stream number of stdout in Docker's multiplexed stream format.
 _STDOUT = 1
 
@@ -155,7 +155,7 @@ class RelayClient(BlockingTransport):
                     for frames in unpacker.feed(data):
                         self._handle_message(decode(frames))
                 else:
-                    self._stderr = (self._stderr + data)[-_STDERR_TAIL:]
+                    self._stderr = (self._stderr + data)[-_STDERR_TAIL_BYTES:]
         except ProtocolError as error:
             reason = error.message
         except OSError as error:

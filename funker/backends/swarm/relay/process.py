@@ -42,11 +42,11 @@ RELAY_LABEL = "funker.relay"
 #: the next replica starts. This happens after most calls through a relay.
 _START_TIMEOUT_S = 15.0
 #: Delay between attempts to start a relay. The next replica restores the network within 0.5 s.
-_PAUSE = 0.2
+_RETRY_DELAY_S = 0.2
 
 _COMMAND = ["python3", "-m", "funker.rpc.relay"]
 #: The engine's status codes for a container that was removed or has stopped.
-_GONE = (404, 409)
+_CONTAINER_GONE_STATUSES = (404, 409)
 
 
 def open_relay(engine: Engine, service: Service | None) -> RelayClient:
@@ -67,7 +67,7 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
             # client key for the router. So wait for an anchor that is starting.
             deadline = time.monotonic() + _START_TIMEOUT_S
             while anchor_starts(engine) and time.monotonic() < deadline:
-                time.sleep(_PAUSE)
+                time.sleep(_RETRY_DELAY_S)
             stream = _open_anchored(engine, networks=funker_networks, env=variables)
         if stream is None:
             image = relay_image(engine, service)
@@ -122,7 +122,7 @@ def _open_anchored(
             try:
                 return AnchoredRelay(engine, container["Id"], env)
             except docker.errors.APIError as exc:
-                if exc.status_code not in _GONE:
+                if exc.status_code not in _CONTAINER_GONE_STATUSES:
                     raise
     return None
 
@@ -182,7 +182,7 @@ class RelayContainer(AttachedStream):
                 except docker.errors.APIError as exc:
                     if not _is_network_away(exc) or time.monotonic() > deadline:
                         raise
-                time.sleep(_PAUSE)
+                time.sleep(_RETRY_DELAY_S)
 
     def _start(self, image: str, network: str, env: Mapping[str, str]) -> None:
         api = self._engine.api

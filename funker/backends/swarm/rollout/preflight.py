@@ -19,7 +19,7 @@ from typing import Any
 
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.rollout.replica_readiness import OUTPUT_TAIL, wait_for_preflight
+from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES, wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import ensure_network
@@ -34,12 +34,12 @@ from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, Task, TaskW
 from funker.backends.swarm.services.temporary_service import running
 from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
-from funker.spec.parse.values import MAX_NAME
+from funker.spec.parse.values import MAX_NAME_CHARS
 
 #: Marks a preflight service ("trial" in stored names). The value is the function's name.
 PREFLIGHT_LABEL = "funker.trial"
 #: Age at which a preflight can no longer belong to a running deploy.
-_ABANDONED_S = 2 * PROGRESS_TIMEOUT_S
+_ABANDONED_AGE_S = 2 * PROGRESS_TIMEOUT_S
 
 
 def try_out(
@@ -77,7 +77,7 @@ def try_out(
         except DeployFailed as error:
             error.hint = ""  # the hint refers to the preflight's logs, which are about to go
             with contextlib.suppress(BackendError):  # another deploy has removed the preflight
-                error.output_tail = logs.tail(engine, service, OUTPUT_TAIL)
+                error.output_tail = logs.tail(engine, service, LOG_TAIL_LINES)
             raise
 
 
@@ -89,7 +89,7 @@ def _attach(spec: dict[str, Any], network: str) -> None:
 
 def preflight_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
     function = str(desired_spec["Name"])
-    name = f"{function[: MAX_NAME - len('-trial-') - len(nonce)].rstrip('-_')}-trial-{nonce}"
+    name = f"{function[: MAX_NAME_CHARS - len('-trial-') - len(nonce)].rstrip('-_')}-trial-{nonce}"
     template = copy.deepcopy(desired_spec["TaskTemplate"])
     container = template["ContainerSpec"]
     variables = {
@@ -123,7 +123,7 @@ def remove_abandoned_preflights(engine: Engine) -> None:
     _clear(
         engine,
         PREFLIGHT_LABEL,
-        lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_S,
+        lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_AGE_S,
     )
 
 

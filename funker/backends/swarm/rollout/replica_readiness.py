@@ -32,8 +32,8 @@ from funker.backends.swarm.services.service_reader import (
     replicas_wanted,
 )
 from funker.backends.swarm.services.tasks import (
-    ALIVE,
-    POLL,
+    ACTIVE_STATES,
+    POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
     Task,
     TaskWatch,
@@ -44,20 +44,20 @@ from funker.protocol.errors import CallError
 from funker.protocol.messages import Pong
 
 #: Log lines of the replicas that are included in the error of a failed deploy.
-OUTPUT_TAIL = 20
+LOG_TAIL_LINES = 20
 #: Time after which loading counts as slow, and the progress shows the replica's last log line.
-_SLOW_S = 10.0
+_SLOW_LOAD_S = 10.0
 #: Timeout for a running replica to reply to its first ping.
-_FIRST_PONG_S = 15.0
+_FIRST_PONG_TIMEOUT_S = 15.0
 #: How long to keep replacing relays that fail. A relay exits with its node's anchor, may be
 #: unresponsive for 30 s on a busy node, and can't start while the managers elect a leader.
-RELAY_RETRY_S = 45.0
+RELAY_RETRY_TIMEOUT_S = 45.0
 #: Delay before a failed relay is replaced.
-_RELAY_PAUSE_S = 1.0
+_RELAY_RETRY_DELAY_S = 1.0
 #: How long to wait for idle old replicas to stop once the swarm is shutting them down.
-_IDLE_STOP_S = 5.0
+_IDLE_STOP_TIMEOUT_S = 5.0
 #: The states of a replica that has loaded its handler.
-_LOADED = ("idle", "busy")
+_LOADED_STATES = ("idle", "busy")
 
 T = TypeVar("T")
 #: Pings the service's replicas, and returns the most informative pong.
@@ -102,7 +102,7 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     except Overtaken:
         raise
     except DeployFailed as error:
-        error.output_tail = error.output_tail or logs.tail(engine, service, OUTPUT_TAIL)
+        error.output_tail = error.output_tail or logs.tail(engine, service, LOG_TAIL_LINES)
         raise
     _wait_for_old_versions(watch, fetch)
 
@@ -140,7 +140,7 @@ def has_loaded(engine: Engine, service: Service) -> bool:
     """
     name = str(service["Spec"]["Name"])
     watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=0)
-    deadline = time.monotonic() + _SLOW_S
+    deadline = time.monotonic() + _SLOW_LOAD_S
     with (
         contextlib.suppress(BackendError, CallError),
         contextlib.closing(open_relay(engine, service)) as relay,
@@ -150,9 +150,9 @@ def has_loaded(engine: Engine, service: Service) -> bool:
             watch.observe(Services(engine).tasks(service), time.monotonic())
             if pong.state == "failed":
                 return False
-            if pong.state in _LOADED and (not pong.replica or _task_of(pong) in watch.tasks):
+            if pong.state in _LOADED_STATES and (not pong.replica or _task_of(pong) in watch.tasks):
                 return True
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL_S)
     return False
 
 
@@ -167,7 +167,7 @@ def wait_for_tasks(watch: TaskWatch, fetch: Callable[[], list[Task]]) -> None:
             report_progress(summary)
         if done:
             return
-        time.sleep(POLL)  # the swarm emits no task events
+        time.sleep(POLL_INTERVAL_S)  # the swarm emits no task events
 
 
 def _with_relay(
@@ -194,12 +194,12 @@ def _with_relay(
             raise Unverified(watch.name, error.message, hint=error.hint) from error
         except (BackendError, CallError) as error:  # the relay has failed, not the function
             now = time.monotonic()
-            deadline = min(deadline, now + RELAY_RETRY_S)
+            deadline = min(deadline, now + RELAY_RETRY_TIMEOUT_S)
             if now >= deadline:
                 hint = "See `docker node ls` and `funker nodes`, and try again."
                 raise Unverified(watch.name, error.message, hint=hint) from error
             report_progress(f"{watch.name}: can't reach the new replica yet: {error.message}")
-        time.sleep(_RELAY_PAUSE_S)
+        time.sleep(_RELAY_RETRY_DELAY_S)
 
 
 def _wait_for_handler(
@@ -228,7 +228,7 @@ def _wait_for_handler(
                 return None
         if is_new(pong):
             has_replied = has_replied or pong.state != "absent"
-            if pong.state in _LOADED:
+            if pong.state in _LOADED_STATES:
                 return pong
             if pong.state == "failed":
                 raise DeployFailed(
@@ -236,11 +236,11 @@ def _wait_for_handler(
                     traceback=pong.traceback,
                 )
         waited = time.monotonic() - started
-        if waited > _SLOW_S and not is_slow:
+        if waited > _SLOW_LOAD_S and not is_slow:
             is_slow = True
             report_progress(f"{watch.name}: still loading. {last_output()}".rstrip())
         # A replica that takes too long to load reports the failure itself, before this timeout.
-        if waited > (PROGRESS_TIMEOUT_S if has_replied else _FIRST_PONG_S):
+        if waited > (PROGRESS_TIMEOUT_S if has_replied else _FIRST_PONG_TIMEOUT_S):
             problem = (
                 "is still loading its handler"
                 if has_replied
@@ -250,7 +250,7 @@ def _wait_for_handler(
                 f"{watch.name} {problem} after {waited:.0f}s",
                 hint=f"See `funker logs {watch.name}`.",
             )
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL_S)
     if not has_replied:
         _require_no_end(watch, "before it is ready")
     raise Unverified(watch.name, "it was scaled to zero meanwhile")
@@ -267,8 +267,8 @@ def _require_stable(
     pong = first
     watch.ended.clear()
     # An unresponsive replica may be slow or dead, so only a pong ends the wait.
-    while time.monotonic() < stable_at or pong.state not in _LOADED:
-        time.sleep(POLL)
+    while time.monotonic() < stable_at or pong.state not in _LOADED_STATES:
+        time.sleep(POLL_INTERVAL_S)
         pong = ping()
         watch.observe(fetch(), time.monotonic())
         if pong.crash:
@@ -276,11 +276,11 @@ def _require_stable(
         _require_no_end(watch, "after it is ready")
         # Older runtimes don't report crashes, and neither does a replacement replica.
         is_restarted = pong.state != "absent" and (
-            pong.state not in _LOADED or pong.session != first.session
+            pong.state not in _LOADED_STATES or pong.session != first.session
         )
         if is_restarted:
             raise DeployFailed(f"{watch.name} crashes after it is ready")
-        if time.monotonic() > stable_at + _FIRST_PONG_S:
+        if time.monotonic() > stable_at + _FIRST_PONG_TIMEOUT_S:
             raise DeployFailed(f"{watch.name} stops replying to pings after it is ready")
 
 
@@ -309,9 +309,9 @@ def _wait_for_old_versions(watch: TaskWatch, fetch: Callable[[], list[Task]]) ->
         now = time.monotonic()
         watch.observe(tasks, now)
         old_tasks = [task for task in tasks if task["ID"] not in watch.tasks]
-        old_tasks = [task for task in old_tasks if state_of(task) in ALIVE]
+        old_tasks = [task for task in old_tasks if state_of(task) in ACTIVE_STATES]
         if all(task.get("DesiredState") not in ("running", "ready") for task in old_tasks):
-            deadline = min(deadline, now + _IDLE_STOP_S)
+            deadline = min(deadline, now + _IDLE_STOP_TIMEOUT_S)
         if not old_tasks or now > deadline:
             return
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL_S)

@@ -153,7 +153,7 @@ class ServiceEdit(ServiceChange):
     def write(self) -> None:
         """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""
         current = self._services.existing(self.name)
-        if any(current["Spec"][key] != self.before["Spec"][key] for key in _SETTINGS):
+        if any(current["Spec"][key] != self.before["Spec"][key] for key in _NON_SCALING_FIELDS):
             raise Overtaken(
                 f"{self.name} was changed by another client in the meantime", hint="Try again."
             )
@@ -169,4 +169,4 @@ class ServiceEdit(ServiceChange):
 
 
 #: The fields of a service spec that the autoscaler never changes.
-_SETTINGS = ("Labels", "TaskTemplate")
+_NON_SCALING_FIELDS = ("Labels", "TaskTemplate")

@@ -26,8 +26,8 @@ from funker.backends.swarm.services.service_reader import (
     stack_of,
 )
 from funker.backends.swarm.services.tasks import (
-    OVER,
-    POLL,
+    POLL_INTERVAL_S,
+    TERMINAL_STATES,
     Task,
     dead_slots,
     orphaned,
@@ -40,13 +40,13 @@ from funker.progress_log import report_progress
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
 
 #: Attempts to write a service when concurrent updates cause version conflicts.
-_ATTEMPTS = 5
+_MAX_WRITE_ATTEMPTS = 5
 #: Extra time after the stop grace period for the swarm to report that a replica has stopped.
-_REMOVAL_S = 30.0
+_STOP_TIMEOUT_MARGIN_S = 30.0
 #: Interval between attempts to make the swarm stop surplus replicas.
-_REMINDER_S = 2.0
+_SURPLUS_RETRY_INTERVAL_S = 2.0
 #: States of an unfinished update or rollback, which the swarm or an operator must complete first.
-_UPDATING = ("updating", "paused", "rollback_started", "rollback_paused")
+_UPDATING_STATES = ("updating", "paused", "rollback_started", "rollback_paused")
 
 
 class Services:
@@ -155,7 +155,7 @@ class Services:
                 )
                 return
             except docker.errors.APIError as exc:
-                if not _is_outdated(exc) or attempt == _ATTEMPTS:
+                if not _is_outdated(exc) or attempt == _MAX_WRITE_ATTEMPTS:
                     raise gone_network(exc) or exc from exc.__cause__
 
     def scale(self, service: Service, replicas: int) -> bool:
@@ -251,7 +251,7 @@ class Services:
                 self._write(latest, login)
                 return True
             except docker.errors.APIError as exc:
-                if not _is_outdated(exc) or attempt == _ATTEMPTS:
+                if not _is_outdated(exc) or attempt == _MAX_WRITE_ATTEMPTS:
                     raise
         raise AssertionError  # unreachable
 
@@ -263,7 +263,7 @@ class Services:
         happened to their tasks, and a rollback to an identical spec restarts no live replica.
         """
         latest: Service = self._engine.api.inspect_service(service["ID"])
-        if (latest.get("UpdateStatus") or {}).get("State") in _UPDATING:
+        if (latest.get("UpdateStatus") or {}).get("State") in _UPDATING_STATES:
             return False
         if not dead_slots(latest["Spec"], self.tasks(service)):
             return False
@@ -290,7 +290,7 @@ class Services:
         spec is enough, and restarts nothing.
         """
         latest: Service = self._engine.api.inspect_service(service["ID"])
-        if (latest.get("UpdateStatus") or {}).get("State") in _UPDATING:
+        if (latest.get("UpdateStatus") or {}).get("State") in _UPDATING_STATES:
             return
         if not surplus_replicas(latest["Spec"], self.tasks(service)):
             return
@@ -319,7 +319,7 @@ class Services:
         with self._engine.errors():
             try:
                 tasks = self.tasks(service) if wait else []
-                alive = [task["ID"] for task in tasks if state_of(task) not in OVER]
+                alive = [task["ID"] for task in tasks if state_of(task) not in TERMINAL_STATES]
                 self._engine.api.remove_service(service["ID"])
             except (Removed, docker.errors.NotFound):  # another client has removed it
                 return
@@ -331,7 +331,7 @@ class Services:
             self._wait_for_stops(service, "removed", count_alive, quietly=quietly)
 
     def wait_for_surplus(self, service: Service) -> None:
-        remind_at = time.monotonic() + _REMINDER_S
+        remind_at = time.monotonic() + _SURPLUS_RETRY_INTERVAL_S
 
         def count_surplus() -> int:
             nonlocal remind_at
@@ -339,7 +339,7 @@ class Services:
             surplus = surplus_replicas(service["Spec"], tasks)
             if surplus and time.monotonic() >= remind_at:
                 self.end_surplus(service)
-                remind_at = time.monotonic() + _REMINDER_S
+                remind_at = time.monotonic() + _SURPLUS_RETRY_INTERVAL_S
             return surplus + len(stopping_tasks(tasks))
 
         self._wait_for_stops(service, "scaled", count_surplus)
@@ -353,7 +353,7 @@ class Services:
         quietly: bool = False,
     ) -> None:
         name = service["Spec"]["Name"]
-        deadline = time.monotonic() + grace_of(service["Spec"]) + _REMOVAL_S
+        deadline = time.monotonic() + grace_of(service["Spec"]) + _STOP_TIMEOUT_MARGIN_S
         last_count = 0
         while count := count_remaining():
             if count != last_count and not quietly:
@@ -364,11 +364,11 @@ class Services:
                     f"{name} is {action}, but {last_count} of its replicas haven't stopped in time",
                     hint="See `docker node ls` for nodes that are down.",
                 )
-            time.sleep(POLL)
+            time.sleep(POLL_INTERVAL_S)
 
     def _is_over(self, task: str) -> bool:
         try:
-            return state_of(self._engine.api.inspect_task(task)) in OVER
+            return state_of(self._engine.api.inspect_task(task)) in TERMINAL_STATES
         except docker.errors.NotFound:
             return True
 

@@ -15,17 +15,17 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import Service, container_of, isolation_of
 from funker.backends.swarm.services.service_spec import NANOSECONDS, NO_HEALTH_CHECK
-from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, ENTRYPOINT_APART
+from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, RELOCATABLE_ENTRYPOINT
 from funker.protocol.messages import Pong
 
 #: Time from a container's start to its first health check, which blocks until the handler loads.
-_START_S = 0.5
+_START_INTERVAL_S = 0.5
 #: Interval between checks on engines without `StartInterval`. A check uses about 50 ms of CPU time.
-_OLD_ENGINES_S = 15
+_LEGACY_INTERVAL_S = 15
 #: One day, used for intervals and timeouts that should never elapse.
 _NEVER_S = 86_400
 #: The first engine version that supports `StartInterval` in swarm mode.
-_KNOWS_INTERVAL = [25, 0, 1]
+_START_INTERVAL_MIN_VERSION = [25, 0, 1]
 
 
 def check_health(engine: Engine, desired_spec: dict[str, Any], pong: Pong) -> None:
@@ -46,13 +46,13 @@ def has_health_check(service: Service) -> bool:
 def _without_shell(engine: Engine, desired_spec: dict[str, Any]) -> list[str]:
     """Return a check that needs no shell if the image's runtime bundles Python, or else `[]`."""
     image = image_config(engine, desired_spec)
-    return ["CMD", *AWAIT_READY] if image.get("Entrypoint") == ENTRYPOINT_APART else []
+    return ["CMD", *AWAIT_READY] if image.get("Entrypoint") == RELOCATABLE_ENTRYPOINT else []
 
 
 def _spec(test: list[str], *, interval_s: int) -> dict[str, Any]:
     return {
         "Test": test,
-        "StartInterval": round(_START_S * NANOSECONDS),
+        "StartInterval": round(_START_INTERVAL_S * NANOSECONDS),
         "Interval": interval_s * NANOSECONDS,
         # The replica exits by itself if its handler takes too long to load.
         "StartPeriod": _NEVER_S * NANOSECONDS,
@@ -70,6 +70,6 @@ def _interval(engine: Engine) -> int:
     )
     return (
         _NEVER_S
-        if all(version >= _KNOWS_INTERVAL for version in parsed_versions)
-        else _OLD_ENGINES_S
+        if all(version >= _START_INTERVAL_MIN_VERSION for version in parsed_versions)
+        else _LEGACY_INTERVAL_S
     )

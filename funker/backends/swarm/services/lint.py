@@ -22,20 +22,25 @@ from funker.backends.swarm.services.service_reader import (
     networks_of,
     variables_of,
 )
-from funker.backends.swarm.services.service_spec import CLIENT_SECRET, IDENTITY, NANOSECONDS, same
+from funker.backends.swarm.services.service_spec import (
+    CLIENT_SECRET,
+    IDENTITY_VARIABLES,
+    NANOSECONDS,
+    same,
+)
 from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
-from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, ENTRYPOINT_APART
+from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, RELOCATABLE_ENTRYPOINT
 from funker.images.plan import has_runtime
-from funker.protocol.defaults import FAILED_S
-from funker.spec.function import GRACE
+from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
+from funker.spec.function import STOP_GRACE_S
 from funker.spec.labels import PORT_LABEL, read_port
 from funker.spec.reserved_variables import PORT_VARIABLE
 
 #: Docker's default for `restart_policy.delay`.
-_DEFAULT_DELAY = 5.0
+_DEFAULT_RESTART_DELAY_S = 5.0
 
 #: Docker's default for `update_config.monitor`: how long an update watches each new task.
-_DEFAULT_MONITOR = 5.0
+_DEFAULT_MONITOR_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +104,7 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
     container = spec["TaskTemplate"]["ContainerSpec"]
     if ((container.get("Healthcheck") or {}).get("Test") or ["NONE"]) == ["NONE"]:
         test = "until grep -q @funker-ready /proc/net/unix; do sleep 0.2; done"
-        if image.get("Entrypoint") == ENTRYPOINT_APART:  # the image may lack a shell
+        if image.get("Entrypoint") == RELOCATABLE_ENTRYPOINT:  # the image may lack a shell
             test = json.dumps(["CMD", *AWAIT_READY])
         yield Advice(
             "an update doesn't wait until the new server is ready",
@@ -142,12 +147,12 @@ def _is_of_a_stack(spec: Mapping[str, Any]) -> bool:
 
 
 def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
-    required = longest_call(spec) + GRACE
+    required = longest_call(spec) + STOP_GRACE_S
     grace = grace_of(spec)
     if grace < required:
         yield Advice(
             f"stop_grace_period is {grace:g}s: an update or a drain kills calls that may run "
-            f"for {required - GRACE:g}s",
+            f"for {required - STOP_GRACE_S:g}s",
             f"stop_grace_period: {required:g}s",
             serious=True,
         )
@@ -156,7 +161,7 @@ def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
 def _restart(policy: Mapping[str, Any]) -> Iterator[Advice]:
     condition = policy.get("Condition") or "any"
     delay = policy.get("Delay")
-    seconds = _DEFAULT_DELAY if delay is None else delay / NANOSECONDS
+    seconds = _DEFAULT_RESTART_DELAY_S if delay is None else delay / NANOSECONDS
     attempts = policy.get("MaxAttempts") or 0
     if condition == "any" and not seconds and not attempts:
         return
@@ -191,9 +196,11 @@ def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
     # The exit of a long-lived replica means that its version has failed. `funker deploy` runs a
     # preflight instead, and needs no automatic rollback.
     if _is_of_a_stack(spec) and isolation_of(spec) != "container":
-        monitor = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR
+        monitor = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR_S
         delay = (update.get("Delay") or 0) / NANOSECONDS
-        if (order, action) != ("start-first", "rollback") or min(monitor, delay) <= FAILED_S:
+        if (order, action) != ("start-first", "rollback") or min(
+            monitor, delay
+        ) <= LOAD_FAILURE_DELAY_S:
             yield Advice(
                 f"the update order is {order}, the failure action {action} and the delay "
                 f"{delay:g}s: a broken version can replace the working version",
@@ -233,7 +240,11 @@ def _names(spec: Mapping[str, Any]) -> Iterator[Advice]:
     declared = {alias.strip() for alias in environment.get("FUNKER_ALIASES", "").split(",")}
     # A replica of `shop_add` derives the alias `add` from its name.
     declared |= {alias for alias in aliases if str(spec.get("Name") or "").endswith(f"_{alias}")}
-    lines = [f'  {name}: "{value}"' for name, value in IDENTITY.items() if name not in environment]
+    lines = [
+        f'  {name}: "{value}"'
+        for name, value in IDENTITY_VARIABLES.items()
+        if name not in environment
+    ]
     if aliases - declared:
         lines.append(f'  FUNKER_ALIASES: "{",".join(sorted(aliases))}"')
     if lines:

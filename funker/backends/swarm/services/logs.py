@@ -17,12 +17,12 @@ import requests
 
 from funker.backends.log_lines import unwrapped
 from funker.backends.models import LogLine
-from funker.backends.swarm.engine.client import TIMEOUT, Engine
+from funker.backends.swarm.engine.client import API_TIMEOUT_S, Engine
 
-_TASK = "com.docker.swarm.task.id"
-_NODE = "com.docker.swarm.node.id"
+_TASK_ID_KEY = "com.docker.swarm.task.id"
+_NODE_ID_KEY = "com.docker.swarm.node.id"
 #: The stream with the engine's own errors. Streams 1 and 2 are the replica's stdout and stderr.
-_ENGINES_STREAM = 3
+_SYSTEM_ERROR_STREAM = 3
 
 
 def read(
@@ -61,7 +61,7 @@ def _stream(engine: Engine, names: _TaskNames, query: dict[str, str]) -> Iterato
             f"{api.base_url}/v{api.api_version}/services/{names.service}/logs",
             params={"stdout": "1", "stderr": "1", "details": "1", "timestamps": "1", **query},
             stream=True,
-            timeout=(TIMEOUT, None if query["follow"] == "1" else TIMEOUT),
+            timeout=(API_TIMEOUT_S, None if query["follow"] == "1" else API_TIMEOUT_S),
         )
         with response:
             if not response.ok:
@@ -75,13 +75,13 @@ def _stream(engine: Engine, names: _TaskNames, query: dict[str, str]) -> Iterato
 
 def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
     text = data.decode(errors="replace").rstrip("\n")
-    if stream == _ENGINES_STREAM:
+    if stream == _SYSTEM_ERROR_STREAM:
         return LogLine(text=text, stream="stderr")
     timestamp, _, text = text.partition(" ")
     encoded_details, _, text = text.partition(" ")
     details = dict(_pair(item) for item in encoded_details.split(","))
-    task = details.get(_TASK, "")
-    node = details.get(_NODE, "")
+    task = details.get(_TASK_ID_KEY, "")
+    node = details.get(_NODE_ID_KEY, "")
     kind: Literal["stdout", "stderr"] = "stderr" if stream == 2 else "stdout"
     return unwrapped(
         LogLine(

@@ -30,7 +30,7 @@ STACK = "funker"
 
 STACK_LABEL = "com.docker.stack.namespace"
 #: Alternative subnets to suggest when the requested one overlaps with another.
-_CANDIDATES = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
+_CANDIDATE_SUBNETS = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
 
 Network = dict[str, Any]
 T = TypeVar("T")
@@ -190,7 +190,7 @@ def _check_free(
 def _clash(
     name: str, requested: ipaddress.IPv4Network, owner: str, taken: Sequence[ipaddress.IPv4Network]
 ) -> SubnetClash:
-    candidates = (ipaddress.IPv4Network(text) for text in _CANDIDATES)
+    candidates = (ipaddress.IPv4Network(text) for text in _CANDIDATE_SUBNETS)
     suggestion = next(
         (
             subnet

@@ -21,7 +21,7 @@ REGISTRY_HINT = (
     "Give a registry that all nodes reach: `--registry HOST[:PORT]`; or have the swarm run one: "
     "`funker up --with-registry`."
 )
-_NANO = 1_000_000_000
+_NANO_CPUS_PER_CPU = 1_000_000_000
 
 #: Maps the kernel's architecture names to Docker's.
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armhf": "arm"}
@@ -137,7 +137,7 @@ def cores(template: Mapping[str, Any], nodes: Sequence[Node]) -> int:
         int((description.get("Resources") or {}).get("NanoCPUs") or 0)
         for description in descriptions
     )
-    return max(1, sum(count // _NANO for count in counts))
+    return max(1, sum(count // _NANO_CPUS_PER_CPU for count in counts))
 
 
 def node_state(node: Node) -> str:

@@ -26,7 +26,7 @@ from funker.spec import FunctionSpec, Secret
 #: The base image for users' Dockerfiles. Every engine that has built a function has it.
 RUNTIME_IMAGE = "funker-python:latest"
 #: The first API version that supports `NoNewPrivileges` for services (Docker 25).
-_PRIVILEGES_API = "1.44"
+_NO_NEW_PRIVILEGES_MIN_API = "1.44"
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ def find_attachments(
         configs=configs,
         node=pinning.node,
         key=key,
-        knows_privileges=utils.version_gte(api.api_version, _PRIVILEGES_API),
+        knows_privileges=utils.version_gte(api.api_version, _NO_NEW_PRIVILEGES_MIN_API),
     )
     if pinning.warning:
         warnings.append(pinning.warning)

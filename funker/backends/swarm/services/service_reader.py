@@ -19,9 +19,9 @@ from funker.backends.swarm.services.service_settings import (
     read_platform,
     read_resources,
 )
-from funker.backends.swarm.services.service_spec import CLIENT_SECRET, NANOSECONDS, TEXT_BRACES
+from funker.backends.swarm.services.service_spec import CLIENT_SECRET, ESCAPED_BRACES, NANOSECONDS
 from funker.images.dockerfiles.runtime_dockerfile import UID
-from funker.protocol.defaults import TIMEOUT_S
+from funker.protocol.defaults import DEFAULT_HANDLER_TIMEOUT_S
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Network, SpecError, parse_duration
 from funker.spec.function import FunctionSettings
@@ -41,7 +41,7 @@ from funker.spec.settings_table import SETTINGS
 Service = dict[str, Any]
 
 #: Docker's default for `stop_grace_period`.
-_DEFAULT_GRACE = 10.0
+_DEFAULT_GRACE_PERIOD_S = 10.0
 
 
 # -- services --------------------------------------------------------------------------------------
@@ -111,7 +111,7 @@ def variables_of(spec: Mapping[str, Any]) -> dict[str, str]:
 
 def given_variables(spec: Mapping[str, Any]) -> dict[str, str]:
     """Return the containers' environment as the user wrote it, with braces unescaped."""
-    return {name: text.replace(TEXT_BRACES, "{{") for name, text in variables_of(spec).items()}
+    return {name: text.replace(ESCAPED_BRACES, "{{") for name, text in variables_of(spec).items()}
 
 
 def isolation_of(spec: Mapping[str, Any]) -> str:
@@ -122,7 +122,7 @@ def isolation_of(spec: Mapping[str, Any]) -> str:
 
 def timeout_of(spec: Mapping[str, Any]) -> float:
     """Return the handler's timeout in seconds."""
-    return _duration(spec, "FUNKER_TIMEOUT", TIMEOUT_S)
+    return _duration(spec, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)
 
 
 def longest_call(spec: Mapping[str, Any]) -> float:
@@ -142,7 +142,7 @@ def _duration(spec: Mapping[str, Any], variable: str, default: float) -> float:
 def grace_of(spec: Mapping[str, Any]) -> float:
     """Return the stop grace period: the seconds between SIGTERM and SIGKILL."""
     grace = _container(spec).get("StopGracePeriod")
-    return _DEFAULT_GRACE if grace is None else grace / NANOSECONDS
+    return _DEFAULT_GRACE_PERIOD_S if grace is None else grace / NANOSECONDS
 
 
 def networks_of(spec: Mapping[str, Any]) -> list[str]:

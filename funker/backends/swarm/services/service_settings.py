@@ -16,13 +16,13 @@ from funker.spec.parse.values import check_constraint
 from funker.spec.settings_table import SETTINGS
 
 #: Docker's API counts CPUs in billionths (`NanoCPUs`).
-CPU = 1_000_000_000
+NANO_CPUS_PER_CPU = 1_000_000_000
 #: Some server binaries, such as Caddy, have this file capability, and Linux only executes them if
 #: it is in the container's bounding set. Unprivileged users still don't gain it.
-PORTS_BELOW_1024 = "CAP_NET_BIND_SERVICE"
+NET_BIND_SERVICE = "CAP_NET_BIND_SERVICE"
 #: The writable scratch mount of a container with a read-only root filesystem.
-_TMP = {"Type": "tmpfs", "Target": "/tmp"}  # noqa: S108 - in the container
-_NODE = "node.id=="
+_TMP_MOUNT = {"Type": "tmpfs", "Target": "/tmp"}  # noqa: S108 - in the container
+_NODE_CONSTRAINT_PREFIX = "node.id=="
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,14 +51,14 @@ def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
         container["CapabilityAdd"] = sorted(spec.cap_add)
     else:
         if spec.port is not None:
-            container["CapabilityAdd"] = [PORTS_BELOW_1024]
+            container["CapabilityAdd"] = [NET_BIND_SERVICE]
         if swarm.knows_privileges:
             container["Privileges"] = {"NoNewPrivileges": True}
     mounts = [_write_mount(mount) for mount in spec.mounts]
     if spec.read_only and not spec.writable:  # with `writable`, Landlock protects other paths
         container["ReadOnly"] = True
-        if not any(mount.target == _TMP["Target"] for mount in spec.mounts):
-            mounts.append(_TMP)
+        if not any(mount.target == _TMP_MOUNT["Target"] for mount in spec.mounts):
+            mounts.append(_TMP_MOUNT)
     if mounts:
         container["Mounts"] = sorted(mounts, key=lambda mount: str(mount["Target"]))
     if spec.secrets:
@@ -71,7 +71,7 @@ def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
 def read_container(container: Mapping[str, Any], *, port: int | None) -> dict[str, Any]:
     """Return the `FunctionSpec` fields in a `ContainerSpec`. `port` is set for web servers."""
     capabilities = container.get("CapabilityAdd") or []
-    is_default = port is not None and capabilities == [PORTS_BELOW_1024]
+    is_default = port is not None and capabilities == [NET_BIND_SERVICE]
     return {
         "user": str(container.get("User") or ""),
         "cap_add": [] if is_default else capabilities,
@@ -126,7 +126,7 @@ def _write_mount(mount: Mount) -> dict[str, Any]:
 
 def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
     for mount in container.get("Mounts") or []:
-        if container.get("ReadOnly") and mount == _TMP:
+        if container.get("ReadOnly") and mount == _TMP_MOUNT:
             continue
         tmpfs = mount.get("TmpfsOptions") or {}
         volume = mount.get("VolumeOptions") or {}
@@ -151,7 +151,7 @@ def write_resources(spec: FunctionSettings) -> dict[str, Any]:
     for setting in SETTINGS.values():
         if setting.resource and (amount := getattr(spec, setting.field)):
             kind, name = setting.resource.split(".")
-            amount = round(amount * CPU) if name == "NanoCPUs" else amount
+            amount = round(amount * NANO_CPUS_PER_CPU) if name == "NanoCPUs" else amount
             resources.setdefault(kind, {})[name] = amount
     if spec.generic_resources:
         resources.setdefault("Reservations", {})["GenericResources"] = [
@@ -167,7 +167,7 @@ def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
     for setting in SETTINGS.values():
         kind, _, name = setting.resource.partition(".")
         if amount := (resources.get(kind) or {}).get(name):
-            fields[setting.field] = amount / CPU if name == "NanoCPUs" else amount
+            fields[setting.field] = amount / NANO_CPUS_PER_CPU if name == "NanoCPUs" else amount
     generic = (resources.get("Reservations") or {}).get("GenericResources") or []
     units = [resource.get("DiscreteResourceSpec") for resource in generic]
     return {**fields, "generic_resources": {unit["Kind"]: unit["Value"] for unit in units if unit}}
@@ -177,7 +177,7 @@ def write_placement(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     placement: dict[str, Any] = {}
     constraints = {check_constraint(constraint) for constraint in spec.constraints}
     if swarm.node:
-        constraints.add(f"{_NODE}{swarm.node}")
+        constraints.add(f"{_NODE_CONSTRAINT_PREFIX}{swarm.node}")
     if constraints:
         placement["Constraints"] = sorted(constraints)
     if spec.platform:
@@ -190,7 +190,9 @@ def read_constraints(placement: Mapping[str, Any], *, is_local: bool) -> list[st
     """Return the constraints, except the node constraint that a deploy adds for a local image."""
     constraints = placement.get("Constraints") or []
     return [
-        constraint for constraint in constraints if not (is_local and constraint.startswith(_NODE))
+        constraint
+        for constraint in constraints
+        if not (is_local and constraint.startswith(_NODE_CONSTRAINT_PREFIX))
     ]
 
 

@@ -37,7 +37,7 @@ from funker.spec.replica_env import IMAGE_VARIABLE, environment
 NANOSECONDS = 1_000_000_000
 
 #: Environment variables that identify a replica, as Go templates that the swarm expands per task.
-IDENTITY = {
+IDENTITY_VARIABLES = {
     "FUNKER_FUNCTION": "{{.Service.Name}}",
     "FUNKER_NODE": "{{.Node.Hostname}}",
     "FUNKER_REPLICA": "{{.Task.Name}}",
@@ -53,17 +53,17 @@ _BRACES = re.compile(
     re.VERBOSE,
 )
 #: A template that expands to a literal `{{`. The swarm rejects services with invalid templates.
-TEXT_BRACES = '{{"{{"}}'
+ESCAPED_BRACES = '{{"{{"}}'
 
 #: The secret with the key that replicas use to join the router and to call other functions.
 CLIENT_SECRET = CLIENT_FILE.rpartition("/")[2]
 
 NO_HEALTH_CHECK = {"Test": ["NONE"]}
-RESTART = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
+RESTART_POLICY = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
 
 #: With ndots:1, the engine's embedded DNS server rejects unknown single-label names in 0.1 ms. With
 #: Docker's default, ndots:0, it forwards them to the node's resolver, which may be slow or down.
-DNS = {"Options": ["ndots:1"]}
+DNS_CONFIG = {"Options": ["ndots:1"]}
 
 
 def service_spec(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
@@ -89,7 +89,7 @@ def task_template(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     return {
         "ContainerSpec": _container(spec, swarm),
         "Resources": write_resources(spec),
-        "RestartPolicy": RESTART,
+        "RestartPolicy": RESTART_POLICY,
         "Placement": write_placement(spec, swarm),
         "Networks": _networks(spec, swarm),
     }
@@ -122,14 +122,14 @@ _IGNORED_FIELDS = {
 
 
 def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
-    variables = environment(spec) | IDENTITY | {IMAGE_VARIABLE: spec.image}
+    variables = environment(spec) | IDENTITY_VARIABLES | {IMAGE_VARIABLE: spec.image}
     if not swarm.key and (named_environment := own_names_of(spec.labels)):
         variables |= named_environment.variable()
     container: dict[str, Any] = {
         "Image": spec.image,
         "Env": [f"{name}={_template(value)}" for name, value in sorted(variables.items())],
         "StopGracePeriod": round(spec.stop_grace * NANOSECONDS),
-        "DNSConfig": DNS,
+        "DNSConfig": DNS_CONFIG,
         # The images contain tini, which starts sooner than the engine's init process.
         "Init": False,
         # Overrides a health check in the image, which would delay each start.
@@ -141,7 +141,7 @@ def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
 
 def _template(value: str) -> str:
     """Escape all double braces except the swarm's own template placeholders."""
-    return _BRACES.sub(lambda match: match[1] or TEXT_BRACES, value)
+    return _BRACES.sub(lambda match: match[1] or ESCAPED_BRACES, value)
 
 
 def _networks(spec: FunctionSpec, swarm: SwarmContext) -> list[dict[str, Any]]:

@@ -170,7 +170,7 @@ def _task(task: dict[str, Any], name: str, nodes: Mapping[str, str]) -> dict[str
 
 
 #: The global component, which runs on every node that can get the controller's image.
-_EVERYWHERE = "anchor"
+_GLOBAL_COMPONENT = "anchor"
 
 
 def node_reports(
@@ -192,7 +192,7 @@ def node_reports(
         if task.get("DesiredState") == "running":
             if state_of(task) == "running":
                 running[node_id][name] += 1
-            if name == _EVERYWHERE:
+            if name == _GLOBAL_COMPONENT:
                 anchor_nodes.add(node_id)
         elif has_no_image(task) and name:
             missing_images[node_id].add(name)

@@ -22,31 +22,40 @@ from funker.backends.swarm.services.service_spec import same
 Task = dict[str, Any]
 
 #: Interval for polling tasks, for which the swarm emits no events.
-POLL = 0.2
+POLL_INTERVAL_S = 0.2
 #: Progress deadline of a rollout: the time for the next replica to come up, including an image
 #: pull.
 PROGRESS_TIMEOUT_S = 300.0
 #: How long a task may be unschedulable before the rollout fails. Nodes may come back meanwhile.
-_SCHEDULING_S = 3.0
+_SCHEDULING_TIMEOUT_S = 3.0
 #: How long image pulls may fail before the image counts as missing. The swarm tries up to five
 #: times on one node, and then moves on to the next.
-_PULLING_S = 10.0
+_PULL_FAILURE_TIMEOUT_S = 10.0
 #: A task that ran for longer than this had loaded its handler, unless FUNKER_LOAD_TIMEOUT allows
 #: more.
-_LOADED_S = 150.0
+_MAX_LOAD_TIME_S = 150.0
 #: The swarm replaces a failed task within this time. A longer gap means that the function was
 #: scaled in between.
-_PAUSE_S = 3.0
+_MAX_RESTART_GAP_S = 3.0
 #: Number of failed tasks at which a new version has failed, provided that no replica has been up.
-_ENDS = 3
+_MAX_FAILED_TASKS = 3
 #: Terminal task states. As a desired state, each means that the task is being shut down.
-OVER = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
+TERMINAL_STATES = ("complete", "shutdown", "failed", "rejected", "remove", "orphaned")
 #: States of tasks whose container is running or has exited successfully.
-_UP = ("running", "complete")
+_UP_STATES = ("running", "complete")
 #: States of tasks that have failed.
-_ENDED = ("failed", "rejected")
+_FAILED_STATES = ("failed", "rejected")
 #: States of tasks that are running or may yet run.
-ALIVE = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
+ACTIVE_STATES = (
+    "new",
+    "pending",
+    "assigned",
+    "accepted",
+    "preparing",
+    "ready",
+    "starting",
+    "running",
+)
 
 
 def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
@@ -67,21 +76,21 @@ def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
     up = [
         task
         for task in tasks
-        if state_of(task) == "running" and task.get("DesiredState") not in OVER
+        if state_of(task) == "running" and task.get("DesiredState") not in TERMINAL_STATES
     ]
     return max(0, len(live_slots(tasks)) - desired) + len(up) - len(live_slots(up))
 
 
 def live_slots(tasks: Sequence[Task]) -> set[str]:
     """Return the slots with a task that is running or that the swarm will start."""
-    return {_slot(task) for task in tasks if task.get("DesiredState") not in OVER}
+    return {_slot(task) for task in tasks if task.get("DesiredState") not in TERMINAL_STATES}
 
 
 def orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
     """Mark unfinished tasks on `down_nodes` as orphaned, which the swarm only does a day later."""
     return [
         {**task, "Status": {**task["Status"], "State": "orphaned"}}
-        if task.get("NodeID") in down_nodes and state_of(task) not in OVER
+        if task.get("NodeID") in down_nodes and state_of(task) not in TERMINAL_STATES
         else task
         for task in tasks
     ]
@@ -89,7 +98,9 @@ def orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
 
 def stopping_tasks(tasks: Sequence[Task]) -> list[Task]:
     return [
-        task for task in tasks if task.get("DesiredState") in OVER and state_of(task) not in OVER
+        task
+        for task in tasks
+        if task.get("DesiredState") in TERMINAL_STATES and state_of(task) not in TERMINAL_STATES
     ]
 
 
@@ -149,10 +160,12 @@ def _ended_again(slot: Sequence[Task]) -> list[Task]:
     next_created_at = -math.inf
     for task in slot:
         created_at = unix_time(str(task["CreatedAt"]))
-        if state_of(task) in OVER:
+        if state_of(task) in TERMINAL_STATES:
             ended_at = unix_time(str(task["Status"]["Timestamp"]))
-            was_up = state_of(task) not in _ENDED or ended_at - created_at > _LOADED_S
-            if was_up or next_created_at - ended_at > _PAUSE_S:
+            was_up = (
+                state_of(task) not in _FAILED_STATES or ended_at - created_at > _MAX_LOAD_TIME_S
+            )
+            if was_up or next_created_at - ended_at > _MAX_RESTART_GAP_S:
                 break
             failures.append(task)
         next_created_at = created_at
@@ -166,7 +179,7 @@ def _ended_again(slot: Sequence[Task]) -> list[Task]:
 def _last_end(tasks: Sequence[Task]) -> str:
     """Return ": " and the most frequent error of the failed tasks, or an empty string."""
     errors = collections.Counter(
-        error_of(task) for task in tasks if state_of(task) in _ENDED and error_of(task)
+        error_of(task) for task in tasks if state_of(task) in _FAILED_STATES and error_of(task)
     )
     return f": {errors.most_common(1)[0][0]}" if errors else ""
 
@@ -211,15 +224,15 @@ class TaskWatch:
         new = [task for task in tasks if same(comparable(task["Spec"]), comparable(self.template))]
         self.tasks |= {task["ID"] for task in new}
         if self._history is None:
-            self._history = {task["ID"] for task in new if state_of(task) not in ALIVE}
+            self._history = {task["ID"] for task in new if state_of(task) not in ACTIVE_STATES}
             self.started = now
         new = [task for task in new if task["ID"] not in self._history]
         previously_up = len(self.up)
         for task in new:
             self.has_served |= state_of(task) == "complete"
-            if state_of(task) in _UP:
+            if state_of(task) in _UP_STATES:
                 self.up.add(int(task.get("Slot") or 0))
-            elif state_of(task) in _ENDED and not has_no_image(task):
+            elif state_of(task) in _FAILED_STATES and not has_no_image(task):
                 self.ended[task["ID"]] = error_of(task)
         if self._pull_error and not self.wanted and not self.up:
             # The autoscaler scales a failing function to zero before the pull timeout expires.
@@ -233,8 +246,14 @@ class TaskWatch:
         return False
 
     def summary(self, tasks: Sequence[Task]) -> str:
-        new = [task for task in tasks if task["ID"] in self.tasks and state_of(task) not in OVER]
-        pending_states = sorted({state_of(task) for task in new if state_of(task) not in _UP})
+        new = [
+            task
+            for task in tasks
+            if task["ID"] in self.tasks and state_of(task) not in TERMINAL_STATES
+        ]
+        pending_states = sorted(
+            {state_of(task) for task in new if state_of(task) not in _UP_STATES}
+        )
         suffix = f" ({', '.join(pending_states)})" if pending_states else ""
         return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{suffix}"
 
@@ -245,17 +264,17 @@ class TaskWatch:
                 self._refused_since = now
             self._pull_error = pull_errors[0]
             is_of_registry = "@" in pull_errors[0]
-            if now - self._refused_since >= (_PULLING_S if is_of_registry else 0):
+            if now - self._refused_since >= (_PULL_FAILURE_TIMEOUT_S if is_of_registry else 0):
                 raise _no_image(self.name, pull_errors[0], is_of_registry=is_of_registry)
         stuck = [task for task in new if state_of(task) == "pending" and error_of(task)]
         if stuck and not has_stopping_tasks:
             if self._no_node_since is None:
                 self._no_node_since = now
-            if now - self._no_node_since >= _SCHEDULING_S:
+            if now - self._no_node_since >= _SCHEDULING_TIMEOUT_S:
                 raise _no_node(self.name, error_of(stuck[0]))
         else:
             self._no_node_since = None
-        if len(self.ended) >= _ENDS and not self.up:
+        if len(self.ended) >= _MAX_FAILED_TASKS and not self.up:
             last_error = next(reversed(self.ended.values()))
             raise DeployFailed(
                 f"the replicas of {self.name} exit at startup: {last_error}",

@@ -16,11 +16,17 @@ from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import Node
 from funker.backends.swarm.services.service_reader import Service, labels_of, stack_of
-from funker.backends.swarm.services.tasks import OVER, POLL, PROGRESS_TIMEOUT_S, Task, state_of
-from funker.spec.parse.values import MAX_NAME
+from funker.backends.swarm.services.tasks import (
+    POLL_INTERVAL_S,
+    PROGRESS_TIMEOUT_S,
+    TERMINAL_STATES,
+    Task,
+    state_of,
+)
+from funker.spec.parse.values import MAX_NAME_CHARS
 
 #: The resource limits of one-off programs: 256 MiB of memory.
-FEW_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
+ONE_OFF_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
 
 
 @contextlib.contextmanager
@@ -58,7 +64,7 @@ def available_name(engine: Engine, spec: Mapping[str, Any]) -> str:
         if stack_of(service) or (spec["Labels"] and labels_of(service) == spec["Labels"]):
             break
         number += 1
-        name = f"{spec['Name'][: MAX_NAME - len(str(number)) - 1]}-{number}"
+        name = f"{spec['Name'][: MAX_NAME_CHARS - len(str(number)) - 1]}-{number}"
     return name
 
 
@@ -68,7 +74,7 @@ def tasks_when(
     """Poll the service's tasks, and return them once `is_done` holds or the timeout expires."""
     deadline = time.monotonic() + timeout_s
     while True:
-        time.sleep(POLL)  # the swarm emits no task events
+        time.sleep(POLL_INTERVAL_S)  # the swarm emits no task events
         tasks = Services(engine).tasks(service)
         if is_done(tasks) or time.monotonic() > deadline:
             return tasks
@@ -106,13 +112,13 @@ def run_on_nodes(
         labels,
         ContainerSpec=container,
         Placement={"Constraints": [constraint]},
-        Resources=FEW_RESOURCES,
+        Resources=ONE_OFF_RESOURCES,
         # The output must be readable, whatever the engine's default log driver is.
         LogDriver={"Name": "json-file"},
     )
 
     def have_ended(tasks: Sequence[Task]) -> bool:
-        ended = {task.get("NodeID") for task in tasks if state_of(task) in OVER}
+        ended = {task.get("NodeID") for task in tasks if state_of(task) in TERMINAL_STATES}
         return ended >= {node["ID"] for node in nodes}
 
     with running(engine, spec) as service:

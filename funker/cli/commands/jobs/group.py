@@ -11,7 +11,7 @@ import typer
 
 from funker.admin import jobs_admin_api
 from funker.cli import options, output, router_address
-from funker.cli.call_body import NOTHING
+from funker.cli.call_body import EMPTY_PAYLOAD
 from funker.cli.commands.call import payload, transport
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, as_json, as_yaml, columns_of, render, render_one
@@ -19,7 +19,7 @@ from funker.cli.views.results import print_result
 from funker.client import jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.protocol.errors import FunctionError
-from funker.protocol.key_permissions import ANYBODY, JOBS, is_reserved
+from funker.protocol.key_permissions import ANONYMOUS_OWNER, JOBS, is_reserved
 from funker.protocol.messages import TEXT
 
 if TYPE_CHECKING:
@@ -35,10 +35,10 @@ app = typer.Typer(
 T = TypeVar("T")
 
 #: Number of hex digits in a full job id.
-DIGITS = 32
+JOB_ID_LENGTH = 32
 
 _COLUMNS = columns_of("id", "function", "state", "attempt", "due", "age", "error")
-_SCHEDULES = {
+_SCHEDULE_COLUMNS = {
     "FUNCTION": "function",
     "SCHEDULE": "schedule",
     "LAST": "last_at",
@@ -225,7 +225,7 @@ def list_jobs(
         return send_request(ctx, router, request)
 
     rows = _of_function(ctx, router, name or "", fetch)
-    columns, key = (_SCHEDULES, "function") if schedules else (_COLUMNS, "id")
+    columns, key = (_SCHEDULE_COLUMNS, "function") if schedules else (_COLUMNS, "id")
     if output_format is Format.TABLE and schedules:
         rows = [
             {**schedule, "next_at": schedule.get("says") or schedule["next_at"]}
@@ -246,7 +246,9 @@ def run(
 ) -> None:
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
     output_format = options.chosen(format, json, default=Format.NAME)
-    request = jobs_api.submit(_full_name(ctx, name, router), NOTHING.body, NOTHING.content_type)
+    request = jobs_api.submit(
+        _full_name(ctx, name, router), EMPTY_PAYLOAD.body, EMPTY_PAYLOAD.content_type
+    )
     output.data(render_one(send_request(ctx, router, request), output_format, key="id"))
 
 
@@ -397,12 +399,12 @@ def resolve_job_id(ctx: typer.Context, router: str | None, id: str) -> str:
 
     Raises `UsageError` if the prefix is ambiguous.
     """
-    if len(id) >= DIGITS:
+    if len(id) >= JOB_ID_LENGTH:
         return id
     latest = send_request(ctx, router, jobs_admin_api.ls(limit=1000))
     matches = [job["id"] for job in latest if job["id"].startswith(id.lower())]
     if matches and (job_with_key := _job_with_key(ctx, router, id)):
-        if job_with_key["caller"] != ANYBODY:
+        if job_with_key["caller"] != ANONYMOUS_OWNER:
             return str(job_with_key["id"])
         # An anonymous caller can choose any idempotency key, so it must not shadow an id.
         matches = [*{*matches, job_with_key["id"]}]

@@ -17,7 +17,7 @@ from funker.client.call_encoding import encode_value
 from funker.protocol import arguments
 
 #: Maximum number of characters of a step's result in the table.
-_SHOWN = 60
+_MAX_RESULT_LENGTH = 60
 
 
 @app.command()
@@ -84,5 +84,5 @@ def _row(step: Mapping[str, Any]) -> dict[str, Any]:
         **step,
         "took": milliseconds(1000 * (ended - begun)) if ended else None,
         "due": f"in {age(max(until - time.time(), 0))}" if step["state"] == "waiting" else None,
-        "answer": text and text[:_SHOWN],
+        "answer": text and text[:_MAX_RESULT_LENGTH],
     }

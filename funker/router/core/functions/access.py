@@ -18,12 +18,12 @@ from collections.abc import Collection, Iterable, Sequence
 from hashlib import blake2b
 
 from funker.protocol.key_permissions import (
-    ANYBODY,
+    ANONYMOUS_OWNER,
     ASYNC,
     CALLBACK,
     DASHBOARD_FUNCTION,
     JOBS,
-    RESERVED,
+    RESERVED_PREFIX,
     SIGN_IN,
     Key,
     is_reserved,
@@ -31,9 +31,9 @@ from funker.protocol.key_permissions import (
 from funker.protocol.messages import Error
 
 #: Length of a key fingerprint, which is printable ASCII.
-FINGERPRINT = 16
+FINGERPRINT_BYTES = 16
 #: The fingerprint of all peers if the router runs without keys.
-NO_KEY = b"-" * FINGERPRINT
+NO_KEY = b"-" * FINGERPRINT_BYTES
 #: Sentinel for a call whose permissions can't be checked yet.
 UNDECIDED = Error(
     code="router_unavailable",
@@ -84,19 +84,19 @@ class Access:
         for owner, credential in self._credentials.items():
             self._tokens.setdefault(credential, self._keys[owner])
         self._anybody = Key("", "", call=(*public, ASYNC, SIGN_IN))
-        self._names = {ANYBODY: [self._anybody]}
+        self._names = {ANONYMOUS_OWNER: [self._anybody]}
         for key in keys:
             self._names.setdefault(key.name, []).append(key)
 
     def add_token(self, peer: bytes, credential: str) -> None:
         """Register a token for the peer's key. This way, function tokens needn't be stored."""
-        key = self._keys.get(peer[:FINGERPRINT])
+        key = self._keys.get(peer[:FINGERPRINT_BYTES])
         if credential and key is not None:
-            self._credentials[peer[:FINGERPRINT]] = credential
+            self._credentials[peer[:FINGERPRINT_BYTES]] = credential
             self._tokens.setdefault(credential, key)
 
     def is_same_owner(self, peer: bytes, other: bytes) -> bool:
-        return self.is_open or peer[:FINGERPRINT] == other[:FINGERPRINT]
+        return self.is_open or peer[:FINGERPRINT_BYTES] == other[:FINGERPRINT_BYTES]
 
     def may_connect(self, public: str) -> bool | None:
         """Return whether a Z85-encoded public key may connect, or None if not known yet."""
@@ -108,17 +108,21 @@ class Access:
         A gateway itself sees all functions. On behalf of a client, it sees what the client may
         call.
         """
-        key = self._caller(peer, credential) if credential else self._keys.get(peer[:FINGERPRINT])
+        key = (
+            self._caller(peer, credential)
+            if credential
+            else self._keys.get(peer[:FINGERPRINT_BYTES])
+        )
         return self.is_open or (key is not None and key.may_call(function))
 
     def may_serve(self, peer: bytes, function: str) -> bool:
-        key = self._keys.get(peer[:FINGERPRINT])
+        key = self._keys.get(peer[:FINGERPRINT_BYTES])
         return self.is_open or (key is not None and key.may_serve(function))
 
     def grants(self, peer: bytes, name: str) -> Sequence[str]:
         """Return the call grants of the key `name`. Empty unless the peer is the job service."""
         if self.is_open:
-            return ("*", f"{RESERVED}*")
+            return ("*", f"{RESERVED_PREFIX}*")
         key = self._caller(peer, "", name)
         return key.call if key is not None and self.may_serve(peer, JOBS) else ()
 
@@ -151,7 +155,7 @@ class Access:
             return None
         if function == DASHBOARD_FUNCTION and key is not None and key is not self._anybody:
             return None
-        is_static = peer[:FINGERPRINT] in self._static_keys and not is_job
+        is_static = peer[:FINGERPRINT_BYTES] in self._static_keys and not is_job
         is_known = self._knows_keys and (key is not None or not credential or self.knows_tokens)
         if not is_static and not is_known:
             return UNDECIDED
@@ -176,15 +180,15 @@ class Access:
             return self._tokens.get(credential) if credential else self._anybody
         if self._calls_for(peer, on_behalf_of):
             return _common(self._names.get(on_behalf_of, ()))
-        return self._keys.get(peer[:FINGERPRINT])
+        return self._keys.get(peer[:FINGERPRINT_BYTES])
 
     def _is_for_others(self, peer: bytes) -> bool:
-        key = self._keys.get(peer[:FINGERPRINT])
+        key = self._keys.get(peer[:FINGERPRINT_BYTES])
         return key is not None and key.for_others
 
     def _calls_for(self, peer: bytes, on_behalf_of: str) -> bool:
         """Return whether the peer is the job service, calling on behalf of another key."""
-        key = self._keys.get(peer[:FINGERPRINT])
+        key = self._keys.get(peer[:FINGERPRINT_BYTES])
         return (
             bool(on_behalf_of)
             and key is not None

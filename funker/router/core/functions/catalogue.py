@@ -26,10 +26,10 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
-from funker.protocol.status import REPORTED, FunctionStatus, HealthReport
+from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
 
 #: The next catalogue is overdue this long after the previous one.
-NEXT_S = 5.0
+CATALOGUE_OVERDUE_S = 5.0
 
 
 class Catalogue(NamedTuple):
@@ -103,7 +103,7 @@ class Names:
         )
 
     def is_overdue(self, now: float) -> bool:
-        return self._function_names is not None and now >= self._updated_at + NEXT_S
+        return self._function_names is not None and now >= self._updated_at + CATALOGUE_OVERDUE_S
 
     def __contains__(self, function: object) -> bool:
         return self._function_names is not None and function in self._function_names
@@ -240,8 +240,8 @@ def _names(names: object) -> tuple[str, ...]:
 
 
 def _checked(report: dict[str, Any]) -> dict[str, Any]:
-    fields = {name: report.get(name, missing) for name, missing in REPORTED.items()}
-    for name, missing in REPORTED.items():
+    fields = {name: report.get(name, missing) for name, missing in REPORTED_FIELDS.items()}
+    for name, missing in REPORTED_FIELDS.items():
         if type(fields[name]) is not type(missing):
             raise TypeError(f"{name}: {fields[name]!r}")
     scaling = report.get("scaling")

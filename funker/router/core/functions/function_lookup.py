@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from funker.names.canaries import function_of_canary
-from funker.protocol.key_permissions import OF_JOBS
+from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS
 from funker.protocol.messages import Error
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.catalogue import Names
@@ -17,7 +17,7 @@ from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool, Replicas
 
 #: If a replica joined this recently, the function is routable whatever the reconciler reports.
-ROUTED_S = 60.0
+RECENT_JOIN_WINDOW_S = 60.0
 
 
 class FunctionLookup:
@@ -94,12 +94,12 @@ class FunctionLookup:
     @property
     def unserved(self) -> Collection[str]:
         """Functions for which `unserved_error` may return an error."""
-        return (*self.unrouted, *(OF_JOBS if self.jobs_problem else ()))
+        return (*self.unrouted, *(JOB_SERVICE_FUNCTIONS if self.jobs_problem else ()))
 
     def unserved_error(self, function: str, now: float) -> Error | None:
         """Return an error if no replica will be able to serve the function, or else None."""
         pool = self._replicas.pools.get(function)
-        if self.jobs_problem and function in OF_JOBS and not (pool and pool.replicas):
+        if self.jobs_problem and function in JOB_SERVICE_FUNCTIONS and not (pool and pool.replicas):
             return self.jobs_problem.replace(function=function)
         if function not in self.unrouted or (pool is not None and _joined_lately(pool, now)):
             return None
@@ -115,4 +115,6 @@ class FunctionLookup:
 
 def _joined_lately(pool: FunctionPool, now: float) -> bool:
     """Return whether replicas have joined recently, which overrides the reconciler's report."""
-    return bool(pool.replicas) or (pool.joined_at is not None and now < pool.joined_at + ROUTED_S)
+    return bool(pool.replicas) or (
+        pool.joined_at is not None and now < pool.joined_at + RECENT_JOIN_WINDOW_S
+    )

@@ -25,18 +25,18 @@ from typing import NamedTuple
 
 from funker.protocol.messages import Error
 from funker.router.core.scheduling.load_shedding import refusal
-from funker.router.core.state.liveness import SWEEP_S
+from funker.router.core.state.liveness import SWEEP_INTERVAL_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import FunctionPool, Replicas
 
 #: How long a call must be queued before it can count as stuck.
-STILL_S = 5.0
+STUCK_AFTER_S = 5.0
 #: Replaces `STUCK_AFTER_S` while replicas of the function are starting.
-STARTING_S = 20.0
+STUCK_WHILE_STARTING_S = 20.0
 #: Replaces `STUCK_AFTER_S` if the router has failed a call of the same deadlock within that time.
-AGAIN_S = 2 * SWEEP_S
+STUCK_AFTER_RECOVERY_S = 2 * SWEEP_INTERVAL_S
 #: How long slots stay reserved for the oldest chain after a deadlock was last broken.
-KEPT_S = 600.0
+AVOIDANCE_PERIOD_S = 600.0
 
 _IN_SLOT = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
@@ -119,7 +119,7 @@ class Deadlock:
             return pool.queue.pop() if is_next else None
         free = min(sum(replica.free for replica in pool.free.values()), pool.spare_concurrency)
         held = sum(call.phase in _IN_SLOT for call in chain_calls)
-        may_pass = free + held > needed and now >= self.ended_at + STILL_S
+        may_pass = free + held > needed and now >= self.ended_at + STUCK_AFTER_S
         return pool.queue.pop() if may_pass else None
 
 
@@ -147,7 +147,7 @@ class DeadlockDetector:
         for pool in self._replicas.pools.values():
             if pool.deadlock is not None:
                 self._replicas.unblocked.add(pool)  # another chain may be the oldest now
-                if now >= pool.deadlock.ended_at + KEPT_S:
+                if now >= pool.deadlock.ended_at + AVOIDANCE_PERIOD_S:
                     pool.deadlock = None
         stuck = self._stuck(now)
         waiting = [call for call in stuck.values() if call.phase is Phase.QUEUED]
@@ -256,9 +256,9 @@ class DeadlockDetector:
         pool = self._replicas.pools.get(call.function)
         if pool is None or pool not in full:
             return False
-        threshold_s = STARTING_S if pool.starting else STILL_S
-        if pool.deadlock is not None and now < pool.deadlock.ended_at + STILL_S:
-            threshold_s = AGAIN_S
+        threshold_s = STUCK_WHILE_STARTING_S if pool.starting else STUCK_AFTER_S
+        if pool.deadlock is not None and now < pool.deadlock.ended_at + STUCK_AFTER_S:
+            threshold_s = STUCK_AFTER_RECOVERY_S
         return now >= call.queued_at + threshold_s
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from funker.protocol.messages import Error
-from funker.router.core.state.liveness import SWEEP_S
+from funker.router.core.state.liveness import SWEEP_INTERVAL_S
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool
 
@@ -24,7 +24,7 @@ def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCa
     Towards the deadline, it converges on the current throughput.
     """
     for pool in [pool for pool in pools if pool.queue]:
-        run_s = (pool.demand.service.value or 0.0) + SWEEP_S
+        run_s = (pool.demand.service.value or 0.0) + SWEEP_INTERVAL_S
         ahead = 0
         for call in list(pool.queue.awaited()):
             waited = now - call.queued_at

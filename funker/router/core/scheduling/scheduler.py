@@ -27,7 +27,7 @@ from funker.router.core.functions.access import UNDECIDED
 from funker.router.core.functions.catalogue import Names
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.scheduling.load_shedding import refusal, too_many_waiting
-from funker.router.core.state.liveness import LOST_S
+from funker.router.core.state.liveness import LOST_AFTER_S
 from funker.router.core.state.open_calls import Caller, OpenCall
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
@@ -79,7 +79,7 @@ class Scheduler:
         """
         for replica in pool.free.values():
             pending, queried_at = call.pending_queries.get(replica.peer, (0, now))
-            if not replica.is_suspect(now) and (pending <= 0 or now > queried_at + LOST_S):
+            if not replica.is_suspect(now) and (pending <= 0 or now > queried_at + LOST_AFTER_S):
                 return replica
         return None
 

@@ -16,12 +16,12 @@ from math import inf
 from funker.protocol.status import CrashLoop
 
 #: Number of consecutive crashes that make a crash loop.
-LOOP = 3
+CRASH_LOOP_THRESHOLD = 3
 #: After this long without a crash, earlier crashes no longer count.
-STABLE_S = 600.0
+RESET_AFTER_S = 600.0
 #: A crash loop ends after twice its crash interval plus this margin, which allows for restarting a
 #: replica and detecting its death.
-RESTART_S = 30.0
+RESTART_MARGIN_S = 30.0
 #: How late a crash report may arrive. The next process can be ready before it does.
 _REPORT_DELAY_S = 0.25
 
@@ -43,7 +43,7 @@ class CrashHistory:
     def add(self, how: str, *, at: float, uptime_s: float, count: int = 1) -> None:
         """Record `count` consecutive crashes. The last process had been ready for `uptime_s`."""
         self.total += count
-        if at - self._at >= STABLE_S:
+        if at - self._at >= RESET_AFTER_S:
             self._in_a_row = 0
         elif at - uptime_s < self._at - _REPORT_DELAY_S or at < self._at + _REPORT_DELAY_S:
             return  # the process ran concurrently with the one that crashed last
@@ -60,6 +60,9 @@ class CrashHistory:
 
     def loop(self, now: float) -> CrashLoop | None:
         """Return the ongoing crash loop, if any."""
-        if self._in_a_row < LOOP or now > self._at + 2 * self._interval_s + RESTART_S:
+        if (
+            self._in_a_row < CRASH_LOOP_THRESHOLD
+            or now > self._at + 2 * self._interval_s + RESTART_MARGIN_S
+        ):
             return None
         return CrashLoop(crashes=self._in_a_row, how=self._how, uptime_s=round(self._uptime_s, 1))

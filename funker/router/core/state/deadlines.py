@@ -12,7 +12,7 @@ from collections.abc import Hashable, Iterator
 from typing import Generic, TypeVar
 
 #: Extra cancelled entries to tolerate, so that a small heap isn't rebuilt constantly.
-SPARE = 1024
+REBUILD_SLACK_ENTRIES = 1024
 
 Item = TypeVar("Item", bound=Hashable)
 
@@ -34,7 +34,7 @@ class Deadlines(Generic[Item]):
     def set(self, item: Item, at: float) -> None:
         self._due[item] = at
         heapq.heappush(self._heap, (at, next(self._numbers), item))
-        if len(self._heap) > 2 * len(self._due) + SPARE:
+        if len(self._heap) > 2 * len(self._due) + REBUILD_SLACK_ENTRIES:
             self._heap = [(at, next(self._numbers), item) for item, at in self._due.items()]
             heapq.heapify(self._heap)
         self.next_at = self._heap[0][0]

@@ -27,14 +27,14 @@ from math import exp, floor
 
 from funker.protocol.status import BUCKETS_S
 
-WINDOW = 60
-FAST_WINDOW = 6
+STABLE_WINDOW_S = 60
+PANIC_WINDOW_S = 6
 #: The EWMA's time constant: a sample's weight falls to 1/e after this long.
-FADE_S = 30.0
+EWMA_TIME_CONSTANT_S = 30.0
 #: A replica that joins later than this isn't a replacement: the function was scaled down and up.
 RECYCLE_MAX_S = 30.0
 #: Maximum number of departed replicas that are remembered while they await a replacement.
-DEPARTURES = 10_000
+MAX_DEPARTURES = 10_000
 
 
 class Rate:
@@ -47,28 +47,28 @@ class Rate:
         self._since = since
         self._second = floor(since)
         # A ring buffer of per-second counts: a full window, plus the partial second before it.
-        self._counts = [0] * (WINDOW + 1)
+        self._counts = [0] * (STABLE_WINDOW_S + 1)
 
     def record(self, now: float, number: int = 1) -> None:
         second = int(now)
         if second != self._second:
             self._advance(second)
-        self._counts[second % (WINDOW + 1)] += number
+        self._counts[second % (STABLE_WINDOW_S + 1)] += number
 
     def over(self, window: int, now: float) -> float:
         """Return the events per second over the last `window` seconds (up to `STABLE_WINDOW_S`)."""
         second = floor(now)
         self._advance(second)
         counts = self._counts
-        size = WINDOW + 1
+        size = STABLE_WINDOW_S + 1
         full_buckets = sum(counts[(second - age) % size] for age in range(window))
         oldest_fraction = 1 - (now - second)
         events = full_buckets + oldest_fraction * counts[(second - window) % size]
-        return events / min(window, max(now - self._since, FAST_WINDOW))
+        return events / min(window, max(now - self._since, PANIC_WINDOW_S))
 
     def _advance(self, second: int) -> None:
-        for bucket in range(max(self._second + 1, second - WINDOW), second + 1):
-            self._counts[bucket % (WINDOW + 1)] = 0
+        for bucket in range(max(self._second + 1, second - STABLE_WINDOW_S), second + 1):
+            self._counts[bucket % (STABLE_WINDOW_S + 1)] = 0
         self._second = max(second, self._second)
 
 
@@ -82,7 +82,7 @@ class Mean:
         self._weight = 0.0
 
     def add(self, value: float, now: float, number: int = 1) -> None:
-        decay = exp((self._at - now) / FADE_S) if self._weight else 0.0
+        decay = exp((self._at - now) / EWMA_TIME_CONSTANT_S) if self._weight else 0.0
         self._sum = self._sum * decay + value * number
         self._weight = self._weight * decay + number
         self._at = now
@@ -162,7 +162,7 @@ class DemandMeter:
     def _forget(self, now: float) -> None:
         departures = self._departures
         while departures and (
-            departures[0][0] < now - RECYCLE_MAX_S or len(departures) >= DEPARTURES
+            departures[0][0] < now - RECYCLE_MAX_S or len(departures) >= MAX_DEPARTURES
         ):
             at, task_slot = departures.popleft()
             waiting = self._departures_by_slot.get(task_slot)

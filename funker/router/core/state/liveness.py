@@ -13,34 +13,34 @@ from __future__ import annotations
 from typing import ClassVar
 
 #: A peer that is silent for this long is suspect.
-SUSPECT_S = 1.5
+SUSPECT_AFTER_S = 1.5
 #: A peer that is silent for this long is lost.
-LOST_S = 8.0
+LOST_AFTER_S = 8.0
 #: Upper bound of `Call.keep_ms`, the time for which a call continues without its caller.
-KEEP_MAX_S = 3600.0
+MAX_DETACHED_S = 3600.0
 #: Interval between PINGs to a silent peer.
-PROBE_S = 1.0
+PROBE_INTERVAL_S = 1.0
 #: How long a caller has to reconnect after its connection breaks.
-RETURN_S = 1.5
+CALLER_RECONNECT_GRACE_S = 1.5
 #: How long a replica has to notice a broken connection and reconnect, possibly over a network that
 #: has only just recovered.
-REJOIN_S = 4.0
+REPLICA_RECONNECT_GRACE_S = 4.0
 #: Interval between liveness checks of all peers.
-SWEEP_S = 0.25
+SWEEP_INTERVAL_S = 0.25
 #: A caller's calls may be dispatched until this long after the router sent the last echoed PONG.
-DISPATCH_S = 1.5
+ATTACHMENT_TTL_S = 1.5
 #: A call that isn't sent within this time of the dispatch decision isn't sent at all. This keeps a
 #: router that was suspended from acting on stale decisions.
-LATE_S = 0.4
+MAX_SEND_DELAY_S = 0.4
 #: Number of recent PONGs per caller whose echo the router accepts.
-PONGS = 8
+MAX_TRACKED_PONGS = 8
 
 
 class Peer:
     """A caller or replica, identified by its ZeroMQ routing id."""
 
     __slots__ = ("gone_at", "last_seen", "peer", "silent_at")
-    return_s: ClassVar[float] = RETURN_S
+    return_s: ClassVar[float] = CALLER_RECONNECT_GRACE_S
 
     def __init__(self, peer: bytes, now: float) -> None:
         self.peer = peer
@@ -55,14 +55,17 @@ class Peer:
             self.gone_at = now
 
     def is_suspect(self, now: float) -> bool:
-        return self.gone_at is not None or now - self.last_seen > SUSPECT_S
+        return self.gone_at is not None or now - self.last_seen > SUSPECT_AFTER_S
 
     def is_lost(self, now: float) -> bool:
         if self.gone_at is not None:
             return now - self.gone_at > self.return_s
-        return now - self.last_seen > LOST_S
+        return now - self.last_seen > LOST_AFTER_S
 
     def is_ping_due(self, now: float) -> bool:
         """Return True once per `PROBE_INTERVAL_S` of silence, if called on every sweep."""
         silent = now - self.last_seen
-        return self.gone_at is None and silent // PROBE_S > max(0, silent - SWEEP_S) // PROBE_S
+        return (
+            self.gone_at is None
+            and silent // PROBE_INTERVAL_S > max(0, silent - SWEEP_INTERVAL_S) // PROBE_INTERVAL_S
+        )

@@ -10,17 +10,17 @@
 
 from __future__ import annotations
 
-from funker.protocol.defaults import FAILED_S
+from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.protocol.messages import Failed
 
 #: Upper bound of the backoff, which starts at `LOAD_FAILURE_DELAY_S` and doubles each round.
-FAILED_MAX_S = 60.0
+MAX_LOAD_BACKOFF_S = 60.0
 #: How long after the backoff calls still fail with the load error: the time to start and load.
-FAILURE_S = 10.0
+FAILURE_TTL_S = 10.0
 #: Number of consecutive kills that are treated as transient.
-KILLED = 3
+MAX_TRANSIENT_KILLS = 3
 #: Kills within this window count as one.
-KILLED_S = 1.0
+KILL_COALESCE_WINDOW_S = 1.0
 
 
 class LoadFailures:
@@ -44,17 +44,17 @@ class LoadFailures:
     def add(self, failed: Failed, now: float) -> float:
         """Record a failure. Return how many seconds the replica must wait before exiting."""
         if failed.killed and self.last is None:
-            if now >= self._killed_at + KILLED_S:
+            if now >= self._killed_at + KILL_COALESCE_WINDOW_S:
                 self._killed = self._killed + 1
                 self._killed_at = now
-            if self._killed <= KILLED:
+            if self._killed <= MAX_TRANSIENT_KILLS:
                 return 0.0
         if now >= self._wait_until:
-            self._wait_s = min(max(FAILED_S, 2 * self._wait_s), FAILED_MAX_S)
+            self._wait_s = min(max(LOAD_FAILURE_DELAY_S, 2 * self._wait_s), MAX_LOAD_BACKOFF_S)
             self._wait_until = now + self._wait_s
         self.last = failed
         return self._wait_until - now
 
     def current(self, now: float) -> Failed | None:
         """Return the last failure, or None once the next replica may have loaded the handler."""
-        return self.last if now <= self._wait_until + FAILURE_S else None
+        return self.last if now <= self._wait_until + FAILURE_TTL_S else None

@@ -13,14 +13,19 @@ from typing import NamedTuple
 from funker.client.transport.direct_call import time_budget_s
 from funker.protocol.messages import Call, Error
 from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
-from funker.router.core.state.liveness import DISPATCH_S, KEEP_MAX_S, PONGS, Peer
+from funker.router.core.state.liveness import (
+    ATTACHMENT_TTL_S,
+    MAX_DETACHED_S,
+    MAX_TRACKED_PONGS,
+    Peer,
+)
 
 #: How long after a deadline or a CANCEL the replica may still report the outcome.
-GRACE_S = 0.4
+OUTCOME_GRACE_S = 0.4
 #: Maximum number of ended calls that are remembered for duplicate detection.
-REMEMBERED = 100_000
+MAX_ENDED_CALLS = 100_000
 #: How long an ended call is remembered.
-REMEMBER_S = 60.0
+ENDED_CALL_TTL_S = 60.0
 #: Sentinel for a call that was cancelled because its caller was lost, and that may run again.
 STOPPED = Error(code="cancelled", message="its caller was silent for too long")
 
@@ -40,7 +45,7 @@ class Phase(Enum):
 
 
 _NO_PEERS: frozenset[bytes] = frozenset()
-_NO_OTHERS: Mapping[str, int] = {}
+_NO_DOWNSTREAM: Mapping[str, int] = {}
 _NO_QUERIES: Mapping[bytes, tuple[int, float]] = {}
 
 
@@ -94,7 +99,7 @@ class OpenCall:
         #: The first bytes of a dropped body, if the function records payload samples.
         self.beginning = b""
         #: Milliseconds spent calling other functions, by function name.
-        self.others = _NO_OTHERS
+        self.others = _NO_DOWNSTREAM
         #: The id of the call that occupies a slot while waiting for this one, if any.
         self.parent = None if message.keep_ms else message.parent
         self.phase = Phase.QUEUED
@@ -122,7 +127,7 @@ class OpenCall:
         self.deferred_resend: Call | None = None
         self.cancelled = False
         #: When the router ends the call even if the replica hasn't reported an outcome.
-        self.hard_deadline = self.deadline + GRACE_S
+        self.hard_deadline = self.deadline + OUTCOME_GRACE_S
         #: During recovery, when the router began waiting for the call's replica.
         self.awaited_since = now
         #: During recovery, when the caller last resent the call.
@@ -161,7 +166,7 @@ class EndedCalls:
 
     def add(self, id: str, error: Error | None, now: float, caller: bytes | None = None) -> None:
         self._calls[id] = EndedCall(now, error, caller)
-        if len(self._calls) > REMEMBERED:
+        if len(self._calls) > MAX_ENDED_CALLS:
             self._calls.popitem(last=False)
 
     def forget(self, id: str) -> None:
@@ -169,7 +174,7 @@ class EndedCalls:
         del self._calls[id]
 
     def forget_old(self, now: float) -> None:
-        while self._calls and next(iter(self._calls.values())).at < now - REMEMBER_S:
+        while self._calls and next(iter(self._calls.values())).at < now - ENDED_CALL_TTL_S:
             self._calls.popitem(last=False)
 
 
@@ -199,7 +204,7 @@ class Caller(Peer):
 
     def take(self, call: OpenCall) -> None:
         self.calls[call.id] = call
-        self._keep_s = max(self._keep_s, min(call.message.keep_ms / 1000, KEEP_MAX_S))
+        self._keep_s = max(self._keep_s, min(call.message.keep_ms / 1000, MAX_DETACHED_S))
 
     def is_away(self, now: float) -> bool:
         """Return whether the caller would be lost if its calls had no `keep_ms`."""
@@ -213,7 +218,7 @@ class Caller(Peer):
 
     def record_pong(self, stamp: int, now: float) -> None:
         self._pongs[stamp] = now
-        if len(self._pongs) > PONGS:
+        if len(self._pongs) > MAX_TRACKED_PONGS:
             self._pongs.popitem(last=False)
 
     def record_echo(self, stamp: int) -> bool:
@@ -221,7 +226,7 @@ class Caller(Peer):
         sent_at = self._pongs.get(stamp)
         if sent_at is None:
             return False
-        self._attached_until = max(self._attached_until, sent_at + DISPATCH_S)
+        self._attached_until = max(self._attached_until, sent_at + ATTACHMENT_TTL_S)
         return True
 
 

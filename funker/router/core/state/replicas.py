@@ -26,21 +26,21 @@ from funker.protocol.status import FunctionStatus, ReplicaStatus
 from funker.router.core.fast_codec import addressed
 from funker.router.core.state.crash_history import CrashHistory
 from funker.router.core.state.deadlines import Deadlines
-from funker.router.core.state.demand import FAST_WINDOW, WINDOW, DemandMeter
-from funker.router.core.state.liveness import REJOIN_S, Peer
+from funker.router.core.state.demand import PANIC_WINDOW_S, STABLE_WINDOW_S, DemandMeter
+from funker.router.core.state.liveness import REPLICA_RECONNECT_GRACE_S, Peer
 from funker.router.core.state.load_failures import LoadFailures
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.queue import Budget, Limits, Queue
 
 #: Initial delay before retrying a slot after an unexpected BUSY.
-REST_S = 0.002
+BUSY_BACKOFF_S = 0.002
 #: Upper bound of that delay, which doubles with each BUSY.
-REST_MAX_S = 0.25
+BUSY_BACKOFF_MAX_S = 0.25
 #: The delay resets after this long without a BUSY.
-CALM_S = 1.0
+BUSY_BACKOFF_RESET_S = 1.0
 #: Number of gracefully departed replicas that the router remembers.
-LEFT = 4096
-_DEFAULT = CallPolicy()
+MAX_DEPARTED_REPLICAS = 4096
+_DEFAULT_POLICY = CallPolicy()
 
 
 class Replica(Peer):
@@ -60,7 +60,7 @@ class Replica(Peer):
         "running",
         "slots",
     )  # fmt: skip
-    return_s = REJOIN_S
+    return_s = REPLICA_RECONNECT_GRACE_S
 
     def __init__(self, peer: bytes, ready: Ready, pool: FunctionPool, now: float) -> None:
         super().__init__(peer, now)
@@ -230,8 +230,8 @@ class FunctionPool:
             starting=self.starting,
             slots=self.slots,
             visits=self.supports_leases,
-            arrivals=round(demand.rate(WINDOW, now), 6),
-            arrivals_fast=round(demand.rate(FAST_WINDOW, now), 6),
+            arrivals=round(demand.rate(STABLE_WINDOW_S, now), 6),
+            arrivals_fast=round(demand.rate(PANIC_WINDOW_S, now), 6),
             service_s=_rounded(demand.service.value),
             recycle_s=_rounded(demand.recycle.value),
             start_s=_rounded(self.start_s),
@@ -293,7 +293,7 @@ class Replicas:
         return pool
 
     def policy(self, function: str) -> CallPolicy:
-        return self._policies.get(function, _DEFAULT)
+        return self._policies.get(function, _DEFAULT_POLICY)
 
     def may_run_twice(self, call: Call, function: str) -> bool:
         """Return whether the call may run again after a possible first run."""
@@ -346,7 +346,7 @@ class Replicas:
             pool.demand.joined(ready.replica, now)
         elif not ready.once and replica.free < replica.slots:
             # The other slots are busy, possibly with direct calls. Held outcomes occupy no slot.
-            self._rest(replica, REST_MAX_S, now)
+            self._rest(replica, BUSY_BACKOFF_MAX_S, now)
         return replica
 
     def forget(self, peer: bytes) -> Replica | None:
@@ -373,7 +373,7 @@ class Replicas:
     def drain(self, replica: Replica, held: Container[str] = ()) -> None:
         """Mark the replica as draining. `held` are the calls that it still holds."""
         self._left[replica.peer] = held
-        if len(self._left) > LEFT:
+        if len(self._left) > MAX_DEPARTED_REPLICAS:
             self._left.popitem(last=False)
         if not replica.draining:
             replica.draining = True
@@ -451,9 +451,13 @@ class Replicas:
         self.set_aside(replica)
         if replica in self._deadlines:
             return  # already backing off; this BUSY was in flight with the first
-        should_reset = now - replica.full_at > CALM_S
+        should_reset = now - replica.full_at > BUSY_BACKOFF_RESET_S
         replica.full_at = now
-        self._rest(replica, REST_S if should_reset else min(2 * replica.rest_s, REST_MAX_S), now)
+        self._rest(
+            replica,
+            BUSY_BACKOFF_S if should_reset else min(2 * replica.rest_s, BUSY_BACKOFF_MAX_S),
+            now,
+        )
 
     def end_rest(self, replica: Replica, now: float) -> None:
         self.free_slot(replica)

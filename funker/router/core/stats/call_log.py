@@ -21,21 +21,27 @@ from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica
 from funker.router.core.stats.call_statistics import Totals
 from funker.router.core.stats.outbox import Handover
-from funker.router.core.stats.records import OUTPUT, CallRow, ContentsRow, RawContents, RollupRow
+from funker.router.core.stats.records import (
+    MAX_OUTPUT_CHARS,
+    CallRow,
+    ContentsRow,
+    RawContents,
+    RollupRow,
+)
 from funker.telemetry.payload_samples import CallContents
 from funker.telemetry.rollups import MINUTE_S, Rollup
 
 #: Maximum number of logged calls per function.
-CALLS = 200
+MAX_CALLS_PER_FUNCTION = 200
 #: Maximum number of functions in the log.
-FUNCTIONS = 1000
+MAX_FUNCTIONS = 1000
 #: Approximate limit on the total size of the log.
-BYTES = 64 << 20
+MAX_LOG_BYTES = 64 << 20
 #: Number of recent calls from which the CPU usage per call is estimated.
-_LAST = 20
+_CPU_SAMPLE_CALLS = 20
 _NO_STATS: Mapping[str, int] = {}
 #: Phases in which a call has been dispatched to a replica.
-_GIVEN = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
+_DISPATCHED_PHASES = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
 
 def record(
@@ -52,7 +58,7 @@ def record(
     The log adds the timestamp, and parses a result's CPU and memory usage only on demand.
     """
     sent = now
-    if call.replica is not None or call.phase in _GIVEN:
+    if call.replica is not None or call.phase in _DISPATCHED_PHASES:
         sent = call.queued_at if call.sent_at is None else call.sent_at
     # Short calls have no ACCEPT, so all their time counts as run time. A start before `sent`
     # belongs to an earlier attempt.
@@ -93,9 +99,9 @@ def record(
 class CallLog:
     def __init__(
         self,
-        calls: int = CALLS,
-        functions: int = FUNCTIONS,
-        size: int = BYTES,
+        calls: int = MAX_CALLS_PER_FUNCTION,
+        functions: int = MAX_FUNCTIONS,
+        size: int = MAX_LOG_BYTES,
         *,
         first: int = 1,
     ) -> None:
@@ -215,7 +221,7 @@ class CallLog:
 
     def _cores(self, function: str) -> float | None:
         """Estimate how many CPU cores a running call uses, from the function's recent calls."""
-        entries = islice(reversed(self._functions[function]), _LAST)
+        entries = islice(reversed(self._functions[function]), _CPU_SAMPLE_CALLS)
         records = [entry.render() for entry in entries]
         run_ms = sum(record.run_ms or 0 for record in records if record.cpu_us is not None)
         cpu_us = sum(record.cpu_us or 0 for record in records)
@@ -241,7 +247,7 @@ class CallLog:
         """Attach output to a finished call. The output arrives after the outcome."""
         if (entry := self._by_id.get(id)) is not None:
             before = len(entry.output)
-            entry.output = text[-OUTPUT:]
+            entry.output = text[-MAX_OUTPUT_CHARS:]
             growth = len(entry.output) - before
             entry.size += growth
             self._size += growth

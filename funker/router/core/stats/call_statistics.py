@@ -19,15 +19,22 @@ from funker.protocol.errors import (
 from funker.protocol.status import RecentCalls
 from funker.router.core.fast_codec import server_error
 from funker.router.core.state.demand import Histogram
-from funker.telemetry.rollups import MINUTE_S, RECENT_MIN, START, Rollup, bucket_of, quantile_ms
+from funker.telemetry.rollups import (
+    COLD_START_KEY,
+    MINUTE_S,
+    RECENT_MINUTES,
+    Rollup,
+    bucket_of,
+    quantile_ms,
+)
 
 #: Number of versions per function whose image is remembered.
-VERSIONS = 8
+MAX_TRACKED_VERSIONS = 8
 #: Used in place of an image to mean the current version, as reported by the reconciler.
-_NAMED = ""
-_NOTHING: Mapping[str, int] = {}
+_CURRENT_VERSION = ""
+_NO_DOWNSTREAM: Mapping[str, int] = {}
 #: Error messages in the status are truncated to this length.
-_MESSAGE = 200
+_MAX_ERROR_CHARS = 200
 #: Outcomes that are the function's fault, rather than a node's or a caller's.
 _FAULTS = frozenset(
     error.code for error in (FunctionCrashed, FunctionError, FunctionTimeout, InitFailed)
@@ -49,7 +56,7 @@ class Totals:
         # successes since. The reconciler may report a new version late, so calls from an image that
         # isn't known to be older also count here, under that image.
         self._now: defaultdict[str, MinuteCounters] = defaultdict(MinuteCounters)
-        self._before: deque[tuple[int, Mapping[str, MinuteCounters]]] = deque(maxlen=RECENT_MIN)
+        self._before: deque[tuple[int, Mapping[str, MinuteCounters]]] = deque(maxlen=RECENT_MINUTES)
         self._error = ""
         self._good = 0
         # Used to detect a new version, or a recreated function.
@@ -71,7 +78,7 @@ class Totals:
         record: CallRecord,
         header: bytes = b"",
         number: int = 1,
-        others: Mapping[str, int] = _NOTHING,
+        others: Mapping[str, int] = _NO_DOWNSTREAM,
     ) -> None:
         """Add `number` identical finished calls.
 
@@ -93,7 +100,7 @@ class Totals:
         if outcome != FunctionNotFound.code:  # otherwise the function didn't exist yet
             image = record.image
             if not image or not self._digest or image == self._digest:
-                image = _NAMED
+                image = _CURRENT_VERSION
             if image in self._older:
                 # After a deploy, replicas of the previous version still finish their calls.
                 minute = self._others[self._versions[image]]
@@ -111,7 +118,7 @@ class Totals:
             buckets = minute.took if outcome == "ok" and error is None else minute.unanswered
             buckets[bucket_of(queue_ms + run_ms)] += number
             if record.cold_ms:
-                minute.others[START] += record.cold_ms * number
+                minute.others[COLD_START_KEY] += record.cold_ms * number
             for name, ms in others.items():
                 minute.others[name] += ms
 
@@ -137,7 +144,7 @@ class Totals:
         if digest:
             self._versions.pop(digest, None)
             self._versions[digest] = version
-            if len(self._versions) > VERSIONS:
+            if len(self._versions) > MAX_TRACKED_VERSIONS:
                 del self._versions[next(iter(self._versions))]
         if (digest or "") != self._digest:
             self._digest = digest or ""
@@ -152,11 +159,13 @@ class Totals:
         early = self._now.pop(digest, None) if digest else None
         self._end_minute()
         if early is not None:
-            self._now[_NAMED] = early
+            self._now[_CURRENT_VERSION] = early
         retained = [
-            (at, {_NAMED: old[digest]}) for at, old in self._before if digest and digest in old
+            (at, {_CURRENT_VERSION: old[digest]})
+            for at, old in self._before
+            if digest and digest in old
         ]
-        self._before = deque(retained, maxlen=RECENT_MIN)
+        self._before = deque(retained, maxlen=RECENT_MINUTES)
 
     def is_namesake(self, created: float | None) -> bool:
         """Return whether the function was removed and recreated under the same name."""
@@ -193,7 +202,7 @@ class Totals:
         errors = 0
         buckets = dict[int, int]()
         for at, by_image in (*self._before, (minute, self._now)):
-            if not 0 <= minute - at <= RECENT_MIN:  # the clock may have been set back
+            if not 0 <= minute - at <= RECENT_MINUTES:  # the clock may have been set back
                 continue
             for counts in by_image.values():
                 errors += counts.errors
@@ -207,7 +216,7 @@ class Totals:
             good=min(calls, self._good),
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
-            error=self._error.strip().partition("\n")[0][:_MESSAGE] if errors else "",
+            error=self._error.strip().partition("\n")[0][:_MAX_ERROR_CHARS] if errors else "",
         )
 
     @property

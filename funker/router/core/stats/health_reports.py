@@ -8,7 +8,7 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.status import HealthReport
 
 #: A process's report is dropped when another process reports and it is older than this.
-GOOD_FOR_S = 30.0
+REPORT_TTL_S = 30.0
 
 
 class JobServiceHealth:
@@ -23,7 +23,9 @@ class JobServiceHealth:
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"QUERY: not a list of health reports: {error!r}") from None
         recent = {
-            sender: entry for sender, entry in self._reports.items() if now < entry[0] + GOOD_FOR_S
+            sender: entry
+            for sender, entry in self._reports.items()
+            if now < entry[0] + REPORT_TTL_S
         }
         self._reports = {**recent, peer: (now, reports)}
 

@@ -13,16 +13,16 @@ from collections.abc import Sequence
 from itertools import islice
 
 from funker.protocol.messages import Query
-from funker.router.core.long_polls import WAIT_S, PendingQuery
+from funker.router.core.long_polls import MAX_LONG_POLL_S, PendingQuery
 
 #: Approximate limit on the total size of the buffered rows.
-BYTES = 32 << 20
+MAX_OUTBOX_BYTES = 32 << 20
 #: Approximate limit on the size of one reply.
 MAX_REPLY_BYTES = 256 << 10
 #: Maximum number of rows in one reply.
 MAX_REPLY_ROWS = 256
 #: New rows are held back for one to two of these intervals, so that a call's output can arrive.
-SETTLE_S = 0.5
+SETTLE_INTERVAL_S = 0.5
 #: Maximum number of pending long polls. Further queries get an immediate reply.
 MAX_PENDING_QUERIES = 64
 
@@ -52,7 +52,7 @@ class Handover:
     """
 
     def __init__(
-        self, first: int, fields: Sequence[str], *, name: str = "rows", size: int = BYTES
+        self, first: int, fields: Sequence[str], *, name: str = "rows", size: int = MAX_OUTBOX_BYTES
     ) -> None:
         self._fields = fields
         self._name = name
@@ -92,7 +92,7 @@ class Handover:
             or len(self._pending) >= MAX_PENDING_QUERIES
         ):
             return False
-        deadline = now + min(query.wait_ms / 1000, WAIT_S)
+        deadline = now + min(query.wait_ms / 1000, MAX_LONG_POLL_S)
         self._pending.append(PendingQuery(peer, query, deadline))
         return True
 

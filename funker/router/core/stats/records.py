@@ -18,9 +18,9 @@ _OUTPUT = CallRecord._fields.index("output")
 _CPU = CallRecord._fields.index("cpu_us")
 _MEMORY = CallRecord._fields.index("memory")
 #: Approximate size of a row, excluding its variable-length contents.
-_ENTRY = 1000
+_ROW_OVERHEAD_BYTES = 1000
 #: How much of the tail of each call's output the router keeps.
-OUTPUT = 8192
+MAX_OUTPUT_CHARS = 8192
 
 
 class CallRow(Row):
@@ -31,8 +31,10 @@ class CallRow(Row):
     def __init__(self, record: CallRecord, at: float, header: bytes) -> None:
         self.record = record
         self.header = header
-        self.output = (record.output or "")[-OUTPUT:]
-        super().__init__(at, _ENTRY + len(header) + len(self.output) + len(record.message or ""))
+        self.output = (record.output or "")[-MAX_OUTPUT_CHARS:]
+        super().__init__(
+            at, _ROW_OVERHEAD_BYTES + len(header) + len(self.output) + len(record.message or "")
+        )
 
     def values(self) -> list[object]:
         values: list[object] = [*self.record]
@@ -53,7 +55,9 @@ class RollupRow(Row):
 
     def __init__(self, rollup: Rollup) -> None:
         self.rollup = rollup
-        super().__init__(rollup.at, _ENTRY + 100 * len(rollup.took) + 100 * len(rollup.others))
+        super().__init__(
+            rollup.at, _ROW_OVERHEAD_BYTES + 100 * len(rollup.took) + 100 * len(rollup.others)
+        )
 
     def values(self) -> Rollup:
         return self.rollup
@@ -77,7 +81,7 @@ class ContentsRow(Row):
         self.header = header
         self.contents = sample
         size = len(sample.body) + len(sample.result) + len(sample.traceback)
-        super().__init__(at, _ENTRY + size)
+        super().__init__(at, _ROW_OVERHEAD_BYTES + size)
 
     def values(self) -> CallContents:
         raw = self.contents

@@ -9,8 +9,8 @@ import typing
 from collections.abc import Callable
 from typing import Any
 
-_FILES = (typing.BinaryIO, typing.IO, typing.IO[bytes], typing.IO[Any])
-_UNIONS = (typing.Union, types.UnionType)
+_FILE_TYPES = (typing.BinaryIO, typing.IO, typing.IO[bytes], typing.IO[Any])
+_UNION_TYPES = (typing.Union, types.UnionType)
 
 
 def of(function: Any) -> dict[str, Any]:
@@ -57,14 +57,14 @@ def _is_each(annotation: Any, matches: Callable[[Any], bool]) -> bool:
     for alias in ("__value__", "__supertype__"):  # `type X = …`, NewType
         if hasattr(annotation, alias):
             return _is_each(getattr(annotation, alias), matches)
-    if typing.get_origin(annotation) not in _UNIONS:
+    if typing.get_origin(annotation) not in _UNION_TYPES:
         return matches(annotation)
     members = [member for member in typing.get_args(annotation) if member is not types.NoneType]
     return all(_is_each(member, matches) for member in members)
 
 
 def _is_file(annotation: Any) -> bool:
-    if annotation in _FILES:
+    if annotation in _FILE_TYPES:
         return True
     is_binary = isinstance(annotation, type) and issubclass(annotation, io.IOBase)
     return (

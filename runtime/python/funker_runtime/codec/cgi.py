@@ -14,7 +14,7 @@ from funker_runtime.codec.errors import permanent
 from funker_runtime.codec.results import text_type
 
 #: Maximum size of the headers.
-LIMIT = 64 * 1024
+MAX_HEADER_BYTES = 64 * 1024
 
 
 def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
@@ -35,9 +35,9 @@ def split(output: bytes) -> tuple[dict[str, Any], bytes] | None:
                 ValueError(f"its output has to begin with headers, but {line[:100]!r} isn't one")
             )
         fields.setdefault(name.lower(), []).append(value.strip())
-    if len(output) > LIMIT:
+    if len(output) > MAX_HEADER_BYTES:
         raise permanent(
-            ValueError(f"its output has to begin with headers, of at most {LIMIT} bytes")
+            ValueError(f"its output has to begin with headers, of at most {MAX_HEADER_BYTES} bytes")
         )
     return None
 

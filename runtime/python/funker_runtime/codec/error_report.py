@@ -12,13 +12,13 @@ from funker.protocol.messages import clip
 from funker_runtime.codec.errors import BadBody, ForeignError, TooLarge, is_permanent
 
 #: Maximum length of an exception's text, which could otherwise be a whole document.
-MAX_TEXT = 2000
+MAX_MESSAGE_CHARS = 2000
 #: Maximum size of a traceback, encoded as JSON.
-MAX_TRACE = 24 * 1024
+MAX_TRACEBACK_BYTES = 24 * 1024
 
 #: For each language, the error for a missing package and the files that can declare dependencies.
 #: The first file is suggested if the function has none of them.
-_MISSING = (
+_MISSING_PACKAGE_PATTERNS = (
     (r"No module named '([^']+)'", ("requirements.txt", "Pipfile", "pyproject.toml")),
     (r"Cannot find (?:package|module) '([^'./][^']*)'", ("package.json",)),
 )
@@ -32,7 +32,7 @@ def describe(error: BaseException) -> dict[str, Any]:
     """
     if isinstance(error, ForeignError):
         report = error.description
-        trace = clip(report["traceback"], MAX_TRACE)
+        trace = clip(report["traceback"], MAX_TRACEBACK_BYTES)
         return {**report, "message": _with_advice(report["message"]), "traceback": trace}
     name = clip(type(error).__name__, 256)
     try:
@@ -72,7 +72,7 @@ def missing_package(text: str, directory: str) -> str:
 
     Returns "" if `text` names no package, or names a module in the function's own `directory`.
     """
-    for pattern, files in _MISSING:
+    for pattern, files in _MISSING_PACKAGE_PATTERNS:
         if match := re.search(pattern, text):
             present = set(os.listdir(directory))  # noqa: PTH208 - pathlib takes 5 ms to import
             module = match[1].partition(".")[0]
@@ -99,10 +99,10 @@ def _traceback(error: BaseException) -> str:
     trace.stack = traceback.StackSummary.from_list(handler_frames)
     entries = trace.format() if handler_frames or trace.__cause__ else trace.format_exception_only()
     # Truncate each entry separately, so that a long message can't crowd out the stack frames.
-    return clip("".join(map(_beginning, entries)), MAX_TRACE)
+    return clip("".join(map(_beginning, entries)), MAX_TRACEBACK_BYTES)
 
 
 def _beginning(text: str) -> str:
-    if len(text) <= MAX_TEXT:
+    if len(text) <= MAX_MESSAGE_CHARS:
         return text
-    return text[:MAX_TEXT] + ("…\n" if text.endswith("\n") else "…")
+    return text[:MAX_MESSAGE_CHARS] + ("…\n" if text.endswith("\n") else "…")

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 #: Maximum bytes per read.
-CHUNK = 64 * 1024
+CHUNK_SIZE = 64 * 1024
 
 
 def iterated(result: object) -> Iterator[Any] | AsyncIterator[Any] | None:
@@ -35,7 +35,7 @@ class FileChunks(Iterator[Any]):
         self._has_begun = False
 
     def __next__(self) -> Any:
-        chunk = self._read(CHUNK if self._left is None else min(CHUNK, self._left))
+        chunk = self._read(CHUNK_SIZE if self._left is None else min(CHUNK_SIZE, self._left))
         if not chunk and self._has_begun:
             raise StopIteration
         # Yield the first chunk even if it is empty, so that an empty file becomes empty text or

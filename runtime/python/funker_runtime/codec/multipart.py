@@ -13,7 +13,7 @@ from funker.util import fast_json
 from funker_runtime.codec.parameters import Parameters
 
 #: Stands for a file input in which the user selected no file.
-_NOT_CHOSEN = object()
+_NO_FILE_SELECTED = object()
 
 
 class File(bytes):
@@ -55,7 +55,7 @@ def read(content_type: str, body: bytes, parameters: Parameters) -> dict[str, An
     fields = [*_fields(body, delimiter, parameters.largest)]
     if not parameters.knows({name for name, _ in fields}):
         return None
-    return by_name((name, value) for name, value in fields if value is not _NOT_CHOSEN)
+    return by_name((name, value) for name, value in fields if value is not _NO_FILE_SELECTED)
 
 
 def _fields(
@@ -74,7 +74,7 @@ def _fields(
             if file_name is None:
                 yield name, value(body[start:end].decode(), max_safe_integer)
             elif not file_name and end == start:
-                yield name, _NOT_CHOSEN
+                yield name, _NO_FILE_SELECTED
             else:
                 file = File(body[start:end])
                 file.name = file_name.replace(

@@ -14,7 +14,7 @@ from funker_runtime.codec.errors import TooLarge
 from funker_runtime.codec.stream_cancel import await_stop
 
 #: The size of the read buffer.
-CHUNK = 64 * 1024
+BUFFER_SIZE = 64 * 1024
 
 
 class BrokenOff(Exception):
@@ -49,7 +49,7 @@ def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -
     """
     if "source" not in call:
         return io.BytesIO(body)
-    return io.BufferedReader(_Source(call["source"], for_handler=for_handler), CHUNK)
+    return io.BufferedReader(_Source(call["source"], for_handler=for_handler), BUFFER_SIZE)
 
 
 def read_all(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:

@@ -22,7 +22,7 @@ from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, check, text_
 from funker_runtime.codec.stream_cancel import await_stop
 
 #: Content types with one JSON value per line.
-LINES = ("application/x-ndjson", "application/jsonl", "application/jsonlines")
+JSON_LINES_TYPES = ("application/x-ndjson", "application/jsonl", "application/jsonlines")
 _NO_LIMIT = float("inf")
 
 
@@ -148,7 +148,7 @@ class _ChunkEncoder:
             guessed = text_type(value) if isinstance(value, str) else kind
             declared_type = media_type(self._head.setdefault("content_type", guessed))
             if kind == JSON:
-                self._is_lined = declared_type in LINES
+                self._is_lined = declared_type in JSON_LINES_TYPES
                 if not self._is_lined:
                     self._head["items"] = True
                     if not is_json(declared_type):

@@ -13,9 +13,9 @@ from funker.util import fast_json
 from funker_runtime.codec.errors import permanent
 
 #: Maximum size of a result's status and headers, as JSON. A message's whole header may have 64 KiB.
-MAX_HTTP = 32 * 1024
+MAX_HTTP_HEAD_BYTES = 32 * 1024
 #: Maximum length of a content type.
-MAX_TYPE = 1000
+MAX_CONTENT_TYPE_CHARS = 1000
 
 HTML = "text/html; charset=utf-8"
 #: Prefixes that identify text as HTML. `node/handler.mjs` has the same list.
@@ -25,7 +25,7 @@ _HTML_PREFIXES = tuple(
     for end in "> \t\r\n"
 )
 #: How many leading characters are examined to detect HTML.
-_BEGINNING = 256
+_SNIFF_CHARS = 256
 
 BYTES_LIKE = (bytes, bytearray, memoryview)
 
@@ -62,11 +62,11 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
 
 def text_type(text: str) -> str:
     """Return the content type of a text: HTML if it starts like a web page, else plain text."""
-    if "<" not in text[:_BEGINNING]:
+    if "<" not in text[:_SNIFF_CHARS]:
         return TEXT
     return (
         HTML
-        if text[:_BEGINNING].lstrip("\ufeff \t\r\n").lower().startswith(_HTML_PREFIXES)
+        if text[:_SNIFF_CHARS].lstrip("\ufeff \t\r\n").lower().startswith(_HTML_PREFIXES)
         else TEXT
     )
 
@@ -104,8 +104,8 @@ def _http_problem(http: Any, content_type: str) -> str:
         return "a response's status must be a number, and its headers pairs of text"
     if not 200 <= http["status"] <= 599:
         return f"the response's status {http['status']} isn't between 200 and 599"
-    if (size := len(fast_json.dumps(http))) > MAX_HTTP:
-        return f"the response's headers have {size} bytes, the limit is {MAX_HTTP}"
-    if len(content_type) > MAX_TYPE:
-        return f"the response's content type has more than {MAX_TYPE} characters"
+    if (size := len(fast_json.dumps(http))) > MAX_HTTP_HEAD_BYTES:
+        return f"the response's headers have {size} bytes, the limit is {MAX_HTTP_HEAD_BYTES}"
+    if len(content_type) > MAX_CONTENT_TYPE_CHARS:
+        return f"the response's content type has more than {MAX_CONTENT_TYPE_CHARS} characters"
     return ""

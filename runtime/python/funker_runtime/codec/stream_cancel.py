@@ -12,7 +12,7 @@ import sys
 import time
 
 #: The longest to wait for the stop after a stream has been closed.
-AWAIT_STOP_S = 1.0
+STOP_WAIT_TIMEOUT_S = 1.0
 
 
 def await_stop() -> None:
@@ -20,6 +20,6 @@ def await_stop() -> None:
     with contextlib.suppress(KeyError, RuntimeError):
         sys.modules["asyncio"].get_running_loop()
         return  # the event loop cancels the task at its next `await`
-    deadline = time.monotonic() + AWAIT_STOP_S
+    deadline = time.monotonic() + STOP_WAIT_TIMEOUT_S
     while time.monotonic() < deadline:
         time.sleep(0.005)  # an asynchronous exception doesn't interrupt a sleep

@@ -21,9 +21,9 @@ from funker_runtime.handlers.javascript_handler import JavaScript, result_or_err
 from funker_runtime.invocation import output_by_call
 
 #: Maximum size of a message without its body. Generous, because exceeding it fails all calls.
-_LINE = 1 << 30
+_MAX_MESSAGE_BYTES = 1 << 30
 #: How long to wait for a dead process's last messages. Its children may keep the socket open.
-_REST_S = 0.1
+_DRAIN_TIMEOUT_S = 0.1
 #: Time to forward the last results before this worker exits.
 _FLUSH_DELAY_S = 0.01
 
@@ -42,7 +42,9 @@ class SharedJavaScript(JavaScript):
         loop = asyncio.get_running_loop()
         self._numbers = itertools.count(1)
         self._waiting: dict[int, tuple[_Replies, output_by_call.CallContext | None]] = {}
-        reader, self._writer = await asyncio.open_connection(sock=self._link, limit=_LINE)
+        reader, self._writer = await asyncio.open_connection(
+            sock=self._link, limit=_MAX_MESSAGE_BYTES
+        )
         self._reading = loop.create_task(self._read(reader))
         loop.add_reader(self._death_watch, self._on_death)
 
@@ -50,7 +52,7 @@ class SharedJavaScript(JavaScript):
         loop = asyncio.get_running_loop()
         loop.remove_reader(self._death_watch)
         self._reading.add_done_callback(lambda _: loop.call_later(_FLUSH_DELAY_S, self.mirror_end))
-        loop.call_later(_REST_S, self.mirror_end)
+        loop.call_later(_DRAIN_TIMEOUT_S, self.mirror_end)
 
     async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ForeignError` for the handler's error."""

@@ -45,8 +45,8 @@ from funker_runtime.settings import time_limit_ms
 SCRIPT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "node", "worker.mjs")  # noqa: PTH118, PTH120
 
 #: A JavaScript function's signature is unknown, and its numbers are doubles.
-_ANYTHING = Parameters(None)
-_ANYTHING.largest = 2**53 - 1
+_JAVASCRIPT_PARAMETERS = Parameters(None)
+_JAVASCRIPT_PARAMETERS.largest = 2**53 - 1
 
 
 class JavaScript(CompanionProcess):
@@ -99,7 +99,7 @@ class JavaScript(CompanionProcess):
         body_type = media_type(call["content_type"])
         if not (body and is_json(body_type)):
             try:
-                value = argument(call, body, _ANYTHING)
+                value = argument(call, body, _JAVASCRIPT_PARAMETERS)
                 argument_spec = {"json": None, "files": []}
                 if body_type == MULTIPART and isinstance(value, dict):
                     argument_spec = {"files": _files(value), "form": "multipart"}

@@ -58,13 +58,13 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 #: If this variable is 1, the program's output is also streamed to HTTP clients.
-STREAM = "FUNKER_STREAM"
+STREAM_VARIABLE = "FUNKER_STREAM"
 #: Fields of a call that aren't exported as FUNKER_CALL_* variables.
-_HIDDEN = ("http", "outlet", "source", "stream", "upload")
+_INTERNAL_FIELDS = ("http", "outlet", "source", "stream", "upload")
 #: Maximum bytes per read.
-CHUNK = 65536
+READ_SIZE = 65536
 #: How much of the end of a failed program's stdout is reported with its error.
-REPORTED = 8192
+REPORTED_STDOUT_BYTES = 8192
 
 
 class ExitStatus(Exception):
@@ -128,7 +128,9 @@ class Program(RawHandler):
                     if (parsed := cgi.split(header_bytes)) is None:
                         continue
                     head, chunk = parsed
-                if call.get("stream") and ("http" not in call or os.environ.get(STREAM) == "1"):
+                if call.get("stream") and (
+                    "http" not in call or os.environ.get(STREAM_VARIABLE) == "1"
+                ):
                     if writer is None:
                         from funker_runtime.codec.result_stream import Delivery
 
@@ -147,7 +149,7 @@ class Program(RawHandler):
         _, status = os.waitpid(pid, 0)
         output = b"".join(chunks) if head else header_bytes + b"".join(chunks)
         if status:  # include stdout in the error's output
-            os.write(2, output[-REPORTED:])  # after the program's own stderr
+            os.write(2, output[-REPORTED_STDOUT_BYTES:])  # after the program's own stderr
         if os.WIFSIGNALED(status):
             end_like(status)
         streamed_result = writer.end() if writer is not None else None
@@ -224,7 +226,7 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, pidfd: int) -> 
 
     try:
         with request_stream.opened(call, body) as file:
-            while data := file.read1(CHUNK):  # type: ignore[attr-defined]
+            while data := file.read1(READ_SIZE):  # type: ignore[attr-defined]
                 view = memoryview(data)
                 while view:
                     view = view[os.write(pipe, view) :]
@@ -254,7 +256,7 @@ def _output_of(out: int, pid: int) -> Iterator[bytes]:
             dead = dead or exit_fd in ready
             if out in ready and not ended:
                 with contextlib.suppress(BlockingIOError):
-                    if data := os.read(out, CHUNK):
+                    if data := os.read(out, READ_SIZE):
                         yield data
                         continue
                 ended = True
@@ -308,7 +310,7 @@ def _variables(call: Mapping[str, Any]) -> dict[str, str]:
     variables = {
         f"FUNKER_CALL_{name.upper()}": value
         for name, value in call.items()
-        if name not in _HIDDEN and value not in (None, "")
+        if name not in _INTERNAL_FIELDS and value not in (None, "")
     }
     http = request_of(call)
     for name, value in http["headers"]:

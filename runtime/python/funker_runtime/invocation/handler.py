@@ -100,7 +100,7 @@ class FileHandler(CallableHandler):
 
 Handler = Callable[..., Any] | RawHandler
 #: `CO_COROUTINE | CO_ASYNC_GENERATOR`, spelled out because `inspect` is slow to import.
-_ASYNC = 0x80 | 0x200
+_ASYNC_FLAGS = 0x80 | 0x200
 
 
 class Paused(BaseException):
@@ -170,7 +170,7 @@ def is_async(handler: Handler) -> bool:
     if isinstance(handler, RawHandler):
         return handler.is_async
     code = getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None)
-    return code is not None and bool(code.co_flags & _ASYNC)
+    return code is not None and bool(code.co_flags & _ASYNC_FLAGS)
 
 
 def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: bytes) -> Any:

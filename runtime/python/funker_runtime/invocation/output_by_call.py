@@ -16,7 +16,7 @@ from typing import Any, TextIO, cast
 from funker_runtime.invocation import worker_link
 
 #: Maximum bytes of an unterminated line to buffer. Buffering keeps most lines in one message.
-_LINE = 8192
+_MAX_PARTIAL_LINE_BYTES = 8192
 
 
 class CallContext:
@@ -49,7 +49,7 @@ class Streams:
 
     def printed(self, context: CallContext, fd: int, data: bytes) -> None:
         lines, line_break, partial_line = (context.rests[fd] + data).rpartition(b"\n")
-        if len(partial_line) > _LINE:
+        if len(partial_line) > _MAX_PARTIAL_LINE_BYTES:
             lines = lines + line_break + partial_line
             line_break = b""
             partial_line = b""

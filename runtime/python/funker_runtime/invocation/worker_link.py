@@ -18,10 +18,10 @@ from funker_runtime.codec import error_report
 from funker_runtime.codec.results import EncodedResult, check
 
 #: Maximum size of a message. A SEQPACKET message must fit the socket buffer (about 200 KiB).
-MAX_CONTROL = 96 * 1024
+MAX_MESSAGE_BYTES = 96 * 1024
 #: Maximum size of an inline body. Passing a file costs eight system calls, or 65 µs each way, which
 #: is cheaper only for larger bodies.
-MAX_INLINE = 16 * 1024
+MAX_INLINE_BYTES = 16 * 1024
 
 
 def send(
@@ -37,7 +37,7 @@ def send(
     elif isinstance(body, socket.socket):
         socket.send_fds(link, [data], [body.fileno()])
         body.close()
-    elif len(body) <= MAX_INLINE:
+    elif len(body) <= MAX_INLINE_BYTES:
         link.sendmsg([data, b"\n", body])  # compact JSON contains no newline
     else:
         fd = linux.anonymous_file(body)
@@ -55,7 +55,7 @@ def receive(
     Raises `BlockingIOError` with MSG_DONTWAIT, and `ValueError` for invalid JSON.
     """
     try:
-        data, fds = linux.receive(link, MAX_CONTROL, fds=1, flags=flags)
+        data, fds = linux.receive(link, MAX_MESSAGE_BYTES, fds=1, flags=flags)
     except ConnectionResetError:
         return None
     if not data:

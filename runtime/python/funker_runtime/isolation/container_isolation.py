@@ -16,8 +16,8 @@ from funker_runtime.events import Died, Event, Loaded
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation import worker
 from funker_runtime.isolation.worker_events import (
-    OUTPUT_S,
-    WARM_ROUNDS,
+    OUTPUT_TIMEOUT_S,
+    WARM_UP_ROUNDS,
     event_from,
     exit_status,
     how_it_died,
@@ -106,7 +106,7 @@ class ContainerIsolation:
         match message:
             case {"loaded": _}:
                 self._send({"warm": True}, b'{"x":1}')
-            case {"warm": _} if self._warm_rounds < WARM_ROUNDS:
+            case {"warm": _} if self._warm_rounds < WARM_UP_ROUNDS:
                 self._warm_rounds += 1
                 self._send({"warm": True}, b'{"x":1}')
             case {"warm": _}:
@@ -129,9 +129,9 @@ class ContainerIsolation:
         self._killed = was_killed(status)
         self._process = {
             "cpu_us": max(0, int((usage.ru_utime + usage.ru_stime - self._begun) * 1e6)),
-            "memory": usage.ru_maxrss * worker.MAXRSS,
+            "memory": usage.ru_maxrss * worker.MAXRSS_UNIT_BYTES,
             "exit": exit_status(status),
         }
         self._output.finish()
-        self._output_by = time.monotonic() + OUTPUT_S
+        self._output_by = time.monotonic() + OUTPUT_TIMEOUT_S
         return events

@@ -15,9 +15,9 @@ from __future__ import annotations
 
 #: How long after a call has ended a crash may still be attributed to it. A gateway notices that a
 #: web server has died, and releases its lease, before the main process notices.
-AFTER_CALL_S = 0.5
+ATTRIBUTION_WINDOW_S = 0.5
 #: Two uptimes that differ by at most this much count as the same.
-TOLERANCE_S = 0.75
+UPTIME_TOLERANCE_S = 0.75
 #: The longest that a pause allows for running calls to finish. A lease lasts up to 3 s.
 MAX_DRAIN_S = 3.25
 #: Minimum time until the next pause, after a process has survived one.
@@ -47,9 +47,11 @@ class CrashAttribution:
         self._call_ended_at = -_NEVER
         self.pause_from = self.pause_until = _NEVER
         if len(self._ambiguous) >= 2 and now >= self._cooldown_until:
-            lead_s = min(self._longest_call_s, MAX_DRAIN_S) + AFTER_CALL_S + TOLERANCE_S
+            lead_s = (
+                min(self._longest_call_s, MAX_DRAIN_S) + ATTRIBUTION_WINDOW_S + UPTIME_TOLERANCE_S
+            )
             self.pause_from = now + min(self._ambiguous) - lead_s
-            self.pause_until = now + max(self._ambiguous) + TOLERANCE_S
+            self.pause_until = now + max(self._ambiguous) + UPTIME_TOLERANCE_S
 
     def on_call_ended(self, started_at: float, now: float) -> None:
         self._call_ended_at = now
@@ -66,10 +68,10 @@ class CrashAttribution:
         self.pause_from = self.pause_until = _NEVER
         uptime_s = now - self._loaded_at
         similar_uptimes = [
-            other for other in self._ambiguous if abs(other - uptime_s) <= TOLERANCE_S
+            other for other in self._ambiguous if abs(other - uptime_s) <= UPTIME_TOLERANCE_S
         ]
-        is_ambiguous = has_calls or now < self._call_ended_at + AFTER_CALL_S
-        if is_ambiguous and abs(uptime_s - self._confirmed_s) > TOLERANCE_S:
+        is_ambiguous = has_calls or now < self._call_ended_at + ATTRIBUTION_WINDOW_S
+        if is_ambiguous and abs(uptime_s - self._confirmed_s) > UPTIME_TOLERANCE_S:
             self._ambiguous = [*similar_uptimes[-1:], uptime_s]
             self._confirmed_s = _NEVER
             return 0

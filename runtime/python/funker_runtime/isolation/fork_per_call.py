@@ -46,14 +46,14 @@ if TYPE_CHECKING:
 
 #: Time limit for the cleanup, after which the replica exits. A slow disk may delete only a thousand
 #: files per second.
-CLEAN_S = 30.0
+CLEANUP_TIMEOUT_S = 30.0
 #: Delay before retrying a fork that failed for lack of resources.
-RETRY_S = 0.02
+FORK_RETRY_DELAY_S = 0.02
 #: The default capacity of a pipe, in bytes.
-PIPE = 65536
-_ANY_CALL = {"content_type": JSON}
+DEFAULT_PIPE_SIZE = 65536
+_WARM_UP_CALL = {"content_type": JSON}
 #: The supervisor exits after this many consecutive workers have died before getting a call.
-STILLBORN = 3
+MAX_EARLY_DEATHS = 3
 
 
 class Worker(NamedTuple):
@@ -114,7 +114,7 @@ class SlotSupervisor:
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
         finally:
-            deadline = time.monotonic() + CLEAN_S
+            deadline = time.monotonic() + CLEANUP_TIMEOUT_S
             cleanup.end((), deadline)
             self._setup.close(deadline)
             os._exit(0)
@@ -130,7 +130,7 @@ class SlotSupervisor:
                 cpu_us = int(linux.computed(current.pid) * 1e6)
                 self._report(f'{fields[1:]},"cpu_us":{cpu_us}')
                 fields = ""
-            deadline = time.monotonic() + CLEAN_S
+            deadline = time.monotonic() + CLEANUP_TIMEOUT_S
             keep = {next_worker.pid: next_worker.directory}
             leftovers = cleanup.clean(self._setup, current.pid, current.directory, keep, deadline)
             os.waitpid(current.pid, 0)
@@ -148,10 +148,10 @@ class SlotSupervisor:
 
     def _living_worker(self, next_worker: Worker) -> Worker:
         """Return the preforked worker, or a new one if that worker has died."""
-        for _ in range(STILLBORN):
+        for _ in range(MAX_EARLY_DEATHS):
             if os.waitpid(next_worker.pid, os.WNOHANG) == (0, 0):
                 return next_worker
-            self._setup.give_back(next_worker.directory, time.monotonic() + CLEAN_S)
+            self._setup.give_back(next_worker.directory, time.monotonic() + CLEANUP_TIMEOUT_S)
             next_worker.link.close()
             os.close(next_worker.pidfd)
             next_worker = self._fork_worker()
@@ -177,7 +177,9 @@ class SlotSupervisor:
             try:
                 return self._fork()
             except OSError:
-                time.sleep(RETRY_S)  # no event signals that resources are available again
+                time.sleep(
+                    FORK_RETRY_DELAY_S
+                )  # no event signals that resources are available again
 
     def _fork(self) -> Worker:
         directory = self._setup.take()
@@ -197,7 +199,7 @@ class SlotSupervisor:
             os.close(worker_end.detach())
             return Worker(pid, directory, link, os.pidfd_open(pid))
         except BaseException:
-            self._setup.give_back(directory, time.monotonic() + CLEAN_S)
+            self._setup.give_back(directory, time.monotonic() + CLEANUP_TIMEOUT_S)
             raise
 
     def _run_worker(self, link: socket.socket, worker_end: socket.socket) -> NoReturn:
@@ -216,7 +218,9 @@ class SlotSupervisor:
             self._setup.enter()
             if isinstance(self._function, handler.RawHandler):
                 self._function.start()
-            handler.invoke(dict, _ANY_CALL, b'{"x":1}')  # pre-fault the pages that a call touches
+            handler.invoke(
+                dict, _WARM_UP_CALL, b'{"x":1}'
+            )  # pre-fault the pages that a call touches
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
             os._exit(1)
@@ -230,7 +234,7 @@ def _reset_pipe(pipe: int) -> None:
     os.fchmod(pipe, 0o600)
     os.utime(pipe)
     with contextlib.suppress(OSError):  # the user's pipes exceed the system's limit
-        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, PIPE)
+        fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, DEFAULT_PIPE_SIZE)
 
 
 def _exit_on_sigterm(*_: object) -> NoReturn:

@@ -12,9 +12,9 @@ import re
 from funker_runtime import linux
 
 #: The size of a huge page on systems with 4 KiB pages, in bytes.
-HUGE = 2 * 1024 * 1024
+HUGE_PAGE_SIZE = 2 * 1024 * 1024
 #: A mapping is worth collapsing only if at least this fraction of it is resident.
-FULL = 0.9
+MIN_RESIDENT_FRACTION = 0.9
 
 _MADV_COLLAPSE = 25
 
@@ -42,8 +42,8 @@ def joinable(smaps: str) -> list[tuple[int, int]]:
     for start_hex, end_hex, rss_kb in _range.findall(smaps):
         start = int(start_hex, 16)
         end = int(end_hex, 16)
-        aligned_start = -(-start // HUGE) * HUGE
-        length = end // HUGE * HUGE - aligned_start
-        if length > 0 and int(rss_kb) * 1024 >= FULL * (end - start):
+        aligned_start = -(-start // HUGE_PAGE_SIZE) * HUGE_PAGE_SIZE
+        length = end // HUGE_PAGE_SIZE * HUGE_PAGE_SIZE - aligned_start
+        if length > 0 and int(rss_kb) * 1024 >= MIN_RESIDENT_FRACTION * (end - start):
             ranges.append((aligned_start, length))
     return ranges

@@ -47,16 +47,16 @@ from funker_runtime.isolation.concurrent_calls import STOP_SIGNAL
 from funker_runtime.isolation.crash_attribution import CrashAttribution
 from funker_runtime.isolation.recycling import Replacement
 from funker_runtime.isolation.shared_process import NEVER, RunningCall, SharedProcess
-from funker_runtime.isolation.shared_process_starter import END_S
+from funker_runtime.isolation.shared_process_starter import SHUTDOWN_TIMEOUT_S
 from funker_runtime.isolation.worker_events import (
-    OUTPUT_S,
+    OUTPUT_TIMEOUT_S,
     event_from,
     exit_status,
     how_it_died,
     load_failure,
     was_killed,
 )
-from funker_runtime.worker_output import TAIL, CallOutput, Output
+from funker_runtime.worker_output import TAIL_BYTES, CallOutput, Output
 
 if TYPE_CHECKING:
     from funker.protocol.messages import Call
@@ -64,16 +64,16 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 #: How long a call has to stop before it is abandoned.
-STOP_S = 0.1
+STOP_TIMEOUT_S = 0.1
 #: Interval between checks of whether to recycle the process, for example for its memory use.
 RECYCLE_CHECK_INTERVAL_S = 1.0
 #: Uptime after which an exit before any call counts as transient rather than as a broken handler.
-STEADY_S = 1.0
+MIN_STABLE_UPTIME_S = 1.0
 #: How long a server that is being recycled has to finish its calls while new calls queue. After
 #: that the server resumes, and recycling is retried later.
-DRAIN_S = 5.0
+DRAIN_TIMEOUT_S = 5.0
 #: Maximum messages to read from a process per poll.
-_BATCH = 64
+_BATCH_SIZE = 64
 
 
 class NoIsolation:
@@ -172,7 +172,7 @@ class NoIsolation:
                 process.signal(signal.SIGKILL)
             elif running is not None and not running.is_abandoned:
                 running.stopped_at = now
-                running.stop_by = now + STOP_S
+                running.stop_by = now + STOP_TIMEOUT_S
                 self._due = min(self._due, running.stop_by)
                 process.send({"slot": slot, "stop": running.id})
                 if process.has_signal:
@@ -182,7 +182,7 @@ class NoIsolation:
         for process in self._processes.values():
             process.send({"end": True})
         self._tree.shutdown(socket.SHUT_WR)
-        deadline = time.monotonic() + 2 * END_S
+        deadline = time.monotonic() + 2 * SHUTDOWN_TIMEOUT_S
         while (remaining_s := deadline - time.monotonic()) > 0:
             if select.select([self._tree], [], [], remaining_s)[0] and not self._tree.recv(4096):
                 return
@@ -191,7 +191,7 @@ class NoIsolation:
         """Process a batch of messages. Return whether more may be pending."""
         limit = self._settings.max_body + 1
         try:
-            for _ in range(_BATCH):
+            for _ in range(_BATCH_SIZE):
                 received = worker_link.receive(process.link, flags=socket.MSG_DONTWAIT, limit=limit)
                 if received is None:
                     with contextlib.suppress(FileNotFoundError):  # unregistered already
@@ -248,7 +248,7 @@ class NoIsolation:
             self._log.run_in_thread(running.output.end)
         elif self._slots == 1 and not process.output.is_quiet():
             process.output.end_call()
-            process.output_by = time.monotonic() + OUTPUT_S
+            process.output_by = time.monotonic() + OUTPUT_TIMEOUT_S
             self._due = min(self._due, process.output_by)
             return
         self._on_end(process, slot, events)
@@ -259,7 +259,7 @@ class NoIsolation:
             return
         if running.output is None:
             running.output = CallOutput(self._log, running.id)
-        running.tail = (running.tail + data)[-TAIL:]
+        running.tail = (running.tail + data)[-TAIL_BYTES:]
         stream = 2 if message["printed"] == 2 else 1
         self._log.run_in_thread(functools.partial(running.output.add, data, stream))
 
@@ -325,7 +325,7 @@ class NoIsolation:
             self._vacate_idle_slots("has ended", events)
 
     def _receive_from_starter(self, events: list[Event]) -> None:
-        data, fds = linux.receive(self._tree, worker_link.MAX_CONTROL, fds=4)
+        data, fds = linux.receive(self._tree, worker_link.MAX_MESSAGE_BYTES, fds=4)
         if not data:
             self._epoll.unregister(self._tree)
             for process in self._processes.values():
@@ -354,7 +354,7 @@ class NoIsolation:
                 process.status = status
                 process.end_by = NEVER
                 process.output.finish()
-                process.output_by = time.monotonic() + OUTPUT_S
+                process.output_by = time.monotonic() + OUTPUT_TIMEOUT_S
                 self._due = min(self._due, process.output_by)
 
     def _start_next(self) -> None:
@@ -428,7 +428,7 @@ class NoIsolation:
         if process.end_by == NEVER and process.status is None:
             process.is_dismissed = True
             process.send({"end": True})
-            process.end_by = time.monotonic() + (0 if process.calls else END_S)
+            process.end_by = time.monotonic() + (0 if process.calls else SHUTDOWN_TIMEOUT_S)
             self._due = min(self._due, process.end_by)
 
     def _bury(self, process: SharedProcess, status: int, events: list[Event]) -> None:
@@ -459,7 +459,7 @@ class NoIsolation:
             else:
                 self._replacement.failed(now)
         elif was_current and not self._is_starting:
-            if process.count or now >= process.loaded_at + STEADY_S:
+            if process.count or now >= process.loaded_at + MIN_STABLE_UPTIME_S:
                 self._start_next()
             else:  # a successor would exit just as quickly
                 events.append(PoolDied(how, tail, was_killed(status)))
@@ -523,7 +523,7 @@ class NoIsolation:
             self._start_next()
             return
         self._is_draining = True
-        self._drain_by = now + DRAIN_S
+        self._drain_by = now + DRAIN_TIMEOUT_S
         self._due = min(self._due, self._drain_by)
         self._vacate_idle_slots("is replaced", events)
         if current.is_done:

@@ -26,8 +26,8 @@ from funker_runtime import linux
 from funker_runtime.events import Died, Event, Loaded, PoolDied, ResultStreamStarted
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.worker_events import (
-    OUTPUT_S,
-    WARM_ROUNDS,
+    OUTPUT_TIMEOUT_S,
+    WARM_UP_ROUNDS,
     event_from,
     exit_status,
     how_it_died,
@@ -43,11 +43,11 @@ if TYPE_CHECKING:
     from funker_runtime.sandbox.shared_memory import Beginnings
 
 #: Maximum messages to read from the control socket per poll.
-_BATCH = 16
+_BATCH_SIZE = 16
 #: Maximum descriptors in one message.
 _MAX_FDS = 4
 #: How long all processes have to exit once the zygote has been killed or has died.
-_END_S = 1.0
+_SHUTDOWN_TIMEOUT_S = 1.0
 
 _NEVER = float("inf")
 
@@ -172,7 +172,7 @@ class ProcessIsolation:
 
     def close(self) -> None:
         self._kill_zygote()
-        deadline = time.monotonic() + _END_S
+        deadline = time.monotonic() + _SHUTDOWN_TIMEOUT_S
         while (remaining_s := deadline - time.monotonic()) > 0:
             if select.select([self._tree], [], [], remaining_s)[0] and not self._tree.recv(1):
                 return
@@ -224,14 +224,14 @@ class ProcessIsolation:
 
     def _warm(self, slot_worker: _Seat, events: list[Event]) -> None:
         slot_worker.warm_rounds += 1
-        if slot_worker.warm_rounds <= WARM_ROUNDS:
+        if slot_worker.warm_rounds <= WARM_UP_ROUNDS:
             self._send(slot_worker, {"warm": True}, b'{"x":1}')
-        elif slot_worker.warm_rounds == WARM_ROUNDS + 1:
+        elif slot_worker.warm_rounds == WARM_UP_ROUNDS + 1:
             events.append(Loaded(slot_worker.number, self._residue))
 
     def _is_loading(self, slot_worker: _Seat) -> bool:
         """Return whether the slot's worker is still loading the handler."""
-        return self._anew and slot_worker.warm_rounds <= WARM_ROUNDS
+        return self._anew and slot_worker.warm_rounds <= WARM_UP_ROUNDS
 
     def _unlink(self, slot_worker: _Seat) -> None:
         if slot_worker.link is not None:
@@ -241,10 +241,13 @@ class ProcessIsolation:
             slot_worker.link = None
 
     def _receive_news(self, events: list[Event]) -> None:
-        for _ in range(_BATCH):
+        for _ in range(_BATCH_SIZE):
             try:
                 data, fds = linux.receive(
-                    self._tree, worker_link.MAX_CONTROL, fds=_MAX_FDS, flags=socket.MSG_DONTWAIT
+                    self._tree,
+                    worker_link.MAX_MESSAGE_BYTES,
+                    fds=_MAX_FDS,
+                    flags=socket.MSG_DONTWAIT,
                 )
             except BlockingIOError:
                 return
@@ -311,7 +314,7 @@ class ProcessIsolation:
             return
         else:
             slot_worker.output.end_call()
-        slot_worker.output_by = time.monotonic() + OUTPUT_S
+        slot_worker.output_by = time.monotonic() + OUTPUT_TIMEOUT_S
 
     def _settle(self, slot_worker: _Seat, events: list[Event]) -> None:
         assert slot_worker.output is not None
@@ -343,8 +346,8 @@ class ProcessIsolation:
         self._epoll.register(slot_worker.link, select.EPOLLIN)
         # Load during a warm-up round, not at the fork, so that its output is attributed to no call.
         if self._anew:
-            slot_worker.warm_rounds = min(slot_worker.warm_rounds, WARM_ROUNDS)
-        if slot_worker.warm_rounds <= WARM_ROUNDS:
+            slot_worker.warm_rounds = min(slot_worker.warm_rounds, WARM_UP_ROUNDS)
+        if slot_worker.warm_rounds <= WARM_UP_ROUNDS:
             self._send(slot_worker, {"warm": True}, b'{"x":1}')
         else:
             events.append(Loaded(slot_worker.number, self._residue))
@@ -373,5 +376,5 @@ class ProcessIsolation:
         now = time.monotonic()
         # If the handler hasn't loaded, wait for the last output, which explains why. Otherwise
         # report at once, so that the replica stops accepting calls.
-        self._output_by = now + (0 if self._residue else OUTPUT_S)
-        self._gone_by = now + _END_S
+        self._output_by = now + (0 if self._residue else OUTPUT_TIMEOUT_S)
+        self._gone_by = now + _SHUTDOWN_TIMEOUT_S

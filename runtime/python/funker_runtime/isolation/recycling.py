@@ -13,15 +13,15 @@ call has to wait, and a successor that fails to load replaces nothing.
 from __future__ import annotations
 
 #: How long a stopped call may keep running before its process is recycled.
-STUCK_S = 1.0
+STUCK_TIMEOUT_S = 1.0
 #: Like `STUCK_TIMEOUT_S`, but for an HTTP server, where one slow request may follow another.
-SERVER_STUCK_S = 5.0
+SERVER_STUCK_TIMEOUT_S = 5.0
 #: Delay before retrying a failed replacement. Also the minimum time between one replacement and the
 #: next one for memory use.
-AGAIN_S = 10.0
+RECYCLE_COOLDOWN_S = 10.0
 #: The largest fraction by which a process's limits are randomly lowered, so that replicas that
 #: started together aren't all recycled at once.
-JITTER = 0.1
+MAX_JITTER = 0.1
 
 
 class Replacement:
@@ -32,13 +32,13 @@ class Replacement:
     """
 
     def __init__(
-        self, *, max_calls: int, max_memory: int, chance: float, since: float = -AGAIN_S
+        self, *, max_calls: int, max_memory: int, chance: float, since: float = -RECYCLE_COOLDOWN_S
     ) -> None:
-        factor = 1 - JITTER * chance
+        factor = 1 - MAX_JITTER * chance
         #: The limit with jitter applied, or 0 for none.
         self.max_calls = max(1, round(max_calls * factor)) if max_calls else 0
         self._max_memory = max_memory * factor
-        self._measured_from = since + AGAIN_S
+        self._measured_from = since + RECYCLE_COOLDOWN_S
         self._not_before = 0.0
 
     @property
@@ -46,7 +46,7 @@ class Replacement:
         return self._max_memory > 0
 
     def failed(self, now: float) -> None:
-        self._not_before = now + AGAIN_S
+        self._not_before = now + RECYCLE_COOLDOWN_S
 
     def why(
         self, *, calls: int, memory: int, stopped_at: float, now: float, is_server: bool = False
@@ -57,7 +57,7 @@ class Replacement:
         """
         if now < self._not_before:
             return ""
-        if now >= stopped_at + (SERVER_STUCK_S if is_server else STUCK_S):
+        if now >= stopped_at + (SERVER_STUCK_TIMEOUT_S if is_server else STUCK_TIMEOUT_S):
             return "a stopped call still runs"
         if 0 < self.max_calls <= calls:
             return f"it has handled {calls} calls"

@@ -28,9 +28,9 @@ from funker_runtime.isolation import worker
 from funker_runtime.sandbox import cleanup
 
 #: Grace period for closing connections, flushing metrics and running `atexit` functions.
-END_S = 5.0
+SHUTDOWN_TIMEOUT_S = 5.0
 #: How long the remaining processes have to die after SIGKILL.
-CLEAN_S = 10.0
+CLEANUP_TIMEOUT_S = 10.0
 
 
 def main(main_link: socket.socket, target: Callable[[socket.socket], NoReturn]) -> NoReturn:
@@ -83,13 +83,13 @@ class _Starter:
                     return
 
     def end(self) -> None:
-        deadline = time.monotonic() + END_S
+        deadline = time.monotonic() + SHUTDOWN_TIMEOUT_S
         self._poller.unregister(self._main_link)
         while self._living and (remaining_s := deadline - time.monotonic()) > 0:
             for fd, _ in self._poller.poll(remaining_s * 1000):
                 self._poller.unregister(fd)
                 del self._living[fd]
-        cleanup.end((), time.monotonic() + CLEAN_S)
+        cleanup.end((), time.monotonic() + CLEANUP_TIMEOUT_S)
 
     def _start(self) -> None:
         pid, link, out, err = worker.fork(self._live)
@@ -116,5 +116,5 @@ class _Starter:
             os.killpg(pid, signal.SIGKILL)  # the group id can't be reused before the `waitpid`
         _, status = os.waitpid(pid, 0)
         if not self._living:  # otherwise orphans may belong to the other process
-            cleanup.end((), time.monotonic() + CLEAN_S)
+            cleanup.end((), time.monotonic() + CLEANUP_TIMEOUT_S)
         self._main_link.send(json.dumps({"died": pid, "status": status}).encode())

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 Finder = Callable[["Settings"], Handler]
 
 #: Bytes per unit of `ru_maxrss`.
-MAXRSS = 1 if sys.platform == "darwin" else 1024
+MAXRSS_UNIT_BYTES = 1 if sys.platform == "darwin" else 1024
 
 
 def main(link: socket.socket, loader: Finder, settings: Settings) -> NoReturn:
@@ -155,7 +155,9 @@ def _used(function: Handler, cpu_start: float) -> dict[str, int]:
     self_usage = getrusage(RUSAGE_SELF)
     child_usage = getrusage(RUSAGE_CHILDREN)
     seconds = self_usage[0] + self_usage[1] + child_usage[0] + child_usage[1] - cpu_start
-    memory = (self_usage[2] if self_usage[2] > child_usage[2] else child_usage[2]) * MAXRSS
+    memory = (
+        self_usage[2] if self_usage[2] > child_usage[2] else child_usage[2]
+    ) * MAXRSS_UNIT_BYTES
     if isinstance(function, RawHandler):
         seconds = seconds + function.computed()
         memory = max(memory, function.memory())

@@ -12,13 +12,13 @@ from funker_runtime.codec import results
 from funker_runtime.events import Event, LoadFailed, Raised, ResultStreamStarted, Returned
 
 #: How long to wait for a dead worker's last output. Bounded because the log may be blocked.
-OUTPUT_S = 0.2
+OUTPUT_TIMEOUT_S = 0.2
 #: Rounds of dummy traffic before READY. With cold code paths and page faults, the first round trip
 #: takes about twice as long as later ones.
-WARM_ROUNDS = 3
+WARM_UP_ROUNDS = 3
 
 #: The error codes that a worker may report instead of `function_error`.
-OTHER_CODES = ("payload_too_large", "bad_request")
+WORKER_ERROR_CODES = ("payload_too_large", "bad_request")
 #: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
 _MAX_USAGE_VALUE = 10**15
 
@@ -57,7 +57,7 @@ def event_from(
         text, exception_type, traceback = map(error.get, ("message", "exception_type", "traceback"))
         if type(text) is str and type(exception_type) is str and type(traceback) is str:
             log(traceback)
-            code = error["code"] if error.get("code") in OTHER_CODES else "function_error"
+            code = error["code"] if error.get("code") in WORKER_ERROR_CODES else "function_error"
             return Raised(
                 text, exception_type, traceback, slot, process, code, error.get("permanent") is True
             )

@@ -30,7 +30,11 @@ from funker_runtime.codec import error_report
 from funker_runtime.invocation import worker_link
 from funker_runtime.invocation.handler import RawHandler
 from funker_runtime.isolation import worker
-from funker_runtime.isolation.fork_per_call import CLEAN_S, RETRY_S, SlotSupervisor
+from funker_runtime.isolation.fork_per_call import (
+    CLEANUP_TIMEOUT_S,
+    FORK_RETRY_DELAY_S,
+    SlotSupervisor,
+)
 from funker_runtime.isolation.huge_pages import collapse_pages
 from funker_runtime.sandbox import cleanup, residue, shared_memory
 
@@ -40,12 +44,12 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 #: Dummy calls to run before forking, so that every worker inherits warm code and memory.
-WARM_ROUNDS = 20
+WARM_UP_CALLS = 20
 #: The zygote exits if more supervisors than this die within `DEATH_WINDOW_S`, since no call can
 #: run on this machine then.
-DEATHS = 10
+MAX_SUPERVISOR_DEATHS = 10
 #: The sliding window in which supervisor deaths are counted.
-WITHIN_S = 10.0
+DEATH_WINDOW_S = 10.0
 
 
 def main(
@@ -71,7 +75,7 @@ def main(
             "process, calls don't have them. Start them in a function with @funker.after_fork.",
             file=sys.stderr,
         )
-    worker.rehearse(WARM_ROUNDS)
+    worker.rehearse(WARM_UP_CALLS)
     linux.adopt_orphans()
     gc.collect()
     collapse_pages()
@@ -111,11 +115,13 @@ class Zygote:
                 continue  # an orphan of a dead supervisor
             number = self._slots.pop(pid)
             now = time.monotonic()
-            self._deaths = [died_at for died_at in self._deaths if now - died_at < WITHIN_S] + [now]
-            if len(self._deaths) > DEATHS:
+            self._deaths = [
+                died_at for died_at in self._deaths if now - died_at < DEATH_WINDOW_S
+            ] + [now]
+            if len(self._deaths) > MAX_SUPERVISOR_DEATHS:
                 print("funker: the processes that start workers keep dying", file=sys.stderr)
                 sys.exit(1)
-            cleanup.end(self._slots, now + CLEAN_S)
+            cleanup.end(self._slots, now + CLEANUP_TIMEOUT_S)
             message = {"slot": number, "supervisor": status}
             self._tree.send(json.dumps(message).encode())
             self._fork(number)
@@ -125,7 +131,9 @@ class Zygote:
             try:
                 pid = os.fork()
             except OSError:
-                time.sleep(RETRY_S)  # no event signals that resources are available again
+                time.sleep(
+                    FORK_RETRY_DELAY_S
+                )  # no event signals that resources are available again
                 continue
             if pid == 0:
                 supervisor = SlotSupervisor(

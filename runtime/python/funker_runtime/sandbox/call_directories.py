@@ -18,7 +18,7 @@ from collections.abc import Mapping
 PREFIX = "funker-call-"
 _MODE = 0o700
 #: While removing a directory, the deadline is checked once per this many entries.
-_BATCH = 256
+_DEADLINE_CHECK_ENTRIES = 256
 
 
 def base(environ: Mapping[str, str]) -> str:
@@ -151,7 +151,7 @@ def _sweep(directory: int, top: int, deadline: float) -> bool:
     count = 0
     with os.scandir(directory) as entries:
         for count, entry in enumerate(entries, 1):
-            if count % _BATCH == 0 and time.monotonic() > deadline:
+            if count % _DEADLINE_CHECK_ENTRIES == 0 and time.monotonic() > deadline:
                 raise TimeoutError
             if not entry.is_dir(follow_symlinks=False):
                 os.unlink(entry.name, dir_fd=directory)

@@ -14,7 +14,7 @@ from funker_runtime import rlimits
 from funker_runtime.sandbox import call_directories, landlock, random_numbers, shared_memory
 
 #: Time limit for cleaning up what a previous supervisor left in /dev/shm.
-_CLEAR_S = 5.0
+_SHM_CLEANUP_TIMEOUT_S = 5.0
 
 
 class CallSetup:
@@ -44,7 +44,7 @@ class CallSetup:
     def serve(self, slot: int) -> None:
         if self._memory is not None:
             self._memory.serve(slot)
-            self._memory.clear(time.monotonic() + _CLEAR_S)
+            self._memory.clear(time.monotonic() + _SHM_CLEANUP_TIMEOUT_S)
 
     def take(self) -> str:
         """Return an empty directory, and prepare the next worker's environment.

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 #: CAP_CHOWN, DAC_OVERRIDE, DAC_READ_SEARCH, FOWNER, FSETID, KILL, SETGID, SETUID,
 #: NET_BIND_SERVICE, NET_RAW.
-KEPT = (0, 1, 2, 3, 4, 5, 6, 7, 10, 13)
+RETAINED = (0, 1, 2, 3, 4, 5, 6, 7, 10, 13)
 
 _VERSION_3 = 0x20080522
 

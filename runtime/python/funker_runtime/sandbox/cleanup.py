@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from funker_runtime.sandbox.call_setup import CallSetup
 
 #: Maximum time between scans while killed processes are still alive. They may have forked others.
-_ROUND_S = 0.02
+_RESCAN_INTERVAL_S = 0.02
 
 
 def clean(
@@ -105,7 +105,7 @@ def _await(pid: int) -> None:
     """Wait briefly for a child to exit."""
     fd = linux.death_watch(pid)
     try:
-        select.select([fd], [], [], _ROUND_S)
+        select.select([fd], [], [], _RESCAN_INTERVAL_S)
     finally:
         os.close(fd)
 

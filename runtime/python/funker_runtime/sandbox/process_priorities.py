@@ -13,15 +13,15 @@ import fcntl
 import os
 import struct
 
-from funker_runtime.sandbox.seccomp import PROCESS_SECOND
+from funker_runtime.sandbox.seccomp import PID_IN_SECOND_ARGUMENT
 
 #: struct seccomp_notif: id, thread and flags, then the system call's number, architecture, address
 #: and six arguments.
 _NOTIFICATION = struct.Struct("=QII iIQ6Q")
 #: struct seccomp_notif_resp: the notification's id, the return value, the error and flags.
 _RESPONSE = struct.Struct("=QqiI")
-_RECEIVE = 0xC0502100
-_SEND = 0xC0182101
+_IOCTL_NOTIF_RECV = 0xC0502100
+_IOCTL_NOTIF_SEND = 0xC0182101
 #: SECCOMP_USER_NOTIF_FLAG_CONTINUE: let the kernel execute the system call.
 _CONTINUE = 1
 
@@ -30,13 +30,13 @@ def judge(listener: int) -> None:
     """Allow or deny one system call that is pending on the descriptor from `seccomp.install`."""
     notification = bytearray(_NOTIFICATION.size)
     try:
-        fcntl.ioctl(listener, _RECEIVE, notification)
+        fcntl.ioctl(listener, _IOCTL_NOTIF_RECV, notification)
         id, caller_pid, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-        pid_index = 1 if number in PROCESS_SECOND else 0
+        pid_index = 1 if number in PID_IN_SECOND_ARGUMENT else 0
         process = arguments[pid_index] & 0xFFFFFFFF
         error = 0 if _same_session(caller_pid, process) else -errno.EPERM
         response = _RESPONSE.pack(id, 0, error, 0 if error else _CONTINUE)
-        fcntl.ioctl(listener, _SEND, response)
+        fcntl.ioctl(listener, _IOCTL_NOTIF_SEND, response)
     except FileNotFoundError:
         pass  # the calling process has died
 

@@ -9,9 +9,13 @@ import sys
 from collections.abc import Callable
 
 #: By module, the name of the function that reseeds its generator.
-_SEED = {"numpy.random": "seed", "torch": "seed"}
+_SEED_FUNCTIONS = {"numpy.random": "seed", "torch": "seed"}
 
 
 def seeding() -> list[Callable[[], object]]:
     """Return the functions that a fork must call, for the modules that are currently imported."""
-    return [getattr(sys.modules[name], seed) for name, seed in _SEED.items() if name in sys.modules]
+    return [
+        getattr(sys.modules[name], seed)
+        for name, seed in _SEED_FUNCTIONS.items()
+        if name in sys.modules
+    ]

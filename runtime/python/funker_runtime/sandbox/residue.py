@@ -64,7 +64,7 @@ def restrict(
     gaps = []
     if os.geteuid() == 0:
         try:
-            capabilities.keep(capabilities.KEPT)
+            capabilities.keep(capabilities.RETAINED)
         except OSError as error:
             gaps.append(f"root's capabilities can't be dropped ({error.strerror})")
     reason, listener = _filter_system_calls()
@@ -126,15 +126,15 @@ def _self_test(sandbox: landlock.Sandbox) -> str:
 
 
 # The exit codes of the self-test process.
-_HELD = 0
+_ENFORCED = 0
 _REFUSED = 1
 _WROTE_OUTSIDE = 2
-_NOT_INSIDE = 3
+_DENIED_INSIDE = 3
 _OUTCOMES = {
-    _HELD: "",
+    _ENFORCED: "",
     _REFUSED: "the kernel refuses to use Landlock here",
     _WROTE_OUTSIDE: "Landlock isn't enforced for the directory of temporary files",
-    _NOT_INSIDE: "Landlock allows no writing in the directory of temporary files",
+    _DENIED_INSIDE: "Landlock allows no writing in the directory of temporary files",
 }
 
 
@@ -142,12 +142,12 @@ def _try_to_write(sandbox: landlock.Sandbox, inside: str, outside: str) -> NoRet
     outcome = _REFUSED
     try:
         landlock.restrict(sandbox.rules(inside))
-        outcome = _NOT_INSIDE
+        outcome = _DENIED_INSIDE
         os.close(os.open(os.path.join(inside, "file"), os.O_CREAT | os.O_WRONLY))
         outcome = _WROTE_OUTSIDE
         os.close(os.open(os.path.join(outside, "file"), os.O_CREAT | os.O_WRONLY))
     except PermissionError:
-        outcome = _HELD if outcome == _WROTE_OUTSIDE else outcome
+        outcome = _ENFORCED if outcome == _WROTE_OUTSIDE else outcome
     finally:
         os._exit(outcome)
 

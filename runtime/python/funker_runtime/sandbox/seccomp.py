@@ -50,7 +50,7 @@ _SET_MODE_FILTER = 1
 _NEW_LISTENER = 1 << 3
 #: Passed only to make seccomp(2) fail on kernels before 5.7, because some before 5.5 can't continue
 #: a system call after a notification.
-_RECENT = 1 << 4
+_TSYNC_ESRCH = 1 << 4
 
 #: AUDIT_ARCH of each supported machine.
 _ARCHITECTURES = {"x86_64": 0xC000003E, "aarch64": 0xC00000B7}
@@ -72,10 +72,10 @@ _PRLIMIT = {"x86_64": 302, "aarch64": 261}
 #: setpriority and ioprio_set, each with the first argument that makes the second one a pid.
 _PRIORITIES = {"x86_64": ((141, 0), (251, 1)), "aarch64": ((140, 0), (30, 1))}
 #: System calls whose second argument is the pid.
-PROCESS_SECOND = frozenset(n for n, _ in _PRIORITIES.get(platform.machine(), ()))
+PID_IN_SECOND_ARGUMENT = frozenset(n for n, _ in _PRIORITIES.get(platform.machine(), ()))
 _IOCTL = {"x86_64": 16, "aarch64": 29}
 #: The ioctl requests to block: FS_IOC_SETFLAGS, its 32-bit variant, FS_IOC_FSSETXATTR and TIOCSTI.
-_REQUESTS = (0x40086602, 0x40046602, 0x401C5820, 0x5412)
+_BLOCKED_IOCTLS = (0x40086602, 0x40046602, 0x401C5820, 0x5412)
 
 #: The number of socketpair, then those of socket, connect, bind and io_uring_setup.
 _SOCKETS = {"x86_64": (53, (41, 42, 49, 425)), "aarch64": (199, (198, 203, 200, 425))}
@@ -83,7 +83,7 @@ _SOCKETS = {"x86_64": (53, (41, 42, 49, 425)), "aarch64": (199, (198, 203, 200, 
 _UNCONNECTED = (2, 3)
 
 #: Set in the system call numbers of the x32 ABI.
-_X32 = 0x40000000
+_X32_SYSCALL_BIT = 0x40000000
 
 
 class _Program(ctypes.Structure):
@@ -108,7 +108,7 @@ def install() -> int:
     code = program(machine, notify=True)
     filter_ref = ctypes.byref(_Program(len(code) // 8, code))
     number = ctypes.c_long(_SECCOMP[machine])
-    flags = _NEW_LISTENER | _RECENT
+    flags = _NEW_LISTENER | _TSYNC_ESRCH
     if (listener := libc.syscall(number, _SET_MODE_FILTER, flags, filter_ref)) >= 0:
         return int(listener)
     _set_filter(libc, program(machine, notify=False))
@@ -141,7 +141,7 @@ def program(machine: str, *, notify: bool) -> bytes:
     if_read_only = [_load(_ARGUMENTS + 2 * 8), *_when(0, if_high_word_null)]
     code += _when(_PRLIMIT[machine], [*_allow_own(0), *if_read_only, on_other_process])
     requests = [_load(_ARGUMENTS + 8)]
-    for request in _REQUESTS:
+    for request in _BLOCKED_IOCTLS:
         requests += _when(request, [_refuse(errno.ENOTTY)])
     code += _when(_IOCTL[machine], [*requests, _step(_RET, _ALLOW)])
     return b"".join([*code, _step(_RET, _ALLOW)])
@@ -169,7 +169,9 @@ def forbid_sockets() -> None:
 def _beginning(machine: str) -> list[bytes]:
     """Return the prologue, which rejects other architectures and loads the system call number."""
     code = [_load(_ARCHITECTURE), *_unless(_ARCHITECTURES[machine], _refuse(errno.ENOSYS))]
-    x32 = [_step(_JGE, _X32, 0, 1), _refuse(errno.ENOSYS)] if machine == "x86_64" else []
+    x32 = (
+        [_step(_JGE, _X32_SYSCALL_BIT, 0, 1), _refuse(errno.ENOSYS)] if machine == "x86_64" else []
+    )
     return [*code, _load(_NUMBER), *x32]
 
 

@@ -25,7 +25,7 @@ DIRECTORY = "/dev/shm"  # noqa: S108 - fixed by the C library
 #: The clock behind file timestamps, which ticks every few milliseconds. By this clock, a call's
 #: files are never older than the call. Python has no constant for it.
 _CLOCK_REALTIME_COARSE = 5
-_TIME = 8
+_TIMESTAMP_BYTES = 8
 
 
 class Beginnings:
@@ -35,19 +35,26 @@ class Beginnings:
     """
 
     def __init__(self, slots: int) -> None:
-        self._times = mmap.mmap(-1, slots * _TIME)  # 0 for slots without a call
+        self._times = mmap.mmap(-1, slots * _TIMESTAMP_BYTES)  # 0 for slots without a call
 
     def record(self, slot: int) -> None:
         now = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
-        self._times[slot * _TIME : (slot + 1) * _TIME] = now.to_bytes(_TIME, "little")
+        self._times[slot * _TIMESTAMP_BYTES : (slot + 1) * _TIMESTAMP_BYTES] = now.to_bytes(
+            _TIMESTAMP_BYTES, "little"
+        )
 
     def forget(self, slot: int) -> None:
-        self._times[slot * _TIME : (slot + 1) * _TIME] = bytes(_TIME)
+        self._times[slot * _TIMESTAMP_BYTES : (slot + 1) * _TIMESTAMP_BYTES] = bytes(
+            _TIMESTAMP_BYTES
+        )
 
     def first(self) -> float:
         """Return the earliest start time in nanoseconds, or infinity if no call is running."""
         snapshot = self._times[:]
-        times = (snapshot[offset : offset + _TIME] for offset in range(0, len(snapshot), _TIME))
+        times = (
+            snapshot[offset : offset + _TIMESTAMP_BYTES]
+            for offset in range(0, len(snapshot), _TIMESTAMP_BYTES)
+        )
         return min(
             filter(None, (int.from_bytes(packed, "little") for packed in times)), default=math.inf
         )

@@ -13,7 +13,7 @@ from funker_runtime.settings import SettingError
 #: Devices that store no data.
 DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom")
 #: Mounts that the Docker engine creates. These and all mounts below them are excluded.
-_ENGINES = ("/dev", "/proc", "/sys", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf")
+_ENGINE_MOUNTS = ("/dev", "/proc", "/sys", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf")
 
 
 def shared(writable: Sequence[str]) -> list[str]:
@@ -52,7 +52,7 @@ def mounts(mountinfo: str, scratch: str) -> list[str]:
         for target, is_writable in writable_by_target.items()
         if is_writable
         and not _holds(target, scratch)
-        and not any(_holds(engine_mount, target) for engine_mount in _ENGINES)
+        and not any(_holds(engine_mount, target) for engine_mount in _ENGINE_MOUNTS)
     )
 
 

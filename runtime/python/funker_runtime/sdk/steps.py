@@ -43,13 +43,13 @@ Fields = dict[str, Any]
 Flow = Generator[BuiltinRequest[Any] | float | None, Any, Any]
 
 #: Delay between attempts to reach the job service.
-RETRY_S = 0.5
+RETRY_DELAY_S = 0.5
 #: Error codes after which a request to the job service is retried.
-PASSING = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_lost")
+TRANSIENT_ERROR_CODES = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_lost")
 #: With concurrent branches, how long no step must have run before a waiting one suspends the job.
-QUIET_S = 0.05
+QUIET_PERIOD_S = 0.05
 #: Minimum interval between progress updates.
-PROGRESS_S = 0.2
+PROGRESS_INTERVAL_S = 0.2
 #: The modules whose stack frames lie below the function that a thread runs.
 _THREAD_MODULES = ("threading", "concurrent.futures.thread")
 
@@ -157,7 +157,9 @@ def progress(fraction: float, text: str = "") -> None:
 
     Updates are limited to five per second, and have no effect outside of a job.
     """
-    if (run := _run()) and (time.monotonic() > run.progress_sent_at + PROGRESS_S or fraction >= 1):
+    if (run := _run()) and (
+        time.monotonic() > run.progress_sent_at + PROGRESS_INTERVAL_S or fraction >= 1
+    ):
         run.progress_sent_at = time.monotonic()
         with contextlib.suppress(CallError):
             send_request(
@@ -298,9 +300,9 @@ def _request_with_retries(request: BuiltinRequest[Any]) -> Flow:
         try:
             return (yield request)
         except CallError as error:
-            if error.code not in PASSING:
+            if error.code not in TRANSIENT_ERROR_CODES:
                 raise permanent(FunkerError(f"{error.message}. {error.hint}".strip())) from None
-        yield RETRY_S
+        yield RETRY_DELAY_S
 
 
 def _value(record: Fields, name: str) -> Any:
@@ -316,7 +318,7 @@ def _value(record: Fields, name: str) -> Any:
 def _pause(run: _Run, name: str, is_main: bool) -> Flow:
     """Suspend the job once the steps of other branches have progressed as far as they can."""
     run.waiting.append(name)
-    quiet_s = 0.0 if is_main and len(run.waiting) == 1 else QUIET_S
+    quiet_s = 0.0 if is_main and len(run.waiting) == 1 else QUIET_PERIOD_S
     while True:
         with _lock:  # no other branch may start a step or send the call's result
             if run.is_suspended:
@@ -325,7 +327,7 @@ def _pause(run: _Run, name: str, is_main: bool) -> Flow:
                 run.job.suspended_on = "\n".join(run.waiting)
                 _exit_if_isolated(run)
                 break
-        yield QUIET_S / 10
+        yield QUIET_PERIOD_S / 10
     _unwind(run)
 
 
@@ -351,7 +353,7 @@ def _unwind(run: _Run) -> NoReturn:
 
 def _unwind_again(run: _Run) -> Flow:
     """Refuse a step. The delay keeps a handler's retry loop from starving other calls."""
-    yield QUIET_S / 10
+    yield QUIET_PERIOD_S / 10
     _unwind(run)
 
 

@@ -8,14 +8,14 @@ from funker_runtime.codec.parameters import parameters_of, unwrapped
 from funker_runtime.invocation.handler import FileHandler, Handler
 
 #: `CO_GENERATOR | CO_ASYNC_GENERATOR`.
-_GENERATORS = 0x20 | 0x200
+_GENERATOR_FLAGS = 0x20 | 0x200
 
 
 def prepared(handler: Any) -> Handler:
     """Return the handler for `invoke`, wrapped if a parameter is a request or a file."""
     function, is_bound = unwrapped(handler)
     code = getattr(function, "__code__", None)
-    if code and code.co_flags & _GENERATORS:
+    if code and code.co_flags & _GENERATOR_FLAGS:
         from funker_runtime.codec import result_stream  # noqa: F401 - preload before the call
     if code and {"funker", "step"} <= {*code.co_names}:
         from funker_runtime.sdk import steps  # noqa: F401 - preload before the call

@@ -8,9 +8,9 @@ import random
 import pytest
 
 from funker.backends.local.restart_policy import (
-    BACKOFF_MAX_S,
+    MAX_BACKOFF_S,
     MAX_FAILED_STARTS,
-    STEADY_S,
+    MIN_STABLE_UPTIME_S,
     Failure,
     Pool,
     Start,
@@ -126,7 +126,7 @@ def test_failed_starts_are_retried_with_growing_delays(machine: Machine) -> None
         machine.now += waits[-1]
         machine.work()
     assert waits[:4] == pytest.approx([0.0, 0.1, 0.2, 0.4])
-    assert waits[-1] == BACKOFF_MAX_S
+    assert waits[-1] == MAX_BACKOFF_S
 
 
 def test_a_ready_replica_resets_the_delay(machine: Machine) -> None:
@@ -134,7 +134,7 @@ def test_a_ready_replica_resets_the_delay(machine: Machine) -> None:
     machine.work()
     for number in range(1, 4):
         machine.exit(str(number), "exited with status 1")
-        machine.now += BACKOFF_MAX_S
+        machine.now += MAX_BACKOFF_S
         machine.work()
     machine.ready()
     assert machine.exit("4") == [Start(1, "a")]
@@ -147,7 +147,7 @@ def test_several_early_crashes_are_a_failure(machine: Machine) -> None:
     for number in range(1, MAX_FAILED_STARTS + 1):
         assert machine.pool.failure is None
         machine.exit(str(number), "was killed by SIGSEGV")
-        machine.now += BACKOFF_MAX_S
+        machine.now += MAX_BACKOFF_S
         machine.work()
     assert machine.pool.failure is not None
     assert machine.pool.failure.message == "its process was killed by SIGSEGV"
@@ -162,7 +162,7 @@ def test_several_kills_during_loading_are_a_failure_but_one_is_not(
         machine.pool.failed(str(number), "it was killed", "", killed=True)
         assert machine.pool.failure is None
         machine.exit(str(number), "exited with status 1")
-        machine.now += BACKOFF_MAX_S
+        machine.now += MAX_BACKOFF_S
         machine.work()
     assert machine.pool.failure == Failure("a", "it was killed")
 
@@ -171,10 +171,10 @@ def test_a_crash_right_after_the_start_counts_as_a_failed_start(machine: Machine
     machine.up("a", 1)
     for number in range(1, 4):
         machine.exit(str(number), "exited with status 1")
-        machine.now += BACKOFF_MAX_S
+        machine.now += MAX_BACKOFF_S
         machine.work()
         machine.ready()
-    machine.now += STEADY_S
+    machine.now += MIN_STABLE_UPTIME_S
     assert machine.exit("4", "was killed by SIGKILL") == [Start(1, "a")]
 
 
@@ -210,7 +210,7 @@ def test_after_any_events_the_pool_reaches_the_desired_state() -> None:
             machine.work()
             machine.alive()
         for _ in range(4):
-            machine.now += BACKOFF_MAX_S
+            machine.now += MAX_BACKOFF_S
             machine.work()
             for replica in list(machine.pool.replicas.values()):
                 if replica.state in ("stopping", "failed"):

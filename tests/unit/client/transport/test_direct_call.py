@@ -8,18 +8,18 @@ from typing import Any
 import pytest
 
 from funker.client.transport.direct_call import (
-    BOOT_PROBE_S,
-    BUSY_PROBE_S,
-    CONNECT_S,
-    GRACE_S,
+    BAD_ADDRESS_RETRY_DELAY_S,
+    BOOT_PROBE_INTERVAL_S,
+    BUSY_PROBE_INTERVAL_S,
+    GRACE_PERIOD_S,
+    HEARTBEAT_TIMEOUT_S,
     INITIAL_LOOKUP_INTERVAL_S,
     MAX_LOOKUP_INTERVAL_S,
-    NAME_S,
+    NAME_TIMEOUT_S,
     OWN_STACK_WAIT_S,
+    PROBE_TIMEOUT_S,
     RECONNECT_TIMEOUT_S,
-    RETRY_S,
-    SILENCE_S,
-    STRANGER_S,
+    RETRY_DELAY_S,
     Action,
     CallerCancelled,
     ConnectedTo,
@@ -223,7 +223,7 @@ def test_without_an_idle_replica_look_ups_become_less_frequent() -> None:
 
 def test_there_is_one_look_up_at_a_time() -> None:
     calling = Calling()
-    assert Resolve() not in calling.waits(NAME_S - JUST)
+    assert Resolve() not in calling.waits(NAME_TIMEOUT_S - JUST)
 
 
 def test_only_new_addresses_of_the_name_are_probed() -> None:
@@ -232,7 +232,8 @@ def test_only_new_addresses_of_the_name_are_probed() -> None:
 
 
 @pytest.mark.parametrize(
-    ("state", "pause"), [("boot", BOOT_PROBE_S), ("busy", BUSY_PROBE_S), ("idle", CONNECT_S)]
+    ("state", "pause"),
+    [("boot", BOOT_PROBE_INTERVAL_S), ("busy", BUSY_PROBE_INTERVAL_S), ("idle", PROBE_TIMEOUT_S)],
 )
 def test_a_busy_replica_is_probed_again_later(state: str, pause: float) -> None:
     calling = seeking(state, "boot")
@@ -251,7 +252,7 @@ def test_an_address_that_refuses_is_tried_again_soon() -> None:
     calling = Calling()
     calling.resolves(A)
     assert calling.sees(DisconnectedFrom(A)) == []
-    calling.waits(RETRY_S - JUST)
+    calling.waits(RETRY_DELAY_S - JUST)
     assert calling.resolves(A) == []
     calling.waits(2 * JUST)
     assert calling.resolves(A) == [ConnectTo(A)]
@@ -263,9 +264,9 @@ def test_an_address_that_is_silent_is_given_up_and_tried_again_later(connected: 
     calling.resolves(A)
     if connected:
         calling.sees(ConnectedTo(A))
-    assert DisconnectFrom(A) not in calling.waits(CONNECT_S - JUST)
+    assert DisconnectFrom(A) not in calling.waits(PROBE_TIMEOUT_S - JUST)
     assert DisconnectFrom(A) in calling.waits(2 * JUST)
-    calling.waits(RETRY_S + JUST)
+    calling.waits(RETRY_DELAY_S + JUST)
     assert ConnectTo(A) in calling.resolves(A)
 
 
@@ -288,14 +289,14 @@ def test_an_address_of_another_function_is_ignored_for_a_while() -> None:
     stranger = a_pong("idle", function="mul", names=("mul",))
     assert calling.hears(stranger) == [DisconnectFrom(A)]
     assert calling.resolves(A) == []
-    calling.waits(STRANGER_S)
+    calling.waits(BAD_ADDRESS_RETRY_DELAY_S)
     assert calling.resolves(A) == [ConnectTo(A)]
 
 
 def test_an_unknown_state_is_ignored() -> None:
     calling = seeking("tired")
     assert calling.state is DirectCallState.SEEKING
-    assert DisconnectFrom(A) in calling.waits(CONNECT_S)
+    assert DisconnectFrom(A) in calling.waits(PROBE_TIMEOUT_S)
 
 
 def test_a_replica_that_says_bye_gets_an_ack_and_counts_as_busy() -> None:
@@ -325,7 +326,7 @@ def test_a_name_without_any_address_is_an_unknown_function() -> None:
     while calling.state is not DirectCallState.DONE:
         actions = calling.waits(0.01)
         calling.resolves()
-    assert calling.now - 1000.0 == pytest.approx(NAME_S, abs=0.02)
+    assert calling.now - 1000.0 == pytest.approx(NAME_TIMEOUT_S, abs=0.02)
     assert failure(actions) == ("function_not_found", True)
 
 
@@ -345,7 +346,7 @@ def test_a_name_that_was_known_before_is_awaited_until_the_deadline() -> None:
 def test_a_name_that_appears_late_is_found() -> None:
     calling = Calling()
     calling.resolves()
-    calling.waits(NAME_S - 1)
+    calling.waits(NAME_TIMEOUT_S - 1)
     calling.resolves(A)
     calling.sees(ConnectedTo(A))
     assert calls_in(calling.hears(a_pong("idle"))) == [A]
@@ -367,7 +368,7 @@ def test_an_alias_waits_for_a_silent_address_only_for_a_while() -> None:
     calling.resolves(A, B)
     calling.sees(ConnectedTo(A))
     calling.hears(a_pong("idle", function="shop_add", names=("shop_add", "add")))
-    actions = calling.waits(CONNECT_S)
+    actions = calling.waits(PROBE_TIMEOUT_S)
     assert DisconnectFrom(B) in actions
     if not calls_in(actions):  # A's last PONG is a second old by then, so A got another PING
         actions = calling.hears(a_pong("idle", function="shop_add", names=("shop_add", "add")))
@@ -492,7 +493,7 @@ def test_a_slow_replica_counts_as_long_as_the_name_has_its_address(comes_back: b
     calling.resolves(A, B)
     calling.sees(ConnectedTo(A))
     calling.hears(a_pong("failed"))
-    assert DisconnectFrom(B) in calling.waits(CONNECT_S + 0.1)
+    assert DisconnectFrom(B) in calling.waits(PROBE_TIMEOUT_S + 0.1)
     assert calling.hears(a_pong("failed")) == []
     if comes_back:
         assert calling.resolves(A, B) == [ConnectTo(B)]
@@ -648,7 +649,7 @@ def test_the_replica_with_the_call_is_kept_whatever_its_pongs_say() -> None:
 @pytest.mark.parametrize("accepted", [False, True])
 def test_a_silent_replica_is_lost(accepted: bool) -> None:
     calling = running() if accepted else sent()
-    assert calling.waits(SILENCE_S - JUST) == []
+    assert calling.waits(HEARTBEAT_TIMEOUT_S - JUST) == []
     assert failure(calling.waits(2 * JUST)) == ("replica_lost", False)
 
 
@@ -701,7 +702,7 @@ def test_a_replica_that_keeps_breaking_connections_is_given_up() -> None:
     started, sent_again, actions = calling.now, 0, []
     while calling.state is not DirectCallState.DONE:
         assert calling.now - started < RECONNECT_TIMEOUT_S + 0.1
-        actions = calling.sees(DisconnectedFrom(A)) + calling.waits(RETRY_S)
+        actions = calling.sees(DisconnectedFrom(A)) + calling.waits(RETRY_DELAY_S)
         if ConnectTo(A) in actions:
             sent_again += len(calls_in(calling.sees(ConnectedTo(A))))
     assert 1 < sent_again < 60
@@ -755,7 +756,7 @@ def test_an_idempotent_call_goes_on_with_another_replica_after_a_loss(how: str) 
         calling.sees(DisconnectedFrom(A))
         actions = calling.waits(RECONNECT_TIMEOUT_S)
     elif how == "silent":
-        actions = calling.waits(SILENCE_S)
+        actions = calling.waits(HEARTBEAT_TIMEOUT_S)
     elif how == "replaced":
         actions = calling.hears(Busy(id=ID, session=SESSIONS[C]))
     elif how == "forgotten":
@@ -791,8 +792,10 @@ def test_a_deadline_that_passes_while_waiting_is_safe_to_retry() -> None:
 
 
 def test_a_replica_that_is_asked_again_at_the_deadline_was_busy_when_it_last_spoke() -> None:
-    calling = seeking("busy", deadline_ms=int(BUSY_PROBE_S * 1000) + 20)
-    assert any(isinstance(a, SendTo) for a in calling.waits(BUSY_PROBE_S)), "it isn't asked again"
+    calling = seeking("busy", deadline_ms=int(BUSY_PROBE_INTERVAL_S * 1000) + 20)
+    assert any(isinstance(a, SendTo) for a in calling.waits(BUSY_PROBE_INTERVAL_S)), (
+        "it isn't asked again"
+    )
     error = outcome(calling.waits(0.02))
     assert isinstance(error, Error)
     assert error.message.endswith("; its replicas: busy")
@@ -811,14 +814,14 @@ def test_after_the_deadline_of_a_running_call_the_replica_has_the_last_word(
     accepted: bool,
 ) -> None:
     calling = running(deadline_ms=5000) if accepted else sent(deadline_ms=5000)
-    assert calling.waits(5 + GRACE_S - JUST) == []
+    assert calling.waits(5 + GRACE_PERIOD_S - JUST) == []
     word = Error(id=ID, code="deadline_exceeded", message="the caller's deadline passed")
     assert calling.hears(word) == [SendTo(A, Ack(id=ID)), EndWith(word)]
 
 
 def test_without_the_replicas_word_the_call_is_cancelled_after_the_deadline() -> None:
     calling = running(deadline_ms=5000)
-    assert calling.waits(5 + GRACE_S) == [
+    assert calling.waits(5 + GRACE_PERIOD_S) == [
         SendTo(A, Cancel(id=ID)),
         finish("deadline_exceeded", "the deadline passed while the call was running"),
     ]
@@ -826,7 +829,7 @@ def test_without_the_replicas_word_the_call_is_cancelled_after_the_deadline() ->
 
 def test_a_deadline_that_passes_while_asking_ends_the_call() -> None:
     calling = asking(accepted=True, deadline_ms=500)
-    assert failure(calling.waits(0.5 + GRACE_S)) == ("deadline_exceeded", False)
+    assert failure(calling.waits(0.5 + GRACE_PERIOD_S)) == ("deadline_exceeded", False)
 
 
 def test_nothing_is_sent_after_the_deadline() -> None:
@@ -872,7 +875,7 @@ def test_an_answer_that_crosses_the_cancel_counts() -> None:
 def test_without_the_replicas_word_a_cancelled_call_ends_after_the_grace() -> None:
     calling = running()
     calling.sees(CallerCancelled())
-    assert calling.waits(GRACE_S - JUST) == []
+    assert calling.waits(GRACE_PERIOD_S - JUST) == []
     assert calling.waits(2 * JUST) == [finish("cancelled", "cancelled by the caller")]
 
 
@@ -894,4 +897,4 @@ def test_a_cancelled_call_ends_after_the_grace_if_the_connection_breaks() -> Non
     calling = running()
     calling.sees(CallerCancelled())
     calling.sees(DisconnectedFrom(A))
-    assert failure(calling.waits(GRACE_S)) == ("cancelled", False)
+    assert failure(calling.waits(GRACE_PERIOD_S)) == ("cancelled", False)

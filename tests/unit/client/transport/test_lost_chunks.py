@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from funker.client.transport.router_session import (
-    BROKEN_S,
-    ELSEWHERE_S,
+    FAILOVER_DELAY_S,
+    STREAM_RECONNECT_TIMEOUT_S,
     Action,
     CancelRequested,
     EndCall,
 )
-from funker.protocol.call_ledger import HOLD_S
-from funker.protocol.flow_control import WINDOW
-from funker.protocol.heartbeat import SILENCE_S, Disconnected
+from funker.protocol.call_ledger import OUTCOME_RETENTION_S
+from funker.protocol.flow_control import WINDOW_BYTES
+from funker.protocol.heartbeat import SILENCE_TIMEOUT_S, Disconnected
 from funker.protocol.messages import (
     Ack,
     Bye,
@@ -65,7 +65,7 @@ def test_an_answer_that_begins_after_the_router_s_bye_ends_without_another_route
     caller.hears(Bye(replica="", session="one"))
     caller.hears(PART)  # the router still passes answers on for 0.3 s
     caller.sees(Disconnected())
-    assert _ends(caller.waits(BROKEN_S + 70)) == ["router_unavailable"]
+    assert _ends(caller.waits(STREAM_RECONNECT_TIMEOUT_S + 70)) == ["router_unavailable"]
 
 
 def test_an_upload_that_begins_after_the_router_s_bye_ends_too() -> None:
@@ -74,7 +74,7 @@ def test_an_upload_that_begins_after_the_router_s_bye_ends_too() -> None:
     caller.hears(Bye(replica="", session="one"))
     caller.hears(More(id=ID, room=100))
     caller.sees(Disconnected())
-    assert _ends(caller.waits(BROKEN_S + 70)) == ["router_unavailable"]
+    assert _ends(caller.waits(STREAM_RECONNECT_TIMEOUT_S + 70)) == ["router_unavailable"]
 
 
 def test_a_replica_that_continues_an_abandoned_call_gets_another_cancel() -> None:
@@ -107,9 +107,9 @@ def test_a_call_repeated_after_a_silence_is_valid() -> None:
     caller.submits()
     caller.connects()
     caller.pong("two")  # the call goes there 2 s after the first router's last PONG
-    caller.waits(SILENCE_S)  # the second router is silent since its first PONG
+    caller.waits(SILENCE_TIMEOUT_S)  # the second router is silent since its first PONG
     caller.connects()
-    said = [*caller.pong("three"), *caller.waits(ELSEWHERE_S)]
+    said = [*caller.pong("three"), *caller.waits(FAILOVER_DELAY_S)]
     (again,) = [m for m in sent(said) if isinstance(m, Call)]
     assert decode(encode(again)) == again
 
@@ -171,7 +171,7 @@ def test_an_unacknowledged_stream_is_forgotten_with_its_replica() -> None:
     desk = running(stream=100)
     desk.hears(ONE, PART)
     desk.hears(ONE, Result(id=ID, replica="add.one", end=5, body=b""))
-    desk.lives(HOLD_S + 30, ANN, pings=[ONE])
+    desk.lives(OUTCOME_RETENTION_S + 30, ANN, pings=[ONE])
     assert desk.phase() is None
 
 
@@ -194,4 +194,4 @@ def test_a_replica_accepts_no_more_of_a_body_than_it_has_room_for() -> None:
     for n in range(64):
         said = life.hears(Part(id=ID, at=n * 65536, body=bytes(65536)))
         taken += sum(len(a.data) for a in said if isinstance(a, GiveBody))
-    assert taken <= WINDOW + 65536
+    assert taken <= WINDOW_BYTES + 65536

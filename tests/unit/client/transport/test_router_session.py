@@ -7,20 +7,20 @@ from typing import Any
 import pytest
 
 from funker.client.transport.router_session import (
-    ACKED_S,
-    ELSEWHERE_S,
-    GRACE_S,
-    HANG_UPS,
-    KEEP_S,
+    ACK_BATCH_INTERVAL_S,
+    ACK_HISTORY_TTL_S,
+    FAILOVER_DELAY_S,
+    GRACE_PERIOD_S,
+    IDLE_KEEPALIVE_S,
+    LATE_TIMER_GRACE_S,
+    MAX_ABORTED_HANDSHAKES,
+    MAX_ECHO_AGE_S,
     MAX_KNOWN_EPOCHS,
-    PING_S,
-    QUERY_S,
-    READING_S,
-    RETURN_S,
+    MIN_ROUTER_WAIT_S,
+    PING_INTERVAL_S,
+    QUERY_TIMEOUT_S,
     ROUTER_WAIT_S,
-    SILENCE_S,
-    STALE_S,
-    TOGETHER_S,
+    SILENCE_TIMEOUT_S,
     Action,
     CancelRequested,
     EndCall,
@@ -37,7 +37,7 @@ from funker.client.transport.router_session import (
     Submitted,
     Tick,
 )
-from funker.protocol.defaults import DEADLINE_S
+from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.heartbeat import Connected, Disconnected, HungUp, Refused
 from funker.protocol.messages import (
     Accept,
@@ -114,7 +114,7 @@ class Caller:
         actions: list[Action] = []
         end = self.now + seconds
         while self.now < end:
-            step = self.waits(min(PING_S / 2, end - self.now))
+            step = self.waits(min(PING_INTERVAL_S / 2, end - self.now))
             actions += step
             if any(isinstance(m, Ping) for m in sent(step)):
                 actions += self.pong(epoch)
@@ -195,7 +195,7 @@ def test_the_router_gets_the_rest_of_the_deadline() -> None:
 def test_a_call_without_a_deadline_has_the_default_one() -> None:
     caller = Caller()
     (call,) = calls(caller.submits(deadline_ms=None))
-    assert call.deadline_ms == round(DEADLINE_S * 1000)
+    assert call.deadline_ms == round(DEFAULT_CALL_DEADLINE_S * 1000)
 
 
 def test_a_later_call_needs_no_ping_while_the_stamp_is_fresh() -> None:
@@ -203,7 +203,7 @@ def test_a_later_call_needs_no_ping_while_the_stamp_is_fresh() -> None:
     caller.submits()
     caller.lives(3)
     caller.hears(Result(id=ID))
-    caller.now += STALE_S / 5
+    caller.now += MAX_ECHO_AGE_S / 5
     assert caller.submits(OTHER_ID) == [SendToRouter(a_call(OTHER_ID, session="one"))]
 
 
@@ -265,7 +265,7 @@ def test_outcomes_are_acknowledged_together_while_calls_are_open() -> None:
 def test_an_acknowledgement_waits_only_a_moment_for_others() -> None:
     caller = with_three_calls(many_acks=True)
     caller.hears(Result(id=ID))
-    assert Ack(id=ID) not in sent(caller.waits(TOGETHER_S - JUST))
+    assert Ack(id=ID) not in sent(caller.waits(ACK_BATCH_INTERVAL_S - JUST))
     assert Ack(id=ID) in sent(caller.waits(JUST))
 
 
@@ -321,7 +321,7 @@ def test_without_open_calls_nothing_is_sent_and_no_tick_is_due() -> None:
     assert caller.session.wakeup() == float("inf")
     caller.submits()
     caller.hears(Result(id=ID))
-    caller.waits(KEEP_S)
+    caller.waits(IDLE_KEEPALIVE_S)
     assert caller.session.wakeup() == float("inf")
     caller.now += 3600
     assert caller.sees(Tick()) == []
@@ -329,10 +329,10 @@ def test_without_open_calls_nothing_is_sent_and_no_tick_is_due() -> None:
 
 def test_a_call_soon_after_another_needs_no_ping() -> None:
     caller = running()
-    caller.lives(PING_S)
+    caller.lives(PING_INTERVAL_S)
     caller.hears(Result(id=ID))
     for _ in range(100):
-        caller.lives(KEEP_S / 100)
+        caller.lives(IDLE_KEEPALIVE_S / 100)
         made = caller.submits(OTHER_ID)
         assert [type(message) for message in sent(made)] == [Call]
         caller.hears(Result(id=OTHER_ID))
@@ -341,7 +341,7 @@ def test_a_call_soon_after_another_needs_no_ping() -> None:
 def test_pings_continue_for_a_while_after_the_last_call() -> None:
     caller = running()
     caller.hears(Result(id=ID))
-    assert len(pings(caller.lives(KEEP_S))) >= KEEP_S / PING_S
+    assert len(pings(caller.lives(IDLE_KEEPALIVE_S))) >= IDLE_KEEPALIVE_S / PING_INTERVAL_S
     assert caller.lives(3600) == []
 
 
@@ -349,7 +349,7 @@ def test_with_open_calls_pings_echo_the_routers_stamp() -> None:
     caller = running()
     heard = []
     for _ in range(6):
-        heard += pings(caller.waits(PING_S))
+        heard += pings(caller.waits(PING_INTERVAL_S))
         caller.pong()
     assert [ping.echo for ping in heard] == [101, 102, 103, 104, 105, 106]
 
@@ -399,9 +399,9 @@ def test_recent_acknowledgements_are_repeated_on_a_new_connection() -> None:
     caller.hears(Result(id=ID))
     caller.submits(OTHER_ID)
     caller.connects()
-    caller.now += 2 * ACKED_S  # however long there is no router
+    caller.now += 2 * ACK_HISTORY_TTL_S  # however long there is no router
     assert Ack(id=ID) in sent(caller.pong())
-    caller.now += ACKED_S + JUST
+    caller.now += ACK_HISTORY_TTL_S + JUST
     caller.connects()
     assert Ack(id=ID) not in sent(caller.pong())
 
@@ -415,15 +415,15 @@ def test_a_cancelled_call_is_cancelled_again_and_never_sent_again() -> None:
 
 def test_silence_causes_a_reconnect() -> None:
     caller = running()
-    assert Reconnect() not in caller.waits(SILENCE_S - JUST)
+    assert Reconnect() not in caller.waits(SILENCE_TIMEOUT_S - JUST)
     assert caller.waits(JUST) == [Reconnect()]
 
 
 def test_any_message_ends_the_silence() -> None:
     caller = running()
-    caller.waits(SILENCE_S - JUST)
+    caller.waits(SILENCE_TIMEOUT_S - JUST)
     caller.hears(Accept(id=OTHER_ID))
-    assert Reconnect() not in caller.waits(SILENCE_S - JUST)
+    assert Reconnect() not in caller.waits(SILENCE_TIMEOUT_S - JUST)
 
 
 def test_a_router_that_stays_away_causes_ever_rarer_reconnects() -> None:
@@ -446,7 +446,7 @@ def test_silence_without_open_calls_doesnt_count() -> None:
     caller = Caller()
     caller.now += 3600
     assert Reconnect() not in caller.submits()
-    assert Reconnect() not in caller.waits(SILENCE_S - JUST)
+    assert Reconnect() not in caller.waits(SILENCE_TIMEOUT_S - JUST)
 
 
 # Another router
@@ -459,14 +459,14 @@ def test_another_router_gets_the_calls_two_seconds_after_the_old_routers_last_po
     caller.now += 0.3
     caller.connects()
     caller.pong("two")
-    assert calls(caller.lives(last_word + ELSEWHERE_S - caller.now - 0.01, "two")) == []
+    assert calls(caller.lives(last_word + FAILOVER_DELAY_S - caller.now - 0.01, "two")) == []
     again = calls(caller.lives(0.02, "two"))
     assert [(call.id, call.resend, call.accepted_by) for call in again] == [(ID, True, "add.1")]
 
 
 def test_a_late_new_router_gets_the_calls_at_once() -> None:
     caller = running()
-    caller.now += ELSEWHERE_S
+    caller.now += FAILOVER_DELAY_S
     caller.connects()
     (call,) = calls(caller.pong("two", known=False))
     assert (call.resend, call.accepted_by) == (True, "add.1")
@@ -477,7 +477,7 @@ def test_new_calls_go_to_another_router_at_once_and_are_valid_there() -> None:
     caller.connects()
     assert pings(caller.pong("two")) == [Ping(number=4, echo=caller.stamp)]
     assert [call.id for call in calls(caller.submits(OTHER_ID))] == [OTHER_ID]
-    assert [call.id for call in calls(caller.lives(ELSEWHERE_S, "two"))] == [ID]
+    assert [call.id for call in calls(caller.lives(FAILOVER_DELAY_S, "two"))] == [ID]
 
 
 def test_a_router_that_forgets_the_caller_meanwhile_doesnt_shorten_the_wait() -> None:
@@ -486,7 +486,7 @@ def test_a_router_that_forgets_the_caller_meanwhile_doesnt_shorten_the_wait() ->
     caller.pong("two", known=False)
     caller.waits(0.5)
     assert calls(caller.pong("two", known=False)) == []
-    caller.lives(ELSEWHERE_S - 0.6, "two")
+    caller.lives(FAILOVER_DELAY_S - 0.6, "two")
     assert calls(caller.lives(0.2, "two")) != []
 
 
@@ -497,7 +497,7 @@ def test_the_wait_for_a_third_router_counts_from_the_last_pong_of_any() -> None:
     caller.pong("two")
     caller.connects()
     caller.pong("three")
-    assert calls(caller.lives(ELSEWHERE_S - 0.01, "three")) == []
+    assert calls(caller.lives(FAILOVER_DELAY_S - 0.01, "three")) == []
     assert [call.id for call in calls(caller.lives(0.02, "three"))] == [ID]
 
 
@@ -506,7 +506,7 @@ def test_a_router_that_comes_back_gets_no_echo_before_the_calls() -> None:
     for epoch in ("two", "one"):
         caller.connects()
         caller.pong(epoch)
-        before = caller.lives(ELSEWHERE_S - 0.1, epoch)
+        before = caller.lives(FAILOVER_DELAY_S - 0.1, epoch)
         assert calls(before) == []
         assert any(ping.echo for ping in pings(before)) == (epoch == "two")
         resent = sent(caller.lives(0.2, epoch))
@@ -522,7 +522,7 @@ def test_a_router_doesnt_decide_alone_on_a_call_that_another_had(moved: bool, sa
     for epoch in ("two", "one") if moved else ():
         caller.connects()
         caller.pong(epoch)
-        caller.lives(ELSEWHERE_S + 0.1, epoch)
+        caller.lives(FAILOVER_DELAY_S + 0.1, epoch)
     outcome = Error(id=ID, code="deadline_exceeded", message="waited", retry_safe=True)
     assert caller.hears(outcome)[0] == EndCall(ID, outcome.replace(retry_safe=safe))
 
@@ -531,13 +531,13 @@ def test_many_restarts_of_a_router_need_no_more_memory() -> None:
     caller = running(deadline_ms=3_600_000)
     for epoch in range(10 * MAX_KNOWN_EPOCHS):
         caller.connects()
-        caller.lives(ELSEWHERE_S + 0.1, str(epoch))
+        caller.lives(FAILOVER_DELAY_S + 0.1, str(epoch))
     assert len(caller.session._known_epochs) == MAX_KNOWN_EPOCHS
 
 
 def test_a_router_that_forgot_the_caller_gets_its_calls_again_at_once() -> None:
     caller = running()
-    caller.waits(PING_S)
+    caller.waits(PING_INTERVAL_S)
     (call,) = calls(caller.pong(known=False))
     assert (call.resend, call.accepted_by) == (True, "add.1")
     assert calls(caller.pong()) == []
@@ -584,7 +584,7 @@ def test_an_answer_may_overtake_a_cancellation() -> None:
 def test_without_the_routers_word_a_call_is_cancelled_after_the_grace() -> None:
     caller = running()
     caller.sees(CancelRequested(ID))
-    assert not [a for a in caller.waits(GRACE_S - JUST) if isinstance(a, EndCall)]
+    assert not [a for a in caller.waits(GRACE_PERIOD_S - JUST) if isinstance(a, EndCall)]
     assert failure(caller.waits(JUST)) == ("cancelled", False)
 
 
@@ -600,7 +600,7 @@ def test_cancelling_an_ended_or_unknown_call_does_nothing(id: str) -> None:
 
 def test_a_sent_call_waits_past_its_deadline_for_the_routers_word() -> None:
     caller = running()
-    actions = caller.lives(DEADLINE_S_ + GRACE_S - 0.01)
+    actions = caller.lives(DEADLINE_S_ + GRACE_PERIOD_S - 0.01)
     assert not [a for a in actions if isinstance(a, EndCall)]
     outcome = Error(id=ID, code="deadline_exceeded", message="waited 60 s")
     assert caller.hears(outcome)[0] == EndCall(ID, outcome)
@@ -608,20 +608,23 @@ def test_a_sent_call_waits_past_its_deadline_for_the_routers_word() -> None:
 
 def test_without_the_routers_word_the_deadline_is_exceeded_after_the_grace() -> None:
     caller = running()
-    actions = caller.lives(DEADLINE_S_ + GRACE_S + 0.01)
+    actions = caller.lives(DEADLINE_S_ + GRACE_PERIOD_S + 0.01)
     assert failure(actions) == ("deadline_exceeded", False)
     assert caller.session.idle
 
 
 def test_a_call_lost_with_its_router_isnt_safe_to_retry() -> None:
     caller = running()
-    assert failure(caller.waits(DEADLINE_S_ + GRACE_S)) == ("router_unavailable", False)
+    assert failure(caller.waits(DEADLINE_S_ + GRACE_PERIOD_S)) == ("router_unavailable", False)
 
 
 def test_a_long_deadline_doesnt_delay_a_short_one() -> None:
     caller = running()
     caller.submits(OTHER_ID, deadline_ms=1000)
-    assert failure(caller.lives(1 + GRACE_S + 0.01), OTHER_ID) == ("deadline_exceeded", False)
+    assert failure(caller.lives(1 + GRACE_PERIOD_S + 0.01), OTHER_ID) == (
+        "deadline_exceeded",
+        False,
+    )
 
 
 # Without a router
@@ -652,7 +655,7 @@ def test_after_a_long_time_without_a_router_the_wait_is_short() -> None:
     caller.submits()
     assert failure(caller.waits(ROUTER_WAIT_S - 1)) == ("router_unavailable", True)
     assert outcomes(caller.submits(OTHER_ID)) == []
-    assert outcomes(caller.waits(RETURN_S - JUST)) == []
+    assert outcomes(caller.waits(MIN_ROUTER_WAIT_S - JUST)) == []
     assert failure(caller.waits(JUST), OTHER_ID) == ("router_unavailable", True)
 
 
@@ -674,7 +677,7 @@ def test_a_process_that_was_busy_past_the_deadline_reads_before_it_ends_the_call
 
     caller = running()
     caller.now += DEADLINE_S_ + 10
-    assert failure(caller.waits(READING_S)) == ("router_unavailable", False)
+    assert failure(caller.waits(LATE_TIMER_GRACE_S)) == ("router_unavailable", False)
 
 
 def test_a_call_of_a_process_that_stays_busy_ends() -> None:
@@ -688,9 +691,9 @@ def test_a_call_of_a_process_that_stays_busy_ends() -> None:
 
 def test_a_silent_router_is_gone_since_its_last_message() -> None:
     caller = running()
-    assert caller.waits(SILENCE_S) != []
+    assert caller.waits(SILENCE_TIMEOUT_S) != []
     caller.submits(OTHER_ID)
-    assert outcomes(caller.waits(ROUTER_WAIT_S - SILENCE_S - JUST)) == []
+    assert outcomes(caller.waits(ROUTER_WAIT_S - SILENCE_TIMEOUT_S - JUST)) == []
     assert failure(caller.waits(JUST), OTHER_ID) == ("router_unavailable", True)
 
 
@@ -721,7 +724,7 @@ def test_the_routers_error_for_an_unreachable_function_is_passed_on(
     caller.submits()
     if moved:
         caller.connects()
-        caller.lives(ELSEWHERE_S + 0.1, "two")
+        caller.lives(FAILOVER_DELAY_S + 0.1, "two")
     own = Error(id=ID, code="router_unavailable", message="no key there", hint="h", retry_safe=True)
     assert caller.hears(own)[0] == EndCall(ID, own.replace(retry_safe=safe))
 
@@ -775,17 +778,17 @@ def test_a_refusal_doesnt_end_calls_that_routers_have() -> None:
 def test_repeated_broken_handshakes_mean_another_key() -> None:
     caller = Caller(attached=False)
     caller.submits()
-    for _ in range(HANG_UPS):
-        assert not outcomes(caller.waits(ROUTER_WAIT_S / (HANG_UPS + 1)))
+    for _ in range(MAX_ABORTED_HANDSHAKES):
+        assert not outcomes(caller.waits(ROUTER_WAIT_S / (MAX_ABORTED_HANDSHAKES + 1)))
         caller.sees(HungUp())
     assert failure(caller.waits(ROUTER_WAIT_S)) == ("unauthorized", True)
     caller.connects()
     caller.sees(Disconnected())
     caller.submits()
-    assert failure(caller.waits(RETURN_S)) == ("router_unavailable", True)
+    assert failure(caller.waits(MIN_ROUTER_WAIT_S)) == ("router_unavailable", True)
 
 
-@pytest.mark.parametrize("times", [HANG_UPS - 1, 20])
+@pytest.mark.parametrize("times", [MAX_ABORTED_HANDSHAKES - 1, 20])
 def test_broken_handshakes_followed_by_silence_mean_a_dead_router(times: int) -> None:
     caller = Caller(attached=False)
     caller.submits()
@@ -824,7 +827,7 @@ def test_a_question_waits_for_a_router_and_is_repeated_on_each_connection() -> N
 def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
     caller = Caller()
     caller.sees(QuerySubmitted(Query(number=7, what="status")))
-    assert answers(caller.lives(QUERY_S - 0.1)) == []
+    assert answers(caller.lives(QUERY_TIMEOUT_S - 0.1)) == []
     (answer,) = answers(caller.lives(0.2))
     assert isinstance(answer.outcome, Error)
     assert (answer.number, answer.outcome.code) == (7, "router_unavailable")
@@ -836,11 +839,11 @@ def test_a_question_may_wait_for_news_until_its_router_leaves() -> None:
     caller = Caller()
     query = Query(number=7, what="status", seen=1, wait_ms=60_000)
     caller.sees(QuerySubmitted(query))
-    assert answers(caller.lives(60 + QUERY_S - 0.1)) == []
+    assert answers(caller.lives(60 + QUERY_TIMEOUT_S - 0.1)) == []
     assert len(answers(caller.lives(0.2))) == 1
     caller.sees(QuerySubmitted(query))
     caller.sees(Disconnected())
-    assert answers(caller.waits(QUERY_S - JUST)) == []
+    assert answers(caller.waits(QUERY_TIMEOUT_S - JUST)) == []
     (answer,) = answers(caller.waits(JUST))
     assert isinstance(answer.outcome, Error)
     assert "no router at" in answer.outcome.message
@@ -873,7 +876,7 @@ def test_a_call_that_a_leaving_router_returns_goes_to_the_next_router() -> None:
     caller.sees(Disconnected())
     caller.now += ROUTER_WAIT_S / 2
     caller.connects()
-    again = {call.id: call for call in calls(caller.pong("two") + caller.waits(ELSEWHERE_S))}
+    again = {call.id: call for call in calls(caller.pong("two") + caller.waits(FAILOVER_DELAY_S))}
     assert (again[ID].resend, again[ID].routers) == (True, {})
     assert (again[OTHER_ID].resend, again[OTHER_ID].routers) == (True, {"one": 101})
     assert (again[THIRD_ID].resend, again[THIRD_ID].routers) == (False, {})
@@ -887,12 +890,12 @@ def test_a_router_that_comes_back_first_hears_of_the_calls_that_ended() -> None:
     caller.submits()
     caller.connects()
     caller.pong("two")
-    assert ID in {call.id for call in calls(caller.lives(ELSEWHERE_S, "two"))}
+    assert ID in {call.id for call in calls(caller.lives(FAILOVER_DELAY_S, "two"))}
     caller.hears(Result(id=ID))
-    caller.lives(10 * ACKED_S, "two")
+    caller.lives(10 * ACK_HISTORY_TTL_S, "two")
     caller.connects()
     assert sent(caller.pong("one"))[0] == Ack(id=ID), "it may have the call waiting still"
-    caller.lives(10 * ACKED_S, "one")
+    caller.lives(10 * ACK_HISTORY_TTL_S, "one")
     caller.connects()
     assert Ack(id=ID) not in sent(caller.pong("two")), "who has given the outcome knows"
 
@@ -947,7 +950,7 @@ def test_a_kept_call_is_sent_only_to_a_noted_router() -> None:
     assert (call.resend, call.routers) == (False, {})
     assert calls(caller.sees(RouterRecorded("one"))) == []
     caller.pong("two")
-    assert calls(caller.waits(ELSEWHERE_S - JUST)) == []
+    assert calls(caller.waits(FAILOVER_DELAY_S - JUST)) == []
     (again,) = calls(caller.sees(RouterRecorded("two")))
     assert again.resend
     assert [*again.routers] == ["one"]

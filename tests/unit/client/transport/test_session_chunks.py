@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from funker.client.transport.router_session import (
-    BROKEN_S,
-    ELSEWHERE_S,
+    FAILOVER_DELAY_S,
+    STREAM_RECONNECT_TIMEOUT_S,
     AdmitBody,
     BodyRead,
     CancelRequested,
@@ -60,7 +60,7 @@ def returned(caller: Caller, epoch: str = "one") -> list[Any]:
     """Break the connection, and open another one to this router."""
     caller.sees(Disconnected())
     caller.connects()
-    return [*caller.pong(epoch), *caller.lives(ELSEWHERE_S, epoch)]
+    return [*caller.pong(epoch), *caller.lives(FAILOVER_DELAY_S, epoch)]
 
 
 def test_a_call_asks_for_a_stream_only_if_the_router_supports_streams() -> None:
@@ -117,7 +117,7 @@ def test_a_stream_ends_at_a_router_without_streams() -> None:
     caller.connects()
     caller.stamp += 1
     caller.hears(Pong(number=caller.pings, epoch="old", known=False, stamp=caller.stamp))
-    ended = caller.waits(ELSEWHERE_S)
+    ended = caller.waits(FAILOVER_DELAY_S)
     assert Cancel(id=ID) in sent(ended)
     assert failure(ended) == ("router_unavailable", False)
 
@@ -125,7 +125,7 @@ def test_a_stream_ends_at_a_router_without_streams() -> None:
 def test_a_stream_breaks_off_after_a_while_without_a_router() -> None:
     caller = begun()
     caller.sees(Disconnected())
-    assert not any(isinstance(a, EndCall) for a in caller.waits(BROKEN_S - 1))
+    assert not any(isinstance(a, EndCall) for a in caller.waits(STREAM_RECONNECT_TIMEOUT_S - 1))
     assert failure(caller.waits(2)) == ("router_unavailable", False)
 
 

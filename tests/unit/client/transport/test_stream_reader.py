@@ -13,7 +13,7 @@ from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.stream import ChunkDecoder
 from funker.client.transport.stream_reader import StreamReader
 from funker.protocol.errors import FunctionError, ProtocolError
-from funker.protocol.flow_control import WINDOW
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import framed
 from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
 
@@ -76,16 +76,16 @@ def test_closing_the_reader_cancels_the_call_once() -> None:
 
 def test_reading_makes_room_for_more() -> None:
     reader, told = made(StreamReader)
-    size = WINDOW // 4
+    size = WINDOW_BYTES // 4
     for number in range(4):
         reader.end(Part(id=ID, at=number * size, body=b"x" * size))
-    reader.end(Result(id=ID, end=WINDOW))
+    reader.end(Result(id=ID, end=WINDOW_BYTES))
     taken = iter(reader)
     next(taken)
     next(taken)
     assert told == [], "half of the room is left"
     next(taken)
-    assert told == [3 * size + WINDOW]
+    assert told == [3 * size + WINDOW_BYTES]
     assert len(list(taken)) == 1
 
 

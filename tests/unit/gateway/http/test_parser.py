@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from funker.gateway.http.parser import MAX_HEAD, PROGRESS, REQUEST_S, Head, Refusal, RequestReader
+from funker.gateway.http.parser import (
+    MAX_HEAD_BYTES,
+    MIN_BODY_PROGRESS_BYTES,
+    READ_TIMEOUT_S,
+    Head,
+    Refusal,
+    RequestReader,
+)
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\n"
@@ -103,15 +110,15 @@ def test_bytes_give_the_same_requests_in_pieces_of_every_size(rule, data, expect
     assert {read(data, size).text for size in range(1, len(data) + 1)} == {expected}
 
 
-@pytest.mark.parametrize("size", [1000, MAX_HEAD, 4 * MAX_HEAD])
+@pytest.mark.parametrize("size", [1000, MAX_HEAD_BYTES, 4 * MAX_HEAD_BYTES])
 @pytest.mark.parametrize(
     ("data", "expected"),
     [
-        (b"GET /" + b"a" * MAX_HEAD + b" HTTP/1.1\r\n", "414"),
-        (GET + b"A: " + b"a" * MAX_HEAD + b"\r\n\r\n", "431"),
-        (GET + b"A: " + b"a" * (MAX_HEAD - 99) + b"\r\n\r\n", "GET / ."),
-        (GET + b"A: " + b"a" * 3 * MAX_HEAD, "431"),
-        (CHUNKED + b"0\r\nA: " + b"a" * 9 * MAX_HEAD, "POST / 431"),
+        (b"GET /" + b"a" * MAX_HEAD_BYTES + b" HTTP/1.1\r\n", "414"),
+        (GET + b"A: " + b"a" * MAX_HEAD_BYTES + b"\r\n\r\n", "431"),
+        (GET + b"A: " + b"a" * (MAX_HEAD_BYTES - 99) + b"\r\n\r\n", "GET / ."),
+        (GET + b"A: " + b"a" * 3 * MAX_HEAD_BYTES, "431"),
+        (CHUNKED + b"0\r\nA: " + b"a" * 9 * MAX_HEAD_BYTES, "POST / 431"),
     ],
     ids=["URL", "header", "just fits", "endless header", "endless trailer"],
 )
@@ -135,25 +142,28 @@ def test_the_host_in_a_url_counts():
 def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
     reader = RequestReader(Notes(), "", 0)
     reader.feed(POST + b"Content-Length: 999999\r\n\r\n", 0)
-    reader.feed(bytes(PROGRESS), REQUEST_S)
-    reader.check_timeout(2 * REQUEST_S, is_reading=True)
-    reader.check_timeout(9 * REQUEST_S, is_reading=False)
-    reader.feed(b"a", 10 * REQUEST_S)
+    reader.feed(bytes(MIN_BODY_PROGRESS_BYTES), READ_TIMEOUT_S)
+    reader.check_timeout(2 * READ_TIMEOUT_S, is_reading=True)
+    reader.check_timeout(9 * READ_TIMEOUT_S, is_reading=False)
+    reader.feed(b"a", 10 * READ_TIMEOUT_S)
     with pytest.raises(Refusal) as refused:
-        reader.check_timeout(10 * REQUEST_S + 1, is_reading=True)
+        reader.check_timeout(10 * READ_TIMEOUT_S + 1, is_reading=True)
     assert refused.value.status == 408
 
 
 @pytest.mark.parametrize(
     ("arrivals", "due"),
     [
-        ([], REQUEST_S),
-        ([(10, GET)], REQUEST_S),
-        ([(0, GET + b"\r\n"), (500, GET), (510, b"A: b\r\n")], 500 + REQUEST_S),
-        ([(20, CHUNKED)], 20 + REQUEST_S),
+        ([], READ_TIMEOUT_S),
+        ([(10, GET)], READ_TIMEOUT_S),
+        ([(0, GET + b"\r\n"), (500, GET), (510, b"A: b\r\n")], 500 + READ_TIMEOUT_S),
+        ([(20, CHUNKED)], 20 + READ_TIMEOUT_S),
         (
-            [(0, CHUNKED + b"FFFFF\r\n"), *((at, bytes(PROGRESS // 2)) for at in (10, 20, 25))],
-            20 + REQUEST_S,
+            [
+                (0, CHUNKED + b"FFFFF\r\n"),
+                *((at, bytes(MIN_BODY_PROGRESS_BYTES // 2)) for at in (10, 20, 25)),
+            ],
+            20 + READ_TIMEOUT_S,
         ),
     ],
     ids=["silence", "first head", "later head", "no body", "body in small pieces"],

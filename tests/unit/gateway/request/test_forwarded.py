@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.gateway.request.forwarded import IS_OURS, ClientAddresses, trusted_proxies
+from funker.gateway.request.forwarded import ClientAddresses, is_forwarding_header, trusted_proxies
 from funker.spec.parse.values import SpecError
 
 SECRET = b"caddy's secret"
@@ -185,12 +185,12 @@ def test_an_unknown_client_has_no_address() -> None:
     ],
 )
 def test_functions_get_these_headers_from_the_gateway_only(name: str) -> None:
-    assert IS_OURS(name.encode())
+    assert is_forwarding_header(name.encode())
 
 
 @pytest.mark.parametrize("name", ["host", "x-forward", "forwarded-by-me", "x-real-ipv6", "via"])
 def test_functions_get_other_headers_from_their_clients(name: str) -> None:
-    assert not IS_OURS(name.encode())
+    assert not is_forwarding_header(name.encode())
 
 
 @pytest.mark.parametrize("text", ["10.0.0.1/8", "proxy.example", "10.0.0.0/33", "10.0.0.1;"])

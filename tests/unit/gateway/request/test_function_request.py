@@ -8,7 +8,7 @@ import hashlib
 import pytest
 
 from funker.gateway.http.parser import Head
-from funker.gateway.request.function_request import MAX_CALL_HEADER, HeadersTooLarge, Request
+from funker.gateway.request.function_request import MAX_CALL_HEADER_BYTES, HeadersTooLarge, Request
 from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import target_of
 from funker.protocol.errors import FunctionNotFound
@@ -120,7 +120,7 @@ def test_a_token_becomes_a_hash(header: str, credential: str) -> None:
 
 def test_headers_too_large_for_a_call_are_refused() -> None:
     for cookie in ("c" * 14_000, '"' * 7_000, "ü" * 2_300):
-        assert len(encode(a_call(cookie=cookie).replace(body=None))[1]) <= MAX_CALL_HEADER
+        assert len(encode(a_call(cookie=cookie).replace(body=None))[1]) <= MAX_CALL_HEADER_BYTES
     for cookie in ("c" * 15_500, '"' * 7_700, "ü" * 2_600):
         with pytest.raises(HeadersTooLarge):
             a_call(cookie=cookie)

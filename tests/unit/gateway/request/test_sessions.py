@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.gateway.request.sessions import LASTS_S, SIGNED_OUT, Sessions
+from funker.gateway.request.sessions import CLEAR_COOKIE, SESSION_TTL_S, Sessions
 
 NOW = 1_800_000_000.0
 SECRET = b"shared by all gateways"
@@ -39,7 +39,7 @@ def test_the_cookie_is_for_https_only_and_hidden_from_scripts():
 
 
 def test_signing_out_replaces_the_cookie_with_an_expired_one():
-    name, value = SIGNED_OUT
+    name, value = CLEAR_COOKIE
     assert name == b"set-cookie"
     assert set(value.split(b"; ")) == ATTRIBUTES | {b"__Host-funker=", b"Max-Age=0"}
 
@@ -59,7 +59,8 @@ def test_the_cookie_is_valid_for_one_host(host, credential):
 
 
 @pytest.mark.parametrize(
-    ("age_s", "credential"), [(LASTS_S - 1, CREDENTIAL), (LASTS_S, ""), (2 * LASTS_S, "")]
+    ("age_s", "credential"),
+    [(SESSION_TTL_S - 1, CREDENTIAL), (SESSION_TTL_S, ""), (2 * SESSION_TTL_S, "")],
 )
 def test_the_cookie_expires(age_s, credential):
     assert signed_in(now=NOW + age_s) == credential

@@ -18,7 +18,7 @@ from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Ended, Job, NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.canaries import canary_of
-from funker.protocol.key_permissions import ANYBODY, FLEET, JOBS
+from funker.protocol.key_permissions import ANONYMOUS_OWNER, FLEET, JOBS
 from funker.protocol.messages import Call
 from funker.spec import SpecError
 from tests.unit.jobs.queue.test_store import begun
@@ -85,7 +85,7 @@ async def test_only_the_function_of_the_job_takes_its_steps(order):
     for caller in ("order", canary_of("order"), ""):  # functions of stack files have no key name
         step = await order.ask(Begin, caller, name="charge", run="a")
         assert step["state"] == State.RUNNING
-    for caller in ("shop", "mail", "operator", ANYBODY):
+    for caller in ("shop", "mail", "operator", ANONYMOUS_OWNER):
         for request, fields in HANDLER_REQUESTS:
             with pytest.raises(StepRefused):
                 await order.ask(request, caller, **fields)
@@ -121,7 +121,7 @@ async def test_the_function_the_submitter_and_an_operator_may_answer_and_list(or
     assert [step["name"] for step in await order.ask(Steps, caller)] == ["approved"]
 
 
-@pytest.mark.parametrize("caller", ["mail", ANYBODY])
+@pytest.mark.parametrize("caller", ["mail", ANONYMOUS_OWNER])
 async def test_other_keys_neither_answer_nor_list(order, caller):
     for id in (order.id, "order-1"):
         with pytest.raises(NoSuchJob):

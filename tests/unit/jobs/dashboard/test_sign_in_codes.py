@@ -14,7 +14,7 @@ def test_a_code_gives_its_token_once(store: Store) -> None:
 
 def test_a_code_works_for_a_minute(store: Store, monkeypatch) -> None:
     code = sign_in_codes.add(store, "funker_a")
-    later = sign_in_codes.time.time() + sign_in_codes.LASTS_S + 1
+    later = sign_in_codes.time.time() + sign_in_codes.DEFAULT_LIFETIME_S + 1
     monkeypatch.setattr(sign_in_codes.time, "time", lambda: later)
     assert sign_in_codes.take(store, code) is None
 

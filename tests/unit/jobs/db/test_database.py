@@ -61,7 +61,7 @@ def test_jobs_continue_when_the_database_is_writable_again(postgres: Postgres) -
 def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(store_module, "LEASE_S", 0.1)
+    monkeypatch.setattr(store_module, "LEASE_TTL_S", 0.1)
     place = postgres.database()
     gone, other = Store(place), Store(place)
     ids = gone.add([NewJob("add")], NOW)
@@ -79,7 +79,7 @@ def test_a_process_that_vanishes_in_a_transaction_loses_its_locks(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """To the server, a lost node is a connection that stays open and sends nothing."""
-    monkeypatch.setattr(database, "ABANDONED_S", 0.5, raising=False)
+    monkeypatch.setattr(database, "IDLE_TRANSACTION_TIMEOUT_S", 0.5, raising=False)
     place = postgres.database()
     with closing(Store(place)) as lost, ThreadPoolExecutor(1) as thread:
         ids = lost.add([NewJob("add")], NOW)
@@ -147,7 +147,7 @@ async def test_a_transaction_is_repeated_after_a_deadlock(postgres: Postgres) ->
 def test_two_processes_that_remove_old_jobs_leave_no_steps(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(store_module, "REMOVE_BATCH", 1)
+    monkeypatch.setattr(store_module, "REMOVE_BATCH_SIZE", 1)
     place = postgres.schema()
     with closing(Store(place)) as one, closing(Store(place)) as other:
         ids = one.add([NewJob("add"), NewJob("add")], NOW)

@@ -11,7 +11,7 @@ from funker.jobs.queue import retries
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.callbacks import check, create, with_full_name
 from funker.jobs.queue.store import Job, NewJob, Store
-from funker.protocol.key_permissions import ANYBODY
+from funker.protocol.key_permissions import ANONYMOUS_OWNER
 from funker.protocol.messages import Error, Result
 from funker.spec.parse.values import SpecError
 
@@ -25,7 +25,7 @@ from funker.spec.parse.values import SpecError
 )  # fmt: skip
 def test_an_invalid_callback_is_refused_on_submission(text: str) -> None:
     with pytest.raises(SpecError, match="callback"):
-        check(text, AllowedHosts(), caller=ANYBODY)
+        check(text, AllowedHosts(), caller=ANONYMOUS_OWNER)
 
 
 def test_a_url_receives_the_same_answer_as_an_http_client(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable
 import pytest
 
 from funker.jobs.queue import runner as runner_module
-from funker.jobs.queue.runner import MAX_BYTES, MAX_PER_FUNCTION, Runner, choose
+from funker.jobs.queue.runner import MAX_IN_FLIGHT_BYTES, MAX_PER_FUNCTION, Runner, choose
 from funker.jobs.queue.store import Due, NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.messages import Call, Error, Result
@@ -42,13 +42,15 @@ def test_no_function_exceeds_its_share_of_calls() -> None:
 
 
 def test_jobs_of_a_stopped_function_hold_up_no_other_function() -> None:
-    due = [Due(str(n), "shut", MAX_BYTES // 4) for n in range(9)] + [Due("mail", "mail", 1)]
+    due = [Due(str(n), "shut", MAX_IN_FLIGHT_BYTES // 4) for n in range(9)] + [
+        Due("mail", "mail", 1)
+    ]
     assert choose(due, {}, 0, {"shut"}) == ["0", "mail"]
-    assert choose(due, {"shut": 1}, MAX_BYTES // 4, {"shut"}) == ["mail"]
+    assert choose(due, {"shut": 1}, MAX_IN_FLIGHT_BYTES // 4, {"shut"}) == ["mail"]
 
 
 def test_large_bodies_take_turns() -> None:
-    due = [Due("a", "add", MAX_BYTES + 1), Due("b", "add", 1)]
+    due = [Due("a", "add", MAX_IN_FLIGHT_BYTES + 1), Due("b", "add", 1)]
     assert choose(due, {}, 0) == ["a"]
     assert choose(due, {}, 1) == []
 
@@ -82,8 +84,8 @@ async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_p
         store.begin(other, 1.0, {"1e" * 16: 1})
         return other
 
-    monkeypatch.setattr(runner_module, "RENEW_S", 0.05)
-    monkeypatch.setattr(runner_module, "ELSEWHERE_S", 0.2)
+    monkeypatch.setattr(runner_module, "LEASE_RENEWAL_INTERVAL_S", 0.05)
+    monkeypatch.setattr(runner_module, "FAILOVER_DELAY_S", 0.2)
     store_thread, noted = StoreThread(store), []
     runner = Runner(store_thread, Router(answer))  # type: ignore[arg-type]
     ids = store.add([NewJob("add")], 1.0)

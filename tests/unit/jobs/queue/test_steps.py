@@ -87,7 +87,7 @@ def test_three_crashes_at_one_place_end_the_job(store: Store, job: Job) -> None:
 
 
 def test_answers_over_the_limit_are_refused(store: Store, job: Job) -> None:
-    answer(store, job, "first", bytes(steps.MAX_BYTES))
+    answer(store, job, "first", bytes(steps.MAX_RESULT_BYTES))
     with pytest.raises(SpecError, match="the limit is"):
         answer(store, job, "second")
     steps.begin(store, job, NOW, name="third", run="a")
@@ -217,7 +217,7 @@ def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: 
     assert fail("another run", NOW) == running
     waiting = fail("a", NOW)
     assert (waiting.state, waiting.failures) == (State.WAITING, 1)
-    assert NOW < waiting.until < NOW + steps.BACKOFF_S
+    assert NOW < waiting.until < NOW + steps.INITIAL_BACKOFF_S
     assert fail("a", NOW) == waiting, "a repeated request counts once"
     assert steps.begin(store, job, NOW, name="charge", run="b") == waiting
     assert steps.begin(store, job, waiting.until, name="charge", run="b").state == State.RUNNING
@@ -230,7 +230,7 @@ def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: 
 def test_a_step_whose_answer_is_too_large_is_not_retried(
     store: Store, job: Job, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(steps, "MAX_BYTES", 1)
+    monkeypatch.setattr(steps, "MAX_RESULT_BYTES", 1)
     steps.begin(store, job, NOW, name="charge", run="a")
     assert answer(store, job._replace(retries=5), "charge", b"12")
     (step,) = steps.of_job(store, job.id)

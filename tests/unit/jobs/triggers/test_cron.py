@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from funker.jobs.triggers.cron import MISSED_S, due_runs
+from funker.jobs.triggers.cron import MISSED_AFTER_S, due_runs
 from funker.spec import Triggers
 
 MINUTES = st.lists(st.integers(1, 7200), max_size=30).map(
@@ -45,8 +45,8 @@ def test_a_run_waits_for_the_one_before() -> None:
 
 def test_missed_runs_can_be_skipped() -> None:
     triggers = Triggers(schedule="@hourly", missed="none")
-    assert due_runs(triggers, last=0, now=3600 + MISSED_S, is_running=False) == [3600]
-    assert due_runs(triggers, last=0, now=3601 + MISSED_S, is_running=False) == []
+    assert due_runs(triggers, last=0, now=3600 + MISSED_AFTER_S, is_running=False) == [3600]
+    assert due_runs(triggers, last=0, now=3601 + MISSED_AFTER_S, is_running=False) == []
 
 
 def test_setting_the_clock_back_repeats_no_run() -> None:

@@ -10,7 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.gateway.api.events import read_events
-from funker.jobs.triggers.events import MAX_ATTRIBUTES, MAX_KEY, Event, read_event, subscribers
+from funker.jobs.triggers.events import (
+    MAX_ATTRIBUTE_CHARS,
+    MAX_KEY_BYTES,
+    Event,
+    read_event,
+    subscribers,
+)
 from funker.spec import SpecError, Triggers
 
 
@@ -90,8 +96,8 @@ def test_missing_attributes_get_defaults() -> None:
         ({"type": "a", "specversion": "0.3"}, "specversion"),
         ({"type": "a", "data_base64": "?"}, "data_base64"),
         ({"type": "a", "Subject": "b"}, "Subject"),
-        ({"type": "a", "subject": "b" * MAX_ATTRIBUTES}, "event"),
-        ({"type": "a", "id": "b" * MAX_KEY}, "id"),
+        ({"type": "a", "subject": "b" * MAX_ATTRIBUTE_CHARS}, "event"),
+        ({"type": "a", "id": "b" * MAX_KEY_BYTES}, "id"),
     ],
 )
 def test_invalid_events_are_refused(fields: dict[str, Any], field: str) -> None:

@@ -346,7 +346,7 @@ def test_images_go_to_the_registry_if_there_is_one(is_locked: bool, image: str) 
 def test_a_function_is_listed_while_its_image_is_built(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(background_deploys, "IMAGE_S", 0.01)
+    monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
     pulled = threading.Event()
     monkeypatch.setattr(fleet.backend, "ready", lambda: pulled.wait(PATIENCE))
     fleet.deploy(env={"A": "b"})
@@ -392,7 +392,7 @@ def test_removing_a_function_removes_its_canary(fleet: Fleet) -> None:
 def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(background_deploys, "IMAGE_S", 0.01)
+    monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
     pulled, asked = threading.Event(), threading.Event()
 
     def ready() -> None:
@@ -432,7 +432,7 @@ def test_a_fixed_number_of_replicas_is_a_deployer_s_to_change() -> None:
 def test_an_answer_has_as_much_of_a_log_as_fits(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(function_requests, "MAX_TEXT", 2)
+    monkeypatch.setattr(function_requests, "MAX_LOG_CHARS", 2)
     fleet.backend.lines = [
         LogLine(text=text, stream="stdout", replica=replica, time=f"2026-01-31T12:00:0{at}.5Z")
         for at, (text, replica) in enumerate([("a", "1"), ("b", "1"), ("c", "2"), ("d", "1")])

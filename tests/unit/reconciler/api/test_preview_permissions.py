@@ -7,7 +7,7 @@ import pytest
 from funker.backends.errors import NameTaken
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
-from funker.reconciler.api.preview_permissions import LONGEST_S, with_rights
+from funker.reconciler.api.preview_permissions import MAX_PREVIEW_TTL_S, with_rights
 from funker.spec import FunctionConfig, SpecError, previews
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.function import FunctionSettings
@@ -49,7 +49,7 @@ def allowed(
         {"http_host": "web-42.localhost"},
         {"http_host": "cart-42.localhost", "http_path": "/web"},
         {"triggers": {"subscribe": ["orders"]}},
-        {"label": PREVIEW._replace(expires=NOW + LONGEST_S)},
+        {"label": PREVIEW._replace(expires=NOW + MAX_PREVIEW_TTL_S)},
     ],
     ids=str,
 )
@@ -106,7 +106,7 @@ def test_a_preview_gets_nothing_of_production(fields, field, problem):
         ("web-42", {"project": ""}, "name"),
         ("web-42", {"shared": ("billing",)}, "shared"),
         ("web-42", {"expires": 0}, "expires"),
-        ("web-42", {"expires": NOW + LONGEST_S + 1}, "expires"),
+        ("web-42", {"expires": NOW + MAX_PREVIEW_TTL_S + 1}, "expires"),
     ],
     ids=str,
 )

@@ -11,15 +11,19 @@ from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
 from funker.reconciler.autoscaling.autoscaler import (
-    FIRST_REPLICA_S,
-    RETRY_MAX,
-    SAY_HAND,
-    SAY_LIMIT,
+    FIRST_REPLICA_TIMEOUT_S,
+    MANUAL_CHANGE_LOG_INTERVAL_S,
+    MAX_RETRY_DELAY_S,
+    SATURATION_LOG_INTERVAL_S,
     Growth,
     allocate_starts,
     start_capacity,
 )
-from funker.reconciler.autoscaling.recommender import SHORT, WINDOW, Stats
+from funker.reconciler.autoscaling.recommender import (
+    SATURATED_AFTER_S,
+    STABILIZATION_WINDOW_S,
+    Stats,
+)
 from funker.reconciler.commands import LogMessage, SetReplicas
 from funker.reconciler.planner import Planner
 from funker.spec import CallPolicy, ScalePolicy
@@ -98,7 +102,7 @@ def test_waiting_calls_start_replicas_with_a_message_for_growth_and_for_shrinkin
     ]
     assert swarm.scaled == [("add", 10)]
     swarm.figures["add"] = {}
-    assert swarm.passes(WINDOW + 1) == [
+    assert swarm.passes(STABILIZATION_WINDOW_S + 1) == [
         "add: 10 → 2 replicas: its minimum is 2",
     ]
     assert swarm.scaled == [("add", 10), ("add", 2)]
@@ -167,7 +171,7 @@ def test_a_number_set_by_hand_is_reverted_and_reported_once() -> None:
         else:
             assert said == []
     assert len(swarm.scaled) == 3
-    swarm.passes(SAY_HAND)
+    swarm.passes(MANUAL_CHANGE_LOG_INTERVAL_S)
     swarm.put(wanted=9)
     assert len(swarm.passes(5)) == 1
 
@@ -217,9 +221,9 @@ def test_a_number_that_cant_be_set_is_said_once_and_tried_ever_more_rarely() -> 
     said = swarm.passes(300)
     assert said == ["add: its number of replicas can't be set: the service has no number"]
     pauses = [b - a for a, b in zip(swarm.tried, swarm.tried[1:], strict=False)]
-    assert pauses[:7] == [1, 2, 4, 8, 16, 32, RETRY_MAX]
+    assert pauses[:7] == [1, 2, 4, 8, 16, 32, MAX_RETRY_DELAY_S]
     swarm.refusal = ""
-    assert any("2 → 5 replicas" in line for line in swarm.passes(RETRY_MAX))
+    assert any("2 → 5 replicas" in line for line in swarm.passes(MAX_RETRY_DELAY_S))
 
 
 def test_a_service_deleted_during_scaling_is_no_problem() -> None:
@@ -315,21 +319,21 @@ def test_a_limit_that_makes_calls_wait_is_said_once() -> None:
     swarm = Swarm(add(scale=ScalePolicy(min=2, max=2)))
     swarm.passes()
     swarm.figures["add"] = {"queued": 5, "inflight": 2, "busy": 2, "free": 0}
-    said = swarm.passes(SHORT + 60)
+    said = swarm.passes(SATURATED_AFTER_S + 60)
     assert [line for line in said if "saturated" in line] == [
         f"add is saturated: {swarm.told()['saturated']}"
     ]
     swarm.figures["add"] = {}
-    swarm.passes(SAY_LIMIT / 2)
+    swarm.passes(SATURATION_LOG_INTERVAL_S / 2)
     assert not swarm.told()["saturated"]
     swarm.figures["add"] = {"queued": 5, "busy": 2, "free": 0}
-    assert not swarm.passes(SHORT + 60)
+    assert not swarm.passes(SATURATED_AFTER_S + 60)
 
 
 def test_replicas_that_the_swarm_has_no_room_for_are_the_limit_and_not_the_maximum() -> None:
     swarm = Swarm(add(20, running=3, scale=ScalePolicy(max=20), problem="no suitable node"))
     swarm.figures["add"] = {"queued": 5, "inflight": 3, "busy": 3, "free": 0}
-    swarm.passes(SHORT + 1)
+    swarm.passes(SATURATED_AFTER_S + 1)
     assert swarm.told()["limit"] == "machine"
     assert swarm.told()["saturated"].endswith("can't start: no suitable node")
 
@@ -373,7 +377,7 @@ def test_a_function_that_needs_nearly_all_starts_gets_a_hint_about_processes(
 def test_a_saturated_function_gets_no_second_hint() -> None:
     swarm = Swarm(add(20))
     swarm.figures["add"] = {**NEARLY_ALL, "queued": 50, "free": 0, "busy": 1}
-    swarm.passes(SHORT + 1)
+    swarm.passes(SATURATED_AFTER_S + 1)
     assert "--isolation process" in swarm.told()["saturated"]
     assert not swarm.snapshot()["hint"]
 
@@ -429,7 +433,7 @@ def test_all_possible_starts_are_used_and_none_twice(growths: dict[str, Growth],
 def test_a_deploy_s_first_replica_may_load_for_longer_than_the_idle_time(is_new: bool) -> None:
     swarm = Swarm(add(int(is_new), scale=ScalePolicy(min=0, idle=5)))
     if not is_new:
-        swarm.passes(FIRST_REPLICA_S + 10)
+        swarm.passes(FIRST_REPLICA_TIMEOUT_S + 10)
         swarm.put(wanted=1, labels={NUMBER_LABEL: "2"})
     swarm.figures["add"] = {"free": 0}
     swarm.passes(60)
@@ -443,5 +447,5 @@ def test_a_deploy_s_first_replica_may_load_for_longer_than_the_idle_time(is_new:
 def test_a_replica_that_never_comes_is_given_up() -> None:
     swarm = Swarm(add(1, scale=ScalePolicy(min=0, idle=5)))
     swarm.figures["add"] = {"free": 0}
-    swarm.passes(FIRST_REPLICA_S + 10)
+    swarm.passes(FIRST_REPLICA_TIMEOUT_S + 10)
     assert swarm.wanted() == 0

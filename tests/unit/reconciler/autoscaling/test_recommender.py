@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.reconciler.autoscaling.recommender import (
-    BACKOFF,
-    BACKOFF_MAX,
-    RELIEF,
-    SHORT,
-    WINDOW,
+    INITIAL_BACKOFF_S,
+    MAX_BACKOFF_S,
+    SATURATED_AFTER_S,
+    SATURATION_CLEARED_AFTER_S,
+    STABILIZATION_WINDOW_S,
     ScaleDecision,
     ScaleHistory,
     Stats,
@@ -130,7 +130,7 @@ def test_a_function_shrinks_only_after_the_window_of_its_largest_target() -> Non
     watched = Watched()
     assert watched.sees(waiting=20).wanted == 20
     assert watched.sees(10, waiting=5).wanted == 20
-    assert watched.sees(WINDOW - 10).wanted == 20
+    assert watched.sees(STABILIZATION_WINDOW_S - 10).wanted == 20
     assert watched.sees(10).wanted == 5
     assert watched.sees(10).wanted == 1
 
@@ -143,7 +143,7 @@ def test_replicas_wanted_by_a_past_burst_arent_started() -> None:
 
 def test_nothing_goes_while_a_new_version_comes() -> None:
     watched = Watched(wanted=5)
-    assert watched.sees(2 * WINDOW, updating=True).wanted == 5
+    assert watched.sees(2 * STABILIZATION_WINDOW_S, updating=True).wanted == 5
     assert watched.sees().wanted == 1
 
 
@@ -183,7 +183,7 @@ def test_a_call_that_runs_for_long_keeps_its_replica_and_idle_begins_with_its_en
 
 def test_a_reconciler_that_restarts_neither_starts_nor_stops_any() -> None:
     assert Watched(ZERO, wanted=0).sees(100, last_call_s=1000.0).wanted == 0
-    assert Watched(wanted=7).sees(WINDOW - 1).wanted == 7
+    assert Watched(wanted=7).sees(STABILIZATION_WINDOW_S - 1).wanted == 7
 
 
 def test_a_failing_function_is_held_back_for_longer_each_time() -> None:
@@ -194,12 +194,12 @@ def test_a_failing_function_is_held_back_for_longer_each_time() -> None:
         assert (found.wanted, found.cause) == (1, "failing")
         began = watched.now
         while watched.sees(waiting=9).wanted == 1:
-            assert watched.now < began + 2 * BACKOFF_MAX
+            assert watched.now < began + 2 * MAX_BACKOFF_S
         waits.append(watched.now - began + 0.5)
-    assert waits == [BACKOFF, 10, 20, 40, *[BACKOFF_MAX] * 4]
+    assert waits == [INITIAL_BACKOFF_S, 10, 20, 40, *[MAX_BACKOFF_S] * 4]
     watched.sees(300)
     watched.sees(waiting=9, failing=True)
-    assert watched.sees(BACKOFF, waiting=9).wanted == 9
+    assert watched.sees(INITIAL_BACKOFF_S, waiting=9).wanted == 9
 
 
 def test_a_function_with_exiting_replicas_tries_a_single_one_ever_more_rarely() -> None:
@@ -210,10 +210,10 @@ def test_a_function_with_exiting_replicas_tries_a_single_one_ever_more_rarely() 
         assert (found.wanted, found.cause) == (0, "failing")
         seen = watched.now
         while watched.sees(waiting=9, ready=0).wanted == 0:
-            assert watched.now < seen + 2 * BACKOFF_MAX
+            assert watched.now < seen + 2 * MAX_BACKOFF_S
         pauses.append(watched.now - seen)
         assert watched.sees(10, waiting=9, ready=0).wanted == 1
-    assert pauses == [BACKOFF, 10, 20, 40, *[BACKOFF_MAX] * 3]
+    assert pauses == [INITIAL_BACKOFF_S, 10, 20, 40, *[MAX_BACKOFF_S] * 3]
     assert watched.sees(waiting=9, ready=1).wanted == 9
 
 
@@ -224,17 +224,17 @@ def test_a_failing_function_still_goes_to_zero() -> None:
 def test_the_maximum_is_said_to_be_the_limit_while_calls_wait() -> None:
     watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
     busy = {"waiting": 5, "inflight": 4, "ready": 4}
-    assert not watched.sees(SHORT, **busy).saturated
+    assert not watched.sees(SATURATED_AFTER_S, **busy).saturated
     found = watched.sees(1, **busy)
     assert found.limit == "max"
     assert "`funker deploy --max`" in found.saturated
-    assert watched.sees(RELIEF).saturated
+    assert watched.sees(SATURATION_CLEARED_AFTER_S).saturated
     assert not watched.sees(1).saturated
 
 
 def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() -> None:
     watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
-    found = watched.sees(SHORT + 1, waiting=5, inflight=4, cores=2, cores_each=0.45)
+    found = watched.sees(SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_each=0.45)
     assert found.limit == "machine"
     assert "keep 2 cores busy" in found.saturated
     assert "--max" not in found.saturated
@@ -242,7 +242,7 @@ def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() ->
 
 def test_the_engine_is_the_limit_when_it_starts_as_many_replicas_as_it_can() -> None:
     watched = Watched(wanted=10)
-    found = watched.sees(SHORT + 1, waiting=50, ready=1, room=0, recycle_s=2.0)
+    found = watched.sees(SATURATED_AFTER_S + 1, waiting=50, ready=1, room=0, recycle_s=2.0)
     assert (found.limit, found.wanted) == ("engine", 10)
     assert "(4.5/s)" in found.saturated
     assert "--isolation process" in found.saturated
@@ -322,7 +322,7 @@ def test_at_constant_load_the_number_settles(
 ) -> None:
     constant |= {"room": 3, "updating": False}
     watched = Watched(policy, wanted)
-    watched.sees(WINDOW + policy.idle + 60, **constant)
+    watched.sees(STABILIZATION_WINDOW_S + policy.idle + 60, **constant)
     at_rest = watched.wanted
     for _ in range(200):
         assert watched.sees(**constant).wanted == at_rest

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.protocol.status import CrashLoop
-from funker.reconciler.rollout.auto_rollback import LOAD_GRACE_S, PROVEN_S, AutoRollback
+from funker.reconciler.rollout.auto_rollback import LOAD_GRACE_S, STABLE_AFTER_S, AutoRollback
 
 REFUSED = "its new version can't be loaded, so the previous version is back: ImportError: x"
 LOOP = CrashLoop(crashes=3, how="exited with status 1", uptime_s=6.0)
@@ -11,7 +11,7 @@ LOOP = CrashLoop(crashes=3, how="exited with status 1", uptime_s=6.0)
 
 def proven(version: str, *, at: float = 0.0) -> AutoRollback:
     versions = AutoRollback()
-    for moment in (at, at + PROVEN_S):
+    for moment in (at, at + STABLE_AFTER_S):
         assert versions.observe(version, moment, failing="", serves=True) == ""
     return versions
 
@@ -42,7 +42,7 @@ def test_a_version_that_fails_later_stays() -> None:
     """The version could be loaded. Something that all versions need is away."""
     versions = proven("one")
     versions.observe("two", 20, failing="", serves=True)
-    versions.observe("two", 20 + PROVEN_S, failing="", serves=True)
+    versions.observe("two", 20 + STABLE_AFTER_S, failing="", serves=True)
     assert versions.observe("two", 40, failing="no database", serves=False) == ""
 
 
@@ -61,7 +61,7 @@ def test_without_a_good_version_there_is_no_rollback() -> None:
 def crash_looping() -> AutoRollback:
     """Version two came at 20 s, and has served long enough to count as good."""
     versions = proven("one")
-    for moment in (20, 20 + PROVEN_S):
+    for moment in (20, 20 + STABLE_AFTER_S):
         versions.observe("two", moment, failing="", serves=True)
     return versions
 

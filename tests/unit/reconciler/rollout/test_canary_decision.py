@@ -8,7 +8,7 @@ import pytest
 
 from funker.protocol.status import CrashLoop, FunctionStatus
 from funker.reconciler.commands import ReleaseCanary, WithdrawCanary
-from funker.reconciler.rollout.canary_decision import CALLS, CANARY_TIMEOUT_S, Canaries
+from funker.reconciler.rollout.canary_decision import CANARY_TIMEOUT_S, PROMOTION_CALLS, Canaries
 from funker.reconciler.rollout.regression import Regression
 
 Counts = tuple[int, int]
@@ -33,13 +33,17 @@ def heard(
         ((40, 3), (100, 0), WithdrawCanary),
         ((40, 3), (100, 1), None),  # perhaps by chance
         ((40, 12), (100, 1), WithdrawCanary),
-        ((CALLS, 6), (450, 45), ReleaseCanary),  # both versions fail one call in ten
+        ((PROMOTION_CALLS, 6), (450, 45), ReleaseCanary),  # both versions fail one call in ten
         ((20, 20), (100, 55), WithdrawCanary),  # can't fail twice as often, but never works
-        ((CALLS, 25), (5, 0), None),  # too few calls to compare with, so no release either
+        (
+            (PROMOTION_CALLS, 25),
+            (5, 0),
+            None,
+        ),  # too few calls to compare with, so no release either
         ((40, 3), (10, 5), None),  # the present version fails as well
-        ((CALLS, 2), (0, 0), ReleaseCanary),
-        ((CALLS, 3), (100, 50), ReleaseCanary),
-        ((CALLS - 1, 0), (0, 0), None),
+        ((PROMOTION_CALLS, 2), (0, 0), ReleaseCanary),
+        ((PROMOTION_CALLS, 3), (100, 50), ReleaseCanary),
+        ((PROMOTION_CALLS - 1, 0), (0, 0), None),
     ],
 )
 def test_few_calls_decide(new: Counts, old: Counts, then: type[object] | None) -> None:
@@ -70,7 +74,7 @@ def test_an_equally_good_version_is_released(share: float, failure_rate: float) 
 def test_a_failing_canary_without_a_comparison_is_withdrawn_in_the_end() -> None:
     canaries = Canaries()
     heard(canaries, (0, 0), (0, 0))
-    assert heard(canaries, (CALLS, 25), (5, 0), now=CANARY_TIMEOUT_S) == [
+    assert heard(canaries, (PROMOTION_CALLS, 25), (5, 0), now=CANARY_TIMEOUT_S) == [
         WithdrawCanary("add", "25 of 50 calls failed, 0 of 5 in the present version")
     ]
 

@@ -20,7 +20,7 @@ from funker.reconciler.rollout.deploy_watch import (
 )
 from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL as CANARY_LABEL
-from funker.spec.function import WATCH_S
+from funker.spec.function import DEFAULT_WATCH_S
 from funker.spec.versions import About, NoVersion, Version, numbered, version_in
 from tests.unit.cli.fake_backend import MemoryStore
 
@@ -64,7 +64,7 @@ def test_a_reconciler_that_has_just_started_rolls_a_crash_loop_back_once() -> No
 @pytest.mark.parametrize(
     ("fields", "state", "after_s"),
     [
-        ({}, {}, WATCH_S),
+        ({}, {}, DEFAULT_WATCH_S),
         ({"watch": "10s"}, {}, 20),
         ({"watch": "off"}, {}, -1),
         ({"back_to": 1, "about": About(by=AUTHOR)}, {}, 20),
@@ -89,12 +89,12 @@ def test_the_period_begins_at_the_end_of_a_slow_rollout() -> None:
     at = history.deploy("bad")
     for after_s in (400, 600):
         watch.observe(history.seen(updating=True), HEALTHY, at + after_s)
-    assert watch.observe(history.seen(), LOOPING, at + 599 + WATCH_S) is not None
+    assert watch.observe(history.seen(), LOOPING, at + 599 + DEFAULT_WATCH_S) is not None
 
 
 def test_a_failed_deploy_does_not_reopen_the_period_of_the_version_before() -> None:
     history, watch = History(), DeployWatch()
-    later = history.deploy("proven") + 10 * WATCH_S
+    later = history.deploy("proven") + 10 * DEFAULT_WATCH_S
     proven = history.seen()
     history.deploy("refused")
     for seen in (proven, history.seen(updating=True), replace(proven, updating=True)):
@@ -107,9 +107,9 @@ def test_a_handler_that_stops_loading_gets_time_to_recover() -> None:
     at, seen = history.deploy("bad"), history.seen()
     assert watch.observe(seen, FAILING, at + 1) is None
     assert watch.observe(seen, HEALTHY, at + 7) is None
-    assert watch.observe(seen, FAILING, at + WATCH_S - 1) is None
+    assert watch.observe(seen, FAILING, at + DEFAULT_WATCH_S - 1) is None
     reason = "its handler can't be loaded: OSError: no database"
-    assert watch.observe(seen, FAILING, at + WATCH_S + LOAD_GRACE_S) == RevertDeploy(
+    assert watch.observe(seen, FAILING, at + DEFAULT_WATCH_S + LOAD_GRACE_S) == RevertDeploy(
         "add", 2, reason
     )
 
@@ -145,7 +145,7 @@ def test_a_version_with_the_same_replicas_is_skipped_only_while_it_is_watched() 
     at = history.deploy("bad", public=True, scale={"max": 3})
     assert revert_target("add", history.versions, at + 20).number == 1
     with pytest.raises(NoVersion, match="version 2 of add runs the same replicas"):
-        revert_target("add", history.versions, at + WATCH_S)
+        revert_target("add", history.versions, at + DEFAULT_WATCH_S)
 
 
 @pytest.mark.parametrize(

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from funker.protocol.messages import Accept, Ack, Busy, Call, Cancel, Error, Message, Result
-from funker.protocol.retry_policy import LOST_TRIES, CallPolicy, delay
+from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, delay
 from funker.router.core import call_state
-from funker.router.core.call_state import KEPT_BODY, NEXT, enter
+from funker.router.core.call_state import MAX_RETAINED_MESSAGE_BYTES, TRANSITIONS, enter
 from funker.router.core.functions.catalogue import Catalogue
-from funker.router.core.recovery import RECOVERY_S
+from funker.router.core.recovery import RECOVERY_WAIT_S
 from funker.router.core.state.dispatch_log import NOT_DISPATCHED, Dispatch
-from funker.router.core.state.liveness import LOST_S, SWEEP_S
-from funker.router.core.state.load_failures import FAILED_S
+from funker.router.core.state.liveness import LOST_AFTER_S, SWEEP_INTERVAL_S
+from funker.router.core.state.load_failures import LOAD_FAILURE_DELAY_S
 from funker.router.core.state.open_calls import Caller, OpenCall, Phase
 from tests.unit.router.core.desk import (
     ANN,
@@ -65,7 +65,7 @@ def test_the_documented_transitions_match_the_code() -> None:
     told: dict[Phase, set[Phase]] = {phase: set() for phase in Phase}
     for before, after in re.findall(r"^    ([A-Z]+) +([A-Z]+) +\S", call_state.__doc__ or "", re.M):
         told[Phase[before]].add(Phase[after])
-    assert told == NEXT
+    assert told == TRANSITIONS
 
 
 @pytest.mark.parametrize("before", Phase)
@@ -73,7 +73,7 @@ def test_the_documented_transitions_match_the_code() -> None:
 def test_a_phase_follows_another_only_as_declared(before: Phase, after: Phase) -> None:
     call = OpenCall(a_call(), Caller(ANN, 0.0), size=2, now=0.0)
     call.phase = before
-    if after in NEXT[before]:
+    if after in TRANSITIONS[before]:
         enter(call, after)
         assert call.phase is after
     else:
@@ -136,14 +136,14 @@ def test_a_call_that_certainly_did_not_start_is_tried_again_by_any_function() ->
 
 
 def test_a_call_without_its_body_has_no_retry() -> None:
-    desk = sent(TWO, call={"body": b"x" * (KEPT_BODY + 1)}, retries=1)
+    desk = sent(TWO, call={"body": b"x" * (MAX_RETAINED_MESSAGE_BYTES + 1)}, retries=1)
     desk.hears(ONE, Accept(id=ID))
     desk.sees(policy(retries=1, idempotent=True))
     assert errors(desk.hears(ONE, CRASHED)) == [(ANN, "function_crashed", False)]
 
 
 def test_a_large_body_is_kept_for_the_next_try() -> None:
-    body = b"x" * (KEPT_BODY + 1)
+    body = b"x" * (MAX_RETAINED_MESSAGE_BYTES + 1)
     desk = sent(TWO, call={"body": body}, retries=1, idempotent=True, backoff=0.1)
     desk.hears(ONE, Accept(id=ID))
     desk.hears(ONE, CRASHED)
@@ -226,7 +226,7 @@ def test_a_retry_of_a_removed_function_ends_with_an_error() -> None:
 
 
 def lost(desk: Desk, *pings: bytes) -> list[tuple[bytes, Message]]:
-    return desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=pings)
+    return desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=pings)
 
 
 def test_a_call_that_may_run_twice_is_tried_again_at_once_when_its_replica_is_lost() -> None:
@@ -236,12 +236,12 @@ def test_a_call_that_may_run_twice_is_tried_again_at_once_when_its_replica_is_lo
 
 def test_a_call_that_loses_replica_after_replica_is_given_up() -> None:
     desk = sent(idempotent=True, call={"deadline_ms": 600_000})
-    for attempt in range(1, LOST_TRIES):
+    for attempt in range(1, REPLICA_LOST_MAX_ATTEMPTS):
         assert errors(lost(desk)) == []
         assert handed(desk.joins(TWO if attempt % 2 else ONE, once=True)) != []
     said = lost(desk)
     assert errors(said) == [(ANN, "replica_lost", False)]
-    assert error(said).message.endswith(f"(attempt {LOST_TRIES})")
+    assert error(said).message.endswith(f"(attempt {REPLICA_LOST_MAX_ATTEMPTS})")
 
 
 def test_a_call_that_may_not_run_twice_is_lost_with_its_replica() -> None:
@@ -270,7 +270,7 @@ def test_a_call_that_waits_out_a_failure_is_served() -> None:
     desk.attach()
     desk.called()
     desk.hears(ONE, failed())
-    desk.lives(FAILED_S / 2, ANN)
+    desk.lives(LOAD_FAILURE_DELAY_S / 2, ANN)
     desk.joins(TWO)
     assert handed(desk.lives(30, ANN, pings=[TWO])) == [(TWO, ID)]
 
@@ -325,7 +325,7 @@ def test_a_new_router_retries_calls_of_idempotent_functions() -> None:
     desk.attach()
     desk.called(resend=True, accepted_by="add.one")
     desk.joins(TWO, once=True)
-    assert handed(desk.lives(RECOVERY_S + 0.1, ANN, pings=[TWO])) == [(TWO, ID)]
+    assert handed(desk.lives(RECOVERY_WAIT_S + 0.1, ANN, pings=[TWO])) == [(TWO, ID)]
 
 
 def test_a_new_router_doesnt_retry_calls_that_may_have_run() -> None:
@@ -334,7 +334,7 @@ def test_a_new_router_doesnt_retry_calls_that_may_have_run() -> None:
     desk.attach()
     desk.called(resend=True, accepted_by="add.one")
     desk.joins(TWO, once=True)
-    said = desk.lives(LOST_S + 0.1, ANN, pings=[TWO])
+    said = desk.lives(LOST_AFTER_S + 0.1, ANN, pings=[TWO])
     assert errors(said) == [(ANN, "replica_lost", False)]
     assert handed(said) == []
 

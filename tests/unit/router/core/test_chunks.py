@@ -7,7 +7,7 @@ import pytest
 from funker.protocol.messages import Accept, Cancel, Error, Message, More, Part, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
-from funker.router.core.state.liveness import LOST_S, SWEEP_S
+from funker.router.core.state.liveness import LOST_AFTER_S, SWEEP_INTERVAL_S
 from tests.unit.router.core.desk import (
     ANN,
     BOB,
@@ -79,7 +79,7 @@ def test_a_call_of_which_a_part_was_passed_on_isn_t_tried_again(idempotent: bool
         if failure == "error":
             assert desk.hears(ONE, RAISED) == [(ANN, RAISED)]
         else:
-            ended = desk.lives(LOST_S + SWEEP_S, ANN, pings=[TWO])
+            ended = desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S, ANN, pings=[TWO])
             assert errors(ended) == [(ANN, "replica_lost", False)]
 
 
@@ -112,7 +112,7 @@ def test_a_replica_that_takes_a_body_in_parts_has_the_call_for_good() -> None:
     assert desk.hears(ONE, more) == [(ANN, more)]
     assert desk.phase() == "running"
     assert desk.hears(ANN, part(last=True)) == [(ONE, part(last=True))]
-    ended = desk.lives(LOST_S + SWEEP_S, ANN, pings=[TWO])
+    ended = desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S, ANN, pings=[TWO])
     assert errors(ended) == [(ANN, "replica_lost", False)]
 
 

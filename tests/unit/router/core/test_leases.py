@@ -8,9 +8,9 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Accept, Bye, Cancel, Error, Part, Result, Served, encode
 from funker.router.core.events import CountCalls, read_event
 from funker.telemetry.proxy_stats import (
-    MESSAGE,
+    MAX_MESSAGE_LENGTH,
     NO_LEASES,
-    SWITCHING,
+    SWITCHING_PROTOCOLS,
     RequestRecord,
     ServedRequests,
 )
@@ -55,7 +55,7 @@ def test_the_requests_of_a_visit_are_the_function_s_load() -> None:
 
 def test_a_websocket_s_hours_are_no_load() -> None:
     desk = visited()
-    desk.hears(ANN, report(RequestRecord("socket", SWITCHING, 3_600_000)))
+    desk.hears(ANN, report(RequestRecord("socket", SWITCHING_PROTOCOLS, 3_600_000)))
     assert desk.state().service_s is None
 
 
@@ -128,10 +128,12 @@ def test_a_report_arrives_as_it_was_sent() -> None:
     served = ServedRequests()
     served.count(200, 3)
     served.count(200, 3)
-    served.records.append(RequestRecord("a", 502, 7, "replica_lost", "x" * 2 * MESSAGE, 1, 2))
+    served.records.append(
+        RequestRecord("a", 502, 7, "replica_lost", "x" * 2 * MAX_MESSAGE_LENGTH, 1, 2)
+    )
     read = ServedRequests.from_json(served.to_json())
     assert read.counts == {(200, 3): 2}
-    assert len(read.records[0].message) <= MESSAGE
+    assert len(read.records[0].message) <= MAX_MESSAGE_LENGTH
     assert read.records[0]._replace(message="") == served.records[0]._replace(message="")
 
 

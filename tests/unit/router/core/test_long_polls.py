@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from funker.protocol.messages import Query
-from funker.router.core.long_polls import FORGET_S, MAX_PENDING_POLLS, PAUSE_S, WAIT_S, LongPolls
+from funker.router.core.long_polls import (
+    IDLE_TOPIC_TTL_S,
+    MAX_LONG_POLL_S,
+    MAX_PENDING_POLLS,
+    MIN_REPLY_INTERVAL_S,
+    LongPolls,
+)
 
 ANN, BOB = b"ann", b"bob"
 FIRST = 1000
@@ -39,7 +45,7 @@ def test_a_question_without_this_routers_version_is_answered_at_once() -> None:
     desk = Desk()
     version = desk.seen()
     assert version >= FIRST
-    desk.now += PAUSE_S
+    desk.now += MIN_REPLY_INTERVAL_S
     assert desk.seen(seen=7) == version
 
 
@@ -63,7 +69,7 @@ def test_a_change_between_two_questions_isnt_missed() -> None:
     desk = Desk()
     version = desk.seen()
     desk.long_polls.changed("calls", "add")
-    desk.now += PAUSE_S
+    desk.now += MIN_REPLY_INTERVAL_S
     assert desk.seen(seen=version) != version
 
 
@@ -86,7 +92,7 @@ def test_without_news_a_question_is_answered_when_its_time_is_over() -> None:
     assert desk.answers() == [(ANN, version)]
     assert desk.ask(seen=version, wait_s=1e6)
     assert desk.answers() == []
-    assert desk.long_polls.due_at == desk.now + WAIT_S
+    assert desk.long_polls.due_at == desk.now + MAX_LONG_POLL_S
 
 
 def test_many_changes_make_a_single_answer() -> None:
@@ -97,11 +103,11 @@ def test_many_changes_make_a_single_answer() -> None:
         desk.long_polls.changed("calls", "add")
     assert desk.ask(seen=version)
     assert desk.answers() == []
-    assert desk.long_polls.due_at == answered_at + PAUSE_S
-    desk.now = answered_at + PAUSE_S
+    assert desk.long_polls.due_at == answered_at + MIN_REPLY_INTERVAL_S
+    desk.now = answered_at + MIN_REPLY_INTERVAL_S
     ((_, newest),) = desk.answers()
     assert desk.ask(seen=newest)
-    desk.now += PAUSE_S
+    desk.now += MIN_REPLY_INTERVAL_S
     assert desk.answers() == []
 
 
@@ -115,7 +121,7 @@ def test_other_questions_are_answered_at_once() -> None:
 def test_nothing_grows_without_bounds() -> None:
     desk = Desk()
     version = desk.seen()
-    desk.now += FORGET_S
+    desk.now += IDLE_TOPIC_TTL_S
     assert desk.answers() == []
     assert desk.long_polls.due_at == float("inf")
     assert desk.seen() != version

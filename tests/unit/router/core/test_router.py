@@ -9,7 +9,7 @@ import pytest
 
 from funker.names.environments import Environment
 from funker.protocol.call_record import CallRecord
-from funker.protocol.key_permissions import ALL, function_key, gateway_key
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, function_key, gateway_key
 from funker.protocol.messages import (
     PROTOCOL,
     Accept,
@@ -29,39 +29,39 @@ from funker.protocol.messages import (
 )
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import ReplicaStatus
-from funker.router.core.call_state import KEPT_BODY
+from funker.router.core.call_state import MAX_RETAINED_MESSAGE_BYTES
 from funker.router.core.events import LogDispatch, LogOutput, Send, Tick, Unreachable, read_event
 from funker.router.core.fast_codec import json_text, pong
 from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
-from funker.router.core.functions.catalogue import NEXT_S, Catalogue
-from funker.router.core.functions.function_lookup import ROUTED_S
+from funker.router.core.functions.catalogue import CATALOGUE_OVERDUE_S, Catalogue
+from funker.router.core.functions.function_lookup import RECENT_JOIN_WINDOW_S
 from funker.router.core.recovery import (
     FORWARDED_OUTCOME_RETENTION_S,
-    KEPT_S,
-    LEAST_S,
+    GUARANTEED_RETENTION_S,
+    MIN_RECOVERY_WAIT_S,
     RECHECK_INTERVAL_S,
-    RECOVERY_S,
-    REPLACED_S,
+    RECOVERY_WAIT_S,
+    REPLACED_REPLICA_WAIT_S,
 )
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import (
-    DISPATCH_S,
-    LOST_S,
-    PROBE_S,
-    REJOIN_S,
-    RETURN_S,
-    SUSPECT_S,
-    SWEEP_S,
+    ATTACHMENT_TTL_S,
+    CALLER_RECONNECT_GRACE_S,
+    LOST_AFTER_S,
+    PROBE_INTERVAL_S,
+    REPLICA_RECONNECT_GRACE_S,
+    SUSPECT_AFTER_S,
+    SWEEP_INTERVAL_S,
 )
 from funker.router.core.state.load_failures import (
-    FAILED_MAX_S,
-    FAILED_S,
-    FAILURE_S,
-    KILLED,
-    KILLED_S,
+    FAILURE_TTL_S,
+    KILL_COALESCE_WINDOW_S,
+    LOAD_FAILURE_DELAY_S,
+    MAX_LOAD_BACKOFF_S,
+    MAX_TRANSIENT_KILLS,
 )
-from funker.router.core.state.open_calls import GRACE_S, REMEMBER_S
+from funker.router.core.state.open_calls import ENDED_CALL_TTL_S, OUTCOME_GRACE_S
 from funker.router.core.state.queue import Limits
 from tests.unit.router.core.desk import (
     ANN,
@@ -153,7 +153,7 @@ def test_a_queued_call_ends_at_its_deadline_without_a_run() -> None:
 
 def test_a_queued_call_without_its_caller_never_runs() -> None:
     desk = queued()
-    assert desk.waits(LOST_S + SWEEP_S + JUST) == []
+    assert desk.waits(LOST_AFTER_S + SWEEP_INTERVAL_S + JUST) == []
     assert desk.state().queued == 0
     assert desk.record.message == "its caller is gone"
     assert handed(desk.joins()) == []
@@ -168,7 +168,7 @@ def test_a_call_that_is_kept_goes_on_without_its_caller_for_so_long_and_no_longe
     assert desk.hears(ONE, Result(id=ID)) == [(BOB, Result(id=ID))]
 
     desk = running(keep_ms=30_000)
-    assert (ONE, Cancel(id=ID)) in desk.lives(30 + LOST_S + SWEEP_S, pings=[ONE])
+    assert (ONE, Cancel(id=ID)) in desk.lives(30 + LOST_AFTER_S + SWEEP_INTERVAL_S, pings=[ONE])
 
 
 def test_the_outcome_of_a_call_that_is_kept_may_be_acknowledged_by_its_caller_s_next_process() -> (
@@ -184,7 +184,7 @@ def test_a_call_that_is_kept_doesn_t_keep_its_replica_from_being_lost() -> None:
     desk = queued(keep_ms=600_000)
     desk.joins(free=2, slots=2)
     desk.called(BOB, id=OTHER_ID)
-    ended = desk.lives(3 * LOST_S, BOB)
+    ended = desk.lives(3 * LOST_AFTER_S, BOB)
     assert errors(ended) == [(BOB, "replica_lost", False)]
     assert desk.phase() is None
 
@@ -294,7 +294,7 @@ def test_a_call_that_could_not_be_sent_goes_to_another_replica_at_once() -> None
 
 def test_a_lost_replica_loses_its_call() -> None:
     desk = sent(TWO)
-    said = desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=[TWO])
+    said = desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])
     assert errors(said) == [(ANN, "replica_lost", False)]
     assert "may have run" in error(said).message
     assert handed(said) == []
@@ -302,12 +302,12 @@ def test_a_lost_replica_loses_its_call() -> None:
 
 def test_an_idempotent_call_runs_again_after_its_replica_is_lost() -> None:
     desk = sent(TWO, idempotent=True)
-    said = desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=[TWO])
+    said = desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])
     assert handed(said) == [(TWO, ID)]
     (call,) = [m for _, m in said if isinstance(m, Call)]
     assert call.attempt == 2
     desk.hears(ANN, Cancel(id=ID))
-    desk.waits(GRACE_S + JUST)
+    desk.waits(OUTCOME_GRACE_S + JUST)
     assert desk.record.attempt == 2
 
 
@@ -338,7 +338,7 @@ def test_a_refusal_frees_the_replica_for_the_next_call() -> None:
 def test_a_refusal_that_comes_after_the_end_frees_the_replica_too() -> None:
     desk = sent()
     desk.hears(ANN, Cancel(id=ID))
-    desk.waits(GRACE_S + JUST)
+    desk.waits(OUTCOME_GRACE_S + JUST)
     desk.hears(ONE, Error(id=ID, code="payload_too_large", message="too much", retry_safe=True))
     desk.attach()
     assert handed(desk.called(id=OTHER_ID)) == [(ONE, OTHER_ID)]
@@ -391,9 +391,9 @@ def test_the_log_has_an_outcome_with_its_times() -> None:
 @pytest.mark.parametrize("start", [sent, running])
 def test_the_log_has_the_run_time_of_a_call_with_a_lost_replica(start: Any) -> None:
     desk = start(TWO)
-    assert errors(desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=[TWO])) != []
+    assert errors(desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])) != []
     assert (desk.record.outcome, desk.record.queue_ms) == ("replica_lost", 0)
-    assert (desk.record.start_ms or 0) + (desk.record.run_ms or 0) >= LOST_S * 1000
+    assert (desk.record.start_ms or 0) + (desk.record.run_ms or 0) >= LOST_AFTER_S * 1000
 
 
 def test_the_log_has_the_run_time_of_an_earlier_routers_call() -> None:
@@ -429,20 +429,20 @@ def test_a_cancelled_running_call_ends_by_its_replicas_word() -> None:
 def test_a_cancelled_call_with_a_silent_replica_ends_after_the_grace() -> None:
     desk = running()
     desk.hears(ANN, Cancel(id=ID))
-    assert errors(desk.waits(GRACE_S - JUST)) == []
+    assert errors(desk.waits(OUTCOME_GRACE_S - JUST)) == []
     assert errors(desk.waits(2 * JUST)) == [(ANN, "cancelled", False)]
 
 
 def test_a_running_call_past_its_deadline_waits_for_its_replicas_word() -> None:
     desk = running()
-    assert errors(desk.lives(DEADLINE_S + GRACE_S - 0.01, ANN, pings=[ONE])) == []
+    assert errors(desk.lives(DEADLINE_S + OUTCOME_GRACE_S - 0.01, ANN, pings=[ONE])) == []
     outcome = Error(id=ID, code="deadline_exceeded", message="the caller's deadline passed")
     assert desk.hears(ONE, outcome) == [(ANN, outcome)]
 
 
 def test_a_replica_silent_past_the_deadline_is_told_to_stop() -> None:
     desk = running()
-    said = desk.lives(DEADLINE_S + GRACE_S + 0.01, ANN, pings=[ONE])
+    said = desk.lives(DEADLINE_S + OUTCOME_GRACE_S + 0.01, ANN, pings=[ONE])
     assert said == [
         (ONE, Cancel(id=ID)),
         (ANN, error(said)),
@@ -452,7 +452,7 @@ def test_a_replica_silent_past_the_deadline_is_told_to_stop() -> None:
 
 def test_a_running_call_without_its_caller_is_stopped() -> None:
     desk = running()
-    assert desk.lives(LOST_S + SWEEP_S, pings=[ONE]) == [(ONE, Cancel(id=ID))]
+    assert desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S, pings=[ONE]) == [(ONE, Cancel(id=ID))]
     assert desk.phase() is None
     late = Error(id=ID, code="cancelled", message="the caller cancelled it")
     assert desk.hears(ONE, late) == [(ONE, Ack(id=ID))]
@@ -460,7 +460,7 @@ def test_a_running_call_without_its_caller_is_stopped() -> None:
 
 def test_a_router_that_was_cut_off_asks_for_the_outcome_when_all_are_back() -> None:
     desk = running()
-    assert desk.lives(LOST_S + 2 * SWEEP_S) == []
+    assert desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S) == []
     assert desk.phase() is None
     desk.joins(free=0, held=(ID,))
     assert asked(desk.called(resend=True)) == [(ONE, ID)]
@@ -469,15 +469,15 @@ def test_a_router_that_was_cut_off_asks_for_the_outcome_when_all_are_back() -> N
 
 def test_a_replica_that_was_silent_with_its_caller_has_its_time_anew_when_that_is_back() -> None:
     desk = running()
-    desk.lives(LOST_S - 0.5)
-    assert errors(desk.lives(LOST_S - 0.5, ANN)) == []
+    desk.lives(LOST_AFTER_S - 0.5)
+    assert errors(desk.lives(LOST_AFTER_S - 0.5, ANN)) == []
     desk.joins(free=0, held=(ID,))
     assert desk.hears(ONE, Result(id=ID)) == [(ANN, Result(id=ID))]
 
 
 def test_a_caller_silent_together_with_its_replica_gets_time_to_come_back() -> None:
     desk = running()
-    desk.lives(LOST_S - 0.5)
+    desk.lives(LOST_AFTER_S - 0.5)
     assert desk.lives(3, pings=[ONE]) == []
     assert asked(desk.called(resend=True)) == [(ONE, ID)]
     assert desk.hears(ONE, Result(id=ID)) == [(ANN, Result(id=ID))]
@@ -485,8 +485,8 @@ def test_a_caller_silent_together_with_its_replica_gets_time_to_come_back() -> N
 
 def test_a_caller_that_stays_away_has_its_call_stopped() -> None:
     desk = running()
-    desk.lives(LOST_S - 0.5)
-    assert desk.lives(LOST_S + 1, pings=[ONE]) == [(ONE, Cancel(id=ID))]
+    desk.lives(LOST_AFTER_S - 0.5)
+    assert desk.lives(LOST_AFTER_S + 1, pings=[ONE]) == [(ONE, Cancel(id=ID))]
 
 
 @pytest.mark.parametrize("idempotent", [False, True])
@@ -494,7 +494,7 @@ def test_a_stopped_call_runs_again_only_if_idempotent(
     idempotent: bool,
 ) -> None:
     desk = running(idempotent=idempotent)
-    desk.lives(LOST_S + SWEEP_S, pings=[ONE])
+    desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S, pings=[ONE])
     desk.hears(ONE, Error(id=ID, code="cancelled", message="the caller cancelled it"))
     desk.joins(TWO)
     desk.attach()
@@ -505,13 +505,13 @@ def test_a_stopped_call_runs_again_only_if_idempotent(
 
 def test_a_running_call_with_a_lost_replica_may_have_run() -> None:
     desk = running(TWO)
-    said = desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=[TWO])
+    said = desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])
     assert errors(said) == [(ANN, "replica_lost", False)]
 
 
 def test_a_running_idempotent_call_runs_again_after_its_replica_is_lost() -> None:
     desk = running(TWO, idempotent=True)
-    assert handed(desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=[TWO])) == [(TWO, ID)]
+    assert handed(desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])) == [(TWO, ID)]
 
 
 def test_a_running_call_that_its_replica_denies_is_lost() -> None:
@@ -527,7 +527,7 @@ def test_only_the_word_of_the_calls_own_replica_counts() -> None:
 
 
 def test_the_router_keeps_a_running_calls_large_body_only_for_a_retry() -> None:
-    body = b"x" * (KEPT_BODY + 1)
+    body = b"x" * (MAX_RETAINED_MESSAGE_BYTES + 1)
     for idempotent, kept in ((True, body), (False, None)):
         desk = running(body=body, idempotent=idempotent)
         assert desk.dispatch._open[ID].message.body == kept
@@ -563,33 +563,33 @@ def test_a_caller_that_asks_again_hears_an_error_from_the_router() -> None:
 
 def test_a_caller_that_is_gone_is_acknowledged_for() -> None:
     desk = answered()
-    assert desk.lives(LOST_S + SWEEP_S, pings=[ONE]) == [(ONE, Ack(id=ID))]
+    assert desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S, pings=[ONE]) == [(ONE, Ack(id=ID))]
     assert desk.phase() is None
 
 
 def test_a_caller_that_never_acknowledges_is_acknowledged_for_after_the_deadline() -> None:
     desk = answered()
-    assert desk.lives(DEADLINE_S + GRACE_S - 0.01, ANN, pings=[ONE]) == []
+    assert desk.lives(DEADLINE_S + OUTCOME_GRACE_S - 0.01, ANN, pings=[ONE]) == []
     assert desk.lives(0.02, ANN, pings=[ONE]) == [(ONE, Ack(id=ID))]
     assert desk.phase() is None
 
 
 def test_losing_a_replica_after_its_answer_changes_nothing() -> None:
     desk = answered()
-    assert desk.lives(LOST_S + 2 * SWEEP_S, ANN) == []
+    assert desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN) == []
     assert desk.hears(ANN, Ack(id=ID)) == []
     assert desk.phase() is None
 
 
 def test_a_caller_that_asks_again_hears_that_the_answer_is_lost() -> None:
     desk = answered()
-    desk.lives(LOST_S + 2 * SWEEP_S, ANN)
+    desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN)
     assert errors(desk.called(resend=True)) == [(ANN, "replica_lost", False)]
 
 
 def test_an_answer_that_comes_back_with_its_replica_is_repeated() -> None:
     desk = answered()
-    desk.lives(LOST_S + 2 * SWEEP_S, ANN)
+    desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN)
     assert asked(desk.joins(free=0, held=(ID,))) == [(ONE, ID)]
     again = Result(id=ID, replica="add.one", body=b"3")
     assert desk.hears(ONE, again) == [(ANN, again)]
@@ -612,13 +612,15 @@ def test_a_late_duplicate_starts_nothing() -> None:
 def test_a_caller_that_missed_the_routers_error_gets_the_error_again() -> None:
     desk = sent()
     desk.sees(Unreachable(ONE))
-    assert errors(desk.lives(REJOIN_S + 2 * SWEEP_S, ANN)) == [(ANN, "replica_lost", False)]
+    assert errors(desk.lives(REPLICA_RECONNECT_GRACE_S + 2 * SWEEP_INTERVAL_S, ANN)) == [
+        (ANN, "replica_lost", False)
+    ]
     assert errors(desk.called(resend=True)) == [(ANN, "replica_lost", False)]
 
 
 def test_a_call_that_is_over_is_remembered_for_a_while() -> None:
     desk = done()
-    desk.waits(REMEMBER_S + 2 * SWEEP_S)
+    desk.waits(ENDED_CALL_TTL_S + 2 * SWEEP_INTERVAL_S)
     assert ID not in desk.dispatch._calls.ended
 
 
@@ -653,13 +655,13 @@ def test_a_replica_claims_a_call_by_speaking_of_the_call(first: Message) -> None
     desk.hears(ONE, a_ready(free=0))
     assert desk.hears(ONE, first) == [(ANN, first)]
     assert desk.phase() in ("running", "answered")
-    assert handed(desk.lives(RECOVERY_S + 1, ANN, pings=[ONE, TWO])) == []
+    assert handed(desk.lives(RECOVERY_WAIT_S + 1, ANN, pings=[ONE, TWO])) == []
 
 
 def test_a_recovering_call_isnt_handed_out() -> None:
     desk = recovering()
     assert desk.joins() == []
-    assert handed(desk.lives(RECOVERY_S - 0.01, ANN, pings=[ONE])) == []
+    assert handed(desk.lives(RECOVERY_WAIT_S - 0.01, ANN, pings=[ONE])) == []
 
 
 def test_a_call_that_no_router_gave_away_is_handed_out_at_once() -> None:
@@ -680,7 +682,7 @@ def test_a_call_that_was_given_to_a_replica_that_is_here_is_asked_for() -> None:
 
 def test_a_call_handed_out_long_ago_is_lost_if_its_replica_has_forgotten_the_call() -> None:
     desk = Desk()
-    desk.given[ID] = Dispatch(ONE, desk.now - KEPT_S - 1)
+    desk.given[ID] = Dispatch(ONE, desk.now - GUARANTEED_RETENTION_S - 1)
     desk.attach()
     desk.joins()
     desk.called(resend=True, routers=BEFORE)
@@ -693,7 +695,7 @@ def test_a_call_waits_for_its_own_replica() -> None:
     desk.attach()
     desk.joins(ONE)
     assert desk.called(resend=True, routers=BEFORE) == []
-    assert handed(desk.lives(RECOVERY_S, ANN, pings=[ONE])) == []
+    assert handed(desk.lives(RECOVERY_WAIT_S, ANN, pings=[ONE])) == []
     assert asked(desk.joins(TWO)) == [(TWO, ID)]
 
 
@@ -704,7 +706,7 @@ def test_a_call_is_lost_sooner_if_its_replica_was_replaced() -> None:
     desk.attach()
     desk.joins(ONE)
     desk.called(resend=True, routers=BEFORE)
-    assert errors(desk.lives(REPLACED_S - 0.01, ANN, pings=[ONE])) == []
+    assert errors(desk.lives(REPLACED_REPLICA_WAIT_S - 0.01, ANN, pings=[ONE])) == []
     assert errors(desk.lives(RECHECK_INTERVAL_S, ANN, pings=[ONE])) == [
         (ANN, "replica_lost", False)
     ]
@@ -715,7 +717,7 @@ def test_a_caller_that_asks_again_and_again_waits_no_longer_for_a_replica_that_i
     desk.given[ID] = Dispatch(TWO, desk.now)
     desk.attach()
     said = []
-    for _ in range(int(LOST_S) + 1):
+    for _ in range(int(LOST_AFTER_S) + 1):
         said += desk.called(resend=True, routers=BEFORE) + desk.lives(1, ANN)
     assert ("replica_lost", False) in [told[1:] for told in errors(said)]
 
@@ -729,7 +731,12 @@ def test_a_call_that_was_given_up_is_lost_at_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("age", "window"), [(1, RECOVERY_S - 1), (RECOVERY_S - 0.5, LEAST_S), (100, RECOVERY_S)]
+    ("age", "window"),
+    [
+        (1, RECOVERY_WAIT_S - 1),
+        (RECOVERY_WAIT_S - 0.5, MIN_RECOVERY_WAIT_S),
+        (100, RECOVERY_WAIT_S),
+    ],
 )
 def test_the_recovery_time_starts_with_the_router_or_with_a_new_caller(
     age: float, window: float
@@ -750,7 +757,7 @@ def test_when_the_window_is_over_calls_go_out_in_their_order() -> None:
         desk.given[id] = None
         desk.called(id=id, resend=True, idempotent=True, routers=BEFORE)
     desk.called(id="4d" * 16)
-    desk.lives(RECOVERY_S + 0.01, ANN)
+    desk.lives(RECOVERY_WAIT_S + 0.01, ANN)
     assert handed(desk.joins(free=4)) == [
         (ONE, ID),
         (ONE, OTHER_ID),
@@ -761,7 +768,7 @@ def test_when_the_window_is_over_calls_go_out_in_their_order() -> None:
 
 def test_when_the_window_is_over_a_call_that_was_accepted_is_lost() -> None:
     desk = recovering(accepted_by="add.9")
-    assert errors(desk.lives(LOST_S - 0.01, ANN)) == []
+    assert errors(desk.lives(LOST_AFTER_S - 0.01, ANN)) == []
     said = desk.lives(0.02, ANN)
     assert errors(said) == [(ANN, "replica_lost", False)]
     assert "add.9 had accepted the call" in error(said).message
@@ -769,16 +776,16 @@ def test_when_the_window_is_over_a_call_that_was_accepted_is_lost() -> None:
 
 def test_a_call_that_was_accepted_may_be_claimed_long_after_the_window() -> None:
     desk = recovering(accepted_by="add.9")
-    desk.lives(RECOVERY_S + 1, ANN)
+    desk.lives(RECOVERY_WAIT_S + 1, ANN)
     desk.joins(held=(ID,))
     assert desk.phase() == "running"
-    assert errors(desk.lives(LOST_S, ANN, pings=[ONE])) == []
+    assert errors(desk.lives(LOST_AFTER_S, ANN, pings=[ONE])) == []
 
 
 def test_when_the_window_is_over_an_idempotent_call_is_run_again() -> None:
     desk = recovering(accepted_by="add.9", idempotent=True)
     desk.joins()
-    assert handed(desk.lives(RECOVERY_S + 0.01, ANN, pings=[ONE])) == [(ONE, ID)]
+    assert handed(desk.lives(RECOVERY_WAIT_S + 0.01, ANN, pings=[ONE])) == [(ONE, ID)]
 
 
 def test_new_calls_are_handed_out_while_others_recover() -> None:
@@ -800,7 +807,7 @@ def test_a_recovering_call_may_have_run_at_its_deadline() -> None:
 def test_a_recovering_call_without_its_caller_is_dropped() -> None:
     desk = recovering()
     desk.sees(Unreachable(ANN))
-    assert desk.waits(RETURN_S + 2 * SWEEP_S) == []
+    assert desk.waits(CALLER_RECONNECT_GRACE_S + 2 * SWEEP_INTERVAL_S) == []
     assert desk.phase() is None
 
 
@@ -808,14 +815,14 @@ def test_an_answer_isnt_acknowledged_before_its_caller_comes() -> None:
     desk = Desk(old=False)
     desk.joins(free=0, held=(ID,))
     assert desk.hears(ONE, Result(id=ID)) == []
-    assert desk.lives(LOST_S - 0.5, pings=[ONE]) == []
+    assert desk.lives(LOST_AFTER_S - 0.5, pings=[ONE]) == []
     assert asked(desk.called(resend=True)) == [(ONE, ID)]
 
 
 def test_an_unclaimed_orphan_is_stopped_and_acknowledged() -> None:
     desk = Desk(old=False)
     desk.joins(free=0, held=(ID,))
-    said = desk.lives(KEPT_S + 2 * SWEEP_S, pings=[ONE])
+    said = desk.lives(GUARANTEED_RETENTION_S + 2 * SWEEP_INTERVAL_S, pings=[ONE])
     assert said == [(ONE, Cancel(id=ID)), (ONE, Ack(id=ID))]
     assert errors(desk.called(resend=True)) == [(ANN, "replica_lost", False)]
 
@@ -831,8 +838,8 @@ def test_a_one_shot_replica_is_soon_released_from_a_delivered_answer() -> None:
     desk = Desk(old=False)
     desk.given[ID] = Dispatch(ONE, desk.now, completed=True)
     desk.joins(once=True, free=0, held=(ID,))
-    assert desk.lives(FORWARDED_OUTCOME_RETENTION_S - SWEEP_S, pings=[ONE]) == []
-    said = desk.lives(3 * SWEEP_S, pings=[ONE])
+    assert desk.lives(FORWARDED_OUTCOME_RETENTION_S - SWEEP_INTERVAL_S, pings=[ONE]) == []
+    said = desk.lives(3 * SWEEP_INTERVAL_S, pings=[ONE])
     assert said == [(ONE, Cancel(id=ID)), (ONE, Ack(id=ID))]
 
 
@@ -858,8 +865,8 @@ def test_that_an_answer_is_passed_on_is_noted_where_its_replica_waits_for_that()
 def test_a_call_that_goes_on_without_its_caller_does_so_over_a_restart() -> None:
     desk = Desk(old=False)
     desk.joins(free=0, held=(ID,), keep_ms=600_000)
-    assert (ONE, Cancel(id=ID)) not in desk.lives(600 - SWEEP_S, pings=[ONE])
-    assert (ONE, Cancel(id=ID)) in desk.lives(2 * SWEEP_S, pings=[ONE])
+    assert (ONE, Cancel(id=ID)) not in desk.lives(600 - SWEEP_INTERVAL_S, pings=[ONE])
+    assert (ONE, Cancel(id=ID)) in desk.lives(2 * SWEEP_INTERVAL_S, pings=[ONE])
 
 
 def test_a_call_that_was_meant_for_another_router_is_passed_over() -> None:
@@ -914,7 +921,9 @@ def test_a_second_ready_on_the_same_connection_keeps_all_questions_open() -> Non
 def test_the_router_notes_calls_that_a_replica_is_to_forget() -> None:
     """The caller may not hear that the call is lost, and ask the next router."""
     desk = running()
-    assert errors(desk.lives(LOST_S + SWEEP_S, ANN)) == [(ANN, "replica_lost", False)]
+    assert errors(desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S, ANN)) == [
+        (ANN, "replica_lost", False)
+    ]
     actions = desk.dispatch.on(read_event(ONE, encode(Result(id=ID))), desk.now)
     assert actions == [LogDispatch(ID, ABANDONED.peer), Send(ONE, Ack(id=ID))]
     actions = desk.dispatch.on(read_event(ONE, encode(a_ready(held=(ID,)))), desk.now)
@@ -959,7 +968,7 @@ def test_a_replica_may_have_forgotten_a_call_for_another_router() -> None:
 def test_after_a_sleep_the_router_gives_missing_peers_time_to_come_back() -> None:
     desk = running()
     desk.sees(Unreachable(ONE))
-    desk.now += LOST_S
+    desk.now += LOST_AFTER_S
     assert errors(desk.sees(Tick())) == []
     desk.joins(held=(ID,))
     assert desk.phase() == "running"
@@ -968,7 +977,7 @@ def test_after_a_sleep_the_router_gives_missing_peers_time_to_come_back() -> Non
 def test_no_replica_is_asked_for_a_lost_replicas_calls() -> None:
     desk = Desk(old=False)
     desk.joins(free=0, held=(ID,))
-    desk.lives(LOST_S + SWEEP_S)
+    desk.lives(LOST_AFTER_S + SWEEP_INTERVAL_S)
     assert desk.called(resend=True, accepted_by="add.one") == []
     assert desk.phase() == "recovering"
 
@@ -1067,7 +1076,7 @@ def test_a_call_is_handed_out_within_a_while_of_sending_the_pong_that_was_echoed
         desk.called()
         desk.waits(1)
         desk.hears(ANN, Ping(number=2, echo=pong.stamp))
-        desk.waits(DISPATCH_S - 1 + late)
+        desk.waits(ATTACHMENT_TTL_S - 1 + late)
         assert handed(desk.joins()) == expected
 
 
@@ -1083,7 +1092,7 @@ def test_another_callers_echo_counts_for_nothing() -> None:
 def test_a_silent_callers_call_is_skipped_and_goes_first_after_its_return() -> None:
     desk = queued()
     desk.called(id=OTHER_ID)
-    desk.lives(DISPATCH_S, BOB)
+    desk.lives(ATTACHMENT_TTL_S, BOB)
     desk.called(BOB, id=THIRD_ID)
     assert handed(desk.joins()) == [(ONE, THIRD_ID)]
     desk.joins(TWO)
@@ -1094,7 +1103,7 @@ def test_a_silent_callers_call_is_skipped_and_goes_first_after_its_return() -> N
 @pytest.mark.parametrize("cause", ["cancel", "deadline"])
 def test_a_call_that_ends_while_its_caller_is_silent_is_never_run(cause: str) -> None:
     desk = queued(deadline_ms=5000)
-    desk.waits(DISPATCH_S)
+    desk.waits(ATTACHMENT_TTL_S)
     assert handed(desk.joins()) == []
     if cause == "cancel":
         desk.hears(BOB, Cancel(id=ID))
@@ -1107,7 +1116,7 @@ def test_a_call_that_ends_while_its_caller_is_silent_is_never_run(cause: str) ->
 
 def test_removing_the_function_of_a_stalled_call_does_no_harm() -> None:
     desk = queued()
-    desk.waits(DISPATCH_S)
+    desk.waits(ATTACHMENT_TTL_S)
     desk.joins()
     desk.hears(ONE, bye())
     desk.sees(Catalogue({}))
@@ -1117,7 +1126,7 @@ def test_removing_the_function_of_a_stalled_call_does_no_harm() -> None:
 
 def test_a_stalled_call_stays_its_callers_behind_another_connection() -> None:
     desk = queued()
-    desk.waits(DISPATCH_S)
+    desk.waits(ATTACHMENT_TTL_S)
     desk.joins()
     desk.lives(5, BOB, pings=[ONE])
     assert handed(desk.called(BOB, resend=True)) == []
@@ -1126,13 +1135,15 @@ def test_a_stalled_call_stays_its_callers_behind_another_connection() -> None:
 
 def test_a_call_waits_for_the_replica_that_another_router_chose() -> None:
     desk = queued()
-    desk.waits(DISPATCH_S)
+    desk.waits(ATTACHMENT_TTL_S)
     desk.joins()
     desk.given[ID] = Dispatch(TWO, desk.now)
     assert desk.called(resend=True, routers=BEFORE) == []
     assert desk.phase() == "recovering"
     assert handed(desk.attach()) == []
-    assert errors(desk.lives(LOST_S + 0.01, ANN, pings=[ONE])) == [(ANN, "replica_lost", False)]
+    assert errors(desk.lives(LOST_AFTER_S + 0.01, ANN, pings=[ONE])) == [
+        (ANN, "replica_lost", False)
+    ]
 
 
 def test_a_waiting_call_keeps_waiting_in_spite_of_an_earlier_accept() -> None:
@@ -1150,7 +1161,7 @@ def test_a_caller_that_stalls_for_seconds_loses_nothing() -> None:
 
 def test_a_caller_that_was_given_up_may_come_back_with_calls_that_waited() -> None:
     desk = queued()
-    desk.waits(LOST_S + 2 * SWEEP_S)
+    desk.waits(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S)
     desk.joins()
     desk.attach()
     assert handed(desk.called(resend=True, routers={"one": 1})) == [(ONE, ID)]
@@ -1158,7 +1169,7 @@ def test_a_caller_that_was_given_up_may_come_back_with_calls_that_waited() -> No
 
 def test_a_caller_that_was_given_up_hears_of_calls_that_ran() -> None:
     desk = running()
-    desk.lives(LOST_S + 2 * SWEEP_S, pings=[ONE])
+    desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, pings=[ONE])
     assert errors(desk.called(resend=True)) == [(ANN, "replica_lost", False)]
 
 
@@ -1182,7 +1193,7 @@ def test_a_lost_replica_hears_that_the_router_doesnt_know_it() -> None:
     ((_, pong),) = desk.hears(ONE, Ping(number=0))
     assert isinstance(pong, Pong)
     assert pong.known
-    desk.lives(LOST_S + 2 * SWEEP_S)
+    desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S)
     ((_, pong),) = desk.hears(ONE, Ping(number=0))
     assert isinstance(pong, Pong)
     assert not pong.known
@@ -1193,7 +1204,7 @@ def test_a_replica_that_sent_a_ping_while_loading_is_unknown_after_its_loss() ->
     desk.hears(ONE, Ping(number=0))
     desk.joins()
     desk.sees(Unreachable(ONE))
-    desk.waits(REJOIN_S + 2 * SWEEP_S)
+    desk.waits(REPLICA_RECONNECT_GRACE_S + 2 * SWEEP_INTERVAL_S)
     ((_, pong),) = desk.hears(ONE, Ping(number=0))
     assert isinstance(pong, Pong)
     assert not pong.known
@@ -1202,7 +1213,7 @@ def test_a_replica_that_sent_a_ping_while_loading_is_unknown_after_its_loss() ->
 def test_an_idle_caller_is_forgotten() -> None:
     desk = Desk()
     desk.attach()
-    desk.waits(LOST_S + 2 * SWEEP_S)
+    desk.waits(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S)
     assert not desk.dispatch._callers
 
 
@@ -1265,41 +1276,41 @@ def test_an_answer_frees_nothing_of_a_replica_that_leaves() -> None:
 def test_a_silent_replica_gets_no_new_call() -> None:
     desk = Desk()
     desk.joins()
-    desk.lives(SUSPECT_S + 0.1, ANN)
+    desk.lives(SUSPECT_AFTER_S + 0.1, ANN)
     assert desk.state().replicas[0].state == "suspect"
     assert handed(desk.called()) == []
     desk.hears(ONE, Ping(number=0))
-    assert handed(desk.lives(SWEEP_S, ANN)) == [(ONE, ID)]
+    assert handed(desk.lives(SWEEP_INTERVAL_S, ANN)) == [(ONE, ID)]
 
 
 def test_a_replica_that_is_silent_for_long_is_gone() -> None:
     desk = Desk()
     desk.joins()
-    desk.lives(LOST_S)
+    desk.lives(LOST_AFTER_S)
     assert desk.state().replicas != []
-    desk.lives(2 * SWEEP_S)
+    desk.lives(2 * SWEEP_INTERVAL_S)
     assert desk.state().replicas == []
 
 
 def test_silent_peers_get_a_ping_once_a_second() -> None:
     desk = sent()
-    desk.lives(PROBE_S - 0.1, pings=[ONE])
+    desk.lives(PROBE_INTERVAL_S - 0.1, pings=[ONE])
     assert desk.probed == []
-    desk.waits(2 * PROBE_S)
+    desk.waits(2 * PROBE_INTERVAL_S)
     assert sorted(desk.probed) == [ANN, ANN, ONE]
 
 
 def test_an_idle_caller_is_left_alone() -> None:
     desk = Desk()
     desk.attach()
-    desk.waits(LOST_S)
+    desk.waits(LOST_AFTER_S)
     assert desk.probed == []
 
 
 def test_an_unreachable_replica_that_joins_again_in_time_keeps_its_call() -> None:
     desk = running()
     desk.sees(Unreachable(ONE))
-    assert desk.lives(REJOIN_S, ANN) == []
+    assert desk.lives(REPLICA_RECONNECT_GRACE_S, ANN) == []
     assert desk.state().replicas[0].state == "suspect"
     assert asked(desk.joins(free=0, held=(ID,))) == [(ONE, ID)]
     outcome = Result(id=ID)
@@ -1309,7 +1320,7 @@ def test_an_unreachable_replica_that_joins_again_in_time_keeps_its_call() -> Non
 def test_an_unreachable_replica_that_doesnt_is_lost_soon() -> None:
     desk = running()
     desk.sees(Unreachable(ONE))
-    said = desk.lives(REJOIN_S + 2 * SWEEP_S, ANN)
+    said = desk.lives(REPLICA_RECONNECT_GRACE_S + 2 * SWEEP_INTERVAL_S, ANN)
     assert errors(said) == [(ANN, "replica_lost", False)]
 
 
@@ -1372,14 +1383,14 @@ def test_a_call_that_never_arrived_and_ends_meanwhile_leaves_the_replica_free() 
     desk = sent()
     desk.joins()
     desk.hears(ANN, Cancel(id=ID))
-    assert errors(desk.waits(GRACE_S + JUST)) == [(ANN, "cancelled", False)]
+    assert errors(desk.waits(OUTCOME_GRACE_S + JUST)) == [(ANN, "cancelled", False)]
     desk.attach()
     assert handed(desk.called(id=OTHER_ID)) == [(ONE, OTHER_ID)]
 
 
 def test_a_call_that_never_arrived_waits_for_its_caller_like_any_other() -> None:
     desk = sent()
-    desk.waits(DISPATCH_S)
+    desk.waits(ATTACHMENT_TTL_S)
     desk.joins()
     assert handed(desk.hears(ONE, Busy(id=ID))) == []
     assert handed(desk.attach()) == [(ONE, ID)]
@@ -1406,7 +1417,7 @@ def test_each_call_names_its_replicas_session() -> None:
 
 def test_an_idempotent_call_that_runs_twice_has_the_first_outcome() -> None:
     desk = running(TWO, idempotent=True)
-    desk.lives(LOST_S + 2 * SWEEP_S, ANN, pings=[TWO])
+    desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])
     desk.joins(ONE, free=0, held=(ID,))
     assert desk.hears(ONE, Result(id=ID, body=b"1")) == [(ONE, Ack(id=ID))]
     outcome = Result(id=ID, body=b"2")
@@ -1415,7 +1426,7 @@ def test_an_idempotent_call_that_runs_twice_has_the_first_outcome() -> None:
 
 def test_a_requeued_idempotent_call_takes_a_lost_replicas_late_outcome() -> None:
     desk = running(idempotent=True)
-    desk.lives(LOST_S + 2 * SWEEP_S, ANN)
+    desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN)
     assert desk.phase() == "queued"
     assert asked(desk.joins(ONE, free=0, held=(ID,))) == [(ONE, ID)]
     outcome = Result(id=ID, body=b"1")
@@ -1446,7 +1457,7 @@ def test_a_replica_with_another_protocol_never_gets_a_call() -> None:
 
 def test_a_router_that_slept_loses_no_peer() -> None:
     desk = running()
-    desk.now += LOST_S + 1
+    desk.now += LOST_AFTER_S + 1
     assert desk.sees(Tick()) == []
     outcome = Result(id=ID)
     assert desk.hears(ONE, outcome) == [(ANN, outcome)]
@@ -1465,7 +1476,7 @@ def wait_of(said: list[tuple[bytes, Message]]) -> float:
 def test_a_replica_with_a_broken_handler_is_told_to_wait() -> None:
     desk = Desk()
     said = desk.hears(ONE, failed())
-    assert said == [(ONE, Ack(id=SESSIONS[ONE], wait_ms=round(FAILED_S * 1000)))]
+    assert said == [(ONE, Ack(id=SESSIONS[ONE], wait_ms=round(LOAD_FAILURE_DELAY_S * 1000)))]
     assert desk.state().failing == "ImportError: no numpy"
     assert desk.state().free == 0
 
@@ -1480,20 +1491,20 @@ def test_a_replica_killed_while_loading_restarts_at_once_and_fails_no_call() -> 
 
 def test_repeated_kills_while_loading_are_no_accident() -> None:
     desk = queued()
-    for _ in range(KILLED):
+    for _ in range(MAX_TRANSIENT_KILLS):
         assert errors(desk.hears(ONE, failed(killed=True))) == []
         assert errors(desk.hears(TWO, failed(TWO, killed=True))) == []  # counts as the same
-        desk.lives(KILLED_S, ANN)
+        desk.lives(KILL_COALESCE_WINDOW_S, ANN)
     said = desk.hears(ONE, failed(killed=True))
     assert errors(said) == [(ANN, "init_failed", True)]
-    assert wait_of(said) == FAILED_S
+    assert wait_of(said) == LOAD_FAILURE_DELAY_S
 
 
 def test_a_loaded_replica_proves_that_kills_were_accidents() -> None:
     desk = Desk()
-    for _ in range(3 * KILLED):
+    for _ in range(3 * MAX_TRANSIENT_KILLS):
         assert wait_of(desk.hears(ONE, failed(killed=True))) == 0
-        desk.waits(KILLED_S)
+        desk.waits(KILL_COALESCE_WINDOW_S)
         desk.joins(TWO)
         desk.hears(TWO, bye(TWO))
 
@@ -1504,19 +1515,21 @@ def test_replicas_that_go_on_failing_wait_longer_and_longer() -> None:
     for _ in range(6):
         waits.append(wait_of(desk.hears(ONE, failed())))
         desk.waits(waits[-1] + 0.5)
-    assert waits == [5, 10, 20, 40, 60, FAILED_MAX_S]
+    assert waits == [5, 10, 20, 40, 60, MAX_LOAD_BACKOFF_S]
 
 
 def test_many_failures_at_once_double_the_wait_once() -> None:
     desk = Desk()
-    assert [wait_of(desk.hears(peer, failed(peer))) for peer in (ONE, TWO, THREE)] == [FAILED_S] * 3
+    assert [wait_of(desk.hears(peer, failed(peer))) for peer in (ONE, TWO, THREE)] == [
+        LOAD_FAILURE_DELAY_S
+    ] * 3
 
 
 def test_the_waits_never_overflow() -> None:
     desk = Desk()
     for _ in range(3000):
-        assert wait_of(desk.hears(ONE, failed())) <= FAILED_MAX_S
-        desk.now += FAILED_MAX_S
+        assert wait_of(desk.hears(ONE, failed())) <= MAX_LOAD_BACKOFF_S
+        desk.now += MAX_LOAD_BACKOFF_S
 
 
 def test_a_failed_replica_isnt_asked_again() -> None:
@@ -1545,7 +1558,7 @@ def test_later_callers_hear_of_the_failure_at_once() -> None:
 def test_an_old_failure_fails_no_call() -> None:
     desk = Desk()
     desk.hears(ONE, failed())
-    desk.waits(FAILED_S + FAILURE_S + 1)
+    desk.waits(LOAD_FAILURE_DELAY_S + FAILURE_TTL_S + 1)
     desk.attach()
     assert desk.called() == []
     assert desk.phase() == "queued"
@@ -1562,8 +1575,8 @@ def test_a_replica_that_is_ready_ends_the_failure() -> None:
     desk.hears(ONE, failed())
     desk.joins(TWO)
     assert desk.state().failing is None
-    desk.waits(FAILED_S)
-    assert wait_of(desk.hears(THREE, failed(THREE))) == FAILED_S
+    desk.waits(LOAD_FAILURE_DELAY_S)
+    assert wait_of(desk.hears(THREE, failed(THREE))) == LOAD_FAILURE_DELAY_S
 
 
 def test_an_idle_replica_that_fails_returns_its_call() -> None:
@@ -1706,13 +1719,13 @@ def test_a_refused_replica_is_asked_for_its_ready_once_its_key_is_valid() -> Non
 
     assert errors(desk.hears(replica, a_ready(ONE))) == [(replica, "unauthorized", False)]
     assert is_known(), "another READY would be refused, too"
-    desk.sees(Catalogue({}, keys=[function_key("add", "add's", ALL)]))
+    desk.sees(Catalogue({}, keys=[function_key("add", "add's", DEFAULT_CALL_GRANTS)]))
     assert [is_known(), is_known()] == [False, True]
 
 
 def test_a_name_is_resolved_only_after_the_tokens_owner_is_known() -> None:
     """A function's token is known only from its replicas, and a router may be new."""
-    keys = [gateway_key("gateway"), function_key("cart-staging", "cart", ALL)]
+    keys = [gateway_key("gateway"), function_key("cart-staging", "cart", DEFAULT_CALL_GRANTS)]
     router = Router(epoch="e" * 32, now=0.0, access=Access([]))
     staging = Environment("staging", "-staging", frozenset({"add"}), frozenset({"cart-staging"}))
     functions: dict[str, list[str]] = {"add": [], "add-staging": [], "cart-staging": []}
@@ -1754,7 +1767,7 @@ def test_a_function_that_was_made_a_moment_ago_is_waited_for() -> None:
 def test_an_unknown_name_is_an_error_at_once_without_a_reconciler() -> None:
     desk = named(add=[])
     desk.called(function="sub")
-    said = desk.lives(NEXT_S + 0.5, ANN)
+    said = desk.lives(CATALOGUE_OVERDUE_S + 0.5, ANN)
     assert errors(said) == [(ANN, "function_not_found", True)]
     assert errors(desk.called(id=OTHER_ID, function="sub")) == [(ANN, "function_not_found", True)]
 
@@ -1772,7 +1785,7 @@ def test_calls_wait_for_funkers_own_functions_in_spite_of_an_alias() -> None:
     assert desk.called(function="funker.fleet") == []
     assert desk.sees(Catalogue({"thief": ["funker.fleet"]})) == []
     assert desk.joins(function="thief") == []
-    assert errors(desk.lives(NEXT_S + 0.5, ANN, ONE)) == []
+    assert errors(desk.lives(CATALOGUE_OVERDUE_S + 0.5, ANN, ONE)) == []
     assert handed(desk.joins(TWO, function="funker.fleet")) == [(TWO, ID)]
 
 
@@ -1867,7 +1880,7 @@ def test_a_recovering_call_of_a_missing_function_ends_with_an_error() -> None:
     desk.given[ID] = None
     desk.called(resend=True, function="gone", routers=BEFORE)
     desk.sees(Catalogue({"add": []}))
-    said = desk.lives(RECOVERY_S + 0.1, ANN)
+    said = desk.lives(RECOVERY_WAIT_S + 0.1, ANN)
     assert errors(said) == [(ANN, "function_not_found", False)]
 
 
@@ -1877,7 +1890,7 @@ def test_unknown_names_are_limited_and_forgotten_with_their_last_call() -> None:
         desk.called(id=f"{n:032x}", function=f"made up {n}")
     assert errors(desk.called()) == [(ANN, "queue_full", True)]
     desk.hears(ANN, Cancel(id=f"{0:032x}"))
-    desk.waits(SWEEP_S)
+    desk.waits(SWEEP_INTERVAL_S)
     assert "made up 0" not in desk.dispatch.status(desk.now)
     assert desk.called() == []
 
@@ -1920,7 +1933,7 @@ def test_a_call_that_may_have_run_is_not_safe_to_repeat() -> None:
     desk.given[ID] = None
     desk.called(resend=True, routers=BEFORE)
     desk.sees(UNROUTED)
-    said = desk.lives(RECOVERY_S + 0.1, ANN)
+    said = desk.lives(RECOVERY_WAIT_S + 0.1, ANN)
     assert errors(said) == [(ANN, "router_unavailable", False)]
 
 
@@ -1949,7 +1962,7 @@ def test_a_replica_that_comes_all_the_same_is_given_calls() -> None:
     desk.hears(ONE, bye(ONE, ID))
     assert desk.called(id=OTHER_ID) == []  # the next replica is on its way
     assert desk.sees(UNROUTED) == []
-    desk.lives(ROUTED_S + LOST_S + 1, ANN)
+    desk.lives(RECENT_JOIN_WINDOW_S + LOST_AFTER_S + 1, ANN)
     assert errors(desk.called(id=THIRD_ID)) == [(ANN, "router_unavailable", True)]
 
 

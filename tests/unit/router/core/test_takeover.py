@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from funker.router.core.takeover import (
-    HEAD_START_S,
+    HUNG_TIMEOUT_S,
     MAX_SILENCE_PER_PROBE_S,
-    MUTE_S,
-    OLDER_S,
-    SILENCE_S,
+    STALE_CATALOGUE_MARGIN_S,
+    TAKEOVER_STAGGER_S,
+    UNREACHABLE_TIMEOUT_S,
     ControlPort,
     ServingRouter,
     Standby,
@@ -41,8 +41,11 @@ def test_where_every_node_refuses_the_connection_the_first_look_is_enough() -> N
 
 
 def test_several_standbys_take_over_one_after_the_other() -> None:
-    assert takes_over_after(Standby(), CLOSED, CLOSED, ahead=2) == 2 * HEAD_START_S
-    assert takes_over_after(Standby(), CLOSED, SILENT, ahead=1) == SILENCE_S + HEAD_START_S
+    assert takes_over_after(Standby(), CLOSED, CLOSED, ahead=2) == 2 * TAKEOVER_STAGGER_S
+    assert (
+        takes_over_after(Standby(), CLOSED, SILENT, ahead=1)
+        == UNREACHABLE_TIMEOUT_S + TAKEOVER_STAGGER_S
+    )
 
 
 def test_a_router_that_answers_or_is_slow_is_never_replaced() -> None:
@@ -54,19 +57,19 @@ def test_a_router_that_answers_or_is_slow_is_never_replaced() -> None:
 
 
 def test_a_router_that_hangs_is_replaced_in_the_end() -> None:
-    assert takes_over_after(Standby(), LISTENS) == MUTE_S
+    assert takes_over_after(Standby(), LISTENS) == HUNG_TIMEOUT_S
 
 
 def test_a_node_that_gives_no_reply_is_lost_after_seconds() -> None:
     fresh, standby = Standby(), Standby()
-    assert takes_over_after(fresh, SILENT) == SILENCE_S
+    assert takes_over_after(fresh, SILENT) == UNREACHABLE_TIMEOUT_S
     assert not standby.takes_over([ANSWERS], 0)
-    assert takes_over_after(standby, SILENT, begin=0.25) == SILENCE_S - 0.25
+    assert takes_over_after(standby, SILENT, begin=0.25) == UNREACHABLE_TIMEOUT_S - 0.25
 
 
 def test_a_single_silent_look_after_slow_answers_proves_nothing() -> None:
     standby = Standby()
-    assert takes_over_after(standby, LISTENS, begin=0) == MUTE_S
+    assert takes_over_after(standby, LISTENS, begin=0) == HUNG_TIMEOUT_S
     standby = Standby()
     for look in range(80):
         assert not standby.takes_over([LISTENS], look / 4)
@@ -77,7 +80,7 @@ def test_time_without_a_processor_proves_nothing() -> None:
     standby = Standby()
     assert not standby.takes_over([ANSWERS], 0)
     assert not standby.takes_over([SILENT], 100), "this router has slept, not the other"
-    assert MAX_SILENCE_PER_PROBE_S < SILENCE_S
+    assert MAX_SILENCE_PER_PROBE_S < UNREACHABLE_TIMEOUT_S
 
 
 def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
@@ -96,7 +99,9 @@ def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
         else:
             yield now, LISTENS
             if chance.random() < 0.05:
-                lost_until = now + chance.uniform(0, SILENCE_S - MAX_SILENCE_PER_PROBE_S)
+                lost_until = now + chance.uniform(
+                    0, UNREACHABLE_TIMEOUT_S - MAX_SILENCE_PER_PROBE_S
+                )
 
 
 @given(seed=st.integers(0, 2**32))
@@ -107,12 +112,16 @@ def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int
         assert not standby.takes_over([port, CLOSED], now)
 
 
-@pytest.mark.parametrize("told", [(1.0, 1.0), (0.0, OLDER_S + 1), (float("inf"), 0.0)])
+@pytest.mark.parametrize(
+    "told", [(1.0, 1.0), (0.0, STALE_CATALOGUE_MARGIN_S + 1), (float("inf"), 0.0)]
+)
 def test_exactly_one_of_two_serving_routers_leaves(told: tuple[float, float]) -> None:
     one, other = ServingRouter("a", told[0]), ServingRouter("b", told[1])
     assert should_step_down(one, [other]) is not should_step_down(other, [one])
 
 
 def test_the_router_without_the_reconciler_leaves() -> None:
-    assert should_step_down(ServingRouter("a", OLDER_S + 2), [ServingRouter("b", 1.0)])
+    assert should_step_down(
+        ServingRouter("a", STALE_CATALOGUE_MARGIN_S + 2), [ServingRouter("b", 1.0)]
+    )
     assert not should_step_down(ServingRouter("a", 1.0), [])

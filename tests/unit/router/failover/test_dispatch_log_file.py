@@ -9,7 +9,12 @@ import pytest
 
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
 from funker.router.failover import dispatch_log_file
-from funker.router.failover.dispatch_log_file import KEPT, DispatchLogFile, _LogReader, written
+from funker.router.failover.dispatch_log_file import (
+    MAX_ROUTER_LOGS,
+    DispatchLogFile,
+    _LogReader,
+    written,
+)
 
 FIRST, SECOND, THIRD = "1e" * 16, "2e" * 16, "3e" * 16
 ID, OTHER_ID = "1d" * 16, "0d" * 16
@@ -74,7 +79,7 @@ def test_a_router_without_notes_leaves_the_call_unknown(tmp_path: Path, epoch: s
 def test_notes_that_may_have_been_written_over_are_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dispatch_log_file, "ENTRIES", 4)
+    monkeypatch.setattr(dispatch_log_file, "RING_ENTRIES", 4)
     first, second = DispatchLogFile(tmp_path, FIRST), DispatchLogFile(tmp_path, SECOND)
     ids = [f"{n:032x}" for n in range(20)]
     for stamp, id in enumerate(ids):
@@ -89,7 +94,7 @@ def test_notes_that_may_have_been_written_over_are_unknown(
 def test_notes_overwritten_during_the_copy_count_as_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dispatch_log_file, "ENTRIES", 4)
+    monkeypatch.setattr(dispatch_log_file, "RING_ENTRIES", 4)
     ring = DispatchLogFile(tmp_path, FIRST)
     for n in range(8):
         ring.append(f"{n:032x}", ONE, n)
@@ -107,9 +112,9 @@ def test_notes_overwritten_during_the_copy_count_as_unknown(
 
 
 def test_only_the_last_routers_notes_are_kept(tmp_path: Path) -> None:
-    for n in range(KEPT + 3):
+    for n in range(MAX_ROUTER_LOGS + 3):
         DispatchLogFile(tmp_path, f"{n:032x}")
-    assert len(list(tmp_path.iterdir())) == KEPT
+    assert len(list(tmp_path.iterdir())) == MAX_ROUTER_LOGS
 
 
 def test_a_full_directory_is_an_error_at_once(tmp_path: Path) -> None:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from funker.protocol.messages import MAX_HEADER
+from funker.protocol.messages import MAX_HEADER_BYTES
 from funker_runtime import linux
 from funker_runtime.invocation import worker_link
-from funker_runtime.invocation.worker_link import MAX_INLINE
+from funker_runtime.invocation.worker_link import MAX_INLINE_BYTES
 from funker_runtime.isolation.worker_events import event_from
 
 CALL = {"call": {"content_type": "application/json"}}
@@ -31,8 +31,8 @@ def link() -> Iterator[tuple[socket.socket, socket.socket]]:
         b"",
         b"\n",
         b'{"x":\n1}\n',
-        b"x" * MAX_INLINE,
-        b"\n" * (MAX_INLINE + 1),
+        b"x" * MAX_INLINE_BYTES,
+        b"\n" * (MAX_INLINE_BYTES + 1),
         b"y" * 1024 * 1024,
     ],
     ids=["empty", "a line break", "lines", "the largest inline", "the smallest file", "large"],
@@ -49,11 +49,11 @@ def test_no_body_is_not_an_empty_one(link: tuple[socket.socket, socket.socket]) 
     assert worker_link.receive(link[1]) == ({"loaded": True}, None)
 
 
-@pytest.mark.parametrize("size", [MAX_INLINE, MAX_INLINE + 1])
+@pytest.mark.parametrize("size", [MAX_INLINE_BYTES, MAX_INLINE_BYTES + 1])
 def test_the_longest_header_fits_beside_a_body(
     link: tuple[socket.socket, socket.socket], size: int
 ) -> None:
-    longest = {"call": {"content_type": "t" * MAX_HEADER}}
+    longest = {"call": {"content_type": "t" * MAX_HEADER_BYTES}}
     worker_link.send(link[0], longest, b"b" * size)
     assert worker_link.receive(link[1]) == (longest, b"b" * size)
 

@@ -7,7 +7,7 @@ import math
 import pytest
 
 from funker_runtime.isolation.crash_attribution import (
-    AFTER_CALL_S,
+    ATTRIBUTION_WINDOW_S,
     COOLDOWN_S,
     MAX_DRAIN_S,
     CrashAttribution,
@@ -24,7 +24,7 @@ def after_crashes_in_calls(*uptimes_s: float) -> CrashAttribution:
     return crashes
 
 
-@pytest.mark.parametrize(("since_call_s", "count"), [(0.1, 0), (AFTER_CALL_S, 1)])
+@pytest.mark.parametrize(("since_call_s", "count"), [(0.1, 0), (ATTRIBUTION_WINDOW_S, 1)])
 def test_a_crash_between_calls_counts_unless_a_call_has_just_ended(
     since_call_s: float, count: int
 ) -> None:
@@ -40,7 +40,7 @@ def test_crashes_at_different_uptimes_pause_nothing(uptimes_s: tuple[float, ...]
 
 def test_a_crash_in_the_pause_makes_all_crashes_at_that_uptime_count() -> None:
     crashes = after_crashes_in_calls(5.0, 5.2)
-    assert 100.0 < crashes.pause_from < 105.0 - AFTER_CALL_S
+    assert 100.0 < crashes.pause_from < 105.0 - ATTRIBUTION_WINDOW_S
     assert 105.2 < crashes.pause_until < 107.0
     assert crashes.on_crash(105.1, has_calls=False) == 3
     crashes.on_loaded(200.0)

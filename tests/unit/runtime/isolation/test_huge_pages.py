@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker_runtime.isolation.huge_pages import HUGE, joinable
+from funker_runtime.isolation.huge_pages import HUGE_PAGE_SIZE, joinable
 
 MB = 1024 * 1024
 
@@ -19,7 +19,7 @@ def mapped(start: int, end: int, used: int, *, about: str = "rw-p 00000000 00:00
 
 def test_full_ranges_are_joined_between_boundaries_of_huge_pages():
     start = 0x7F0000000000 + MB
-    assert joinable(mapped(start, start + 6 * MB, 6 * MB)) == [(start + MB, 2 * HUGE)]
+    assert joinable(mapped(start, start + 6 * MB, 6 * MB)) == [(start + MB, 2 * HUGE_PAGE_SIZE)]
 
 
 @pytest.mark.parametrize(

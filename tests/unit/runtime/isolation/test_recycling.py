@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from funker_runtime.isolation.recycling import AGAIN_S, STUCK_S, Replacement
+from funker_runtime.isolation.recycling import RECYCLE_COOLDOWN_S, STUCK_TIMEOUT_S, Replacement
 
 NEVER = float("inf")
 
@@ -31,8 +31,8 @@ def test_without_limits_a_process_is_never_replaced() -> None:
         (made(max_calls=10), {"calls": 10}, "this one has had 10 calls"),
         (made(max_memory=1 << 20), {"memory": (1 << 20) - 1}, ""),
         (made(max_memory=1 << 20), {"memory": 5 << 20}, "this one uses 5 MiB"),
-        (made(), {"stopped_at": 100.0 - STUCK_S / 2}, ""),
-        (made(), {"stopped_at": 100.0 - STUCK_S}, "a stopped call still runs"),
+        (made(), {"stopped_at": 100.0 - STUCK_TIMEOUT_S / 2}, ""),
+        (made(), {"stopped_at": 100.0 - STUCK_TIMEOUT_S}, "a stopped call still runs"),
     ],
 )
 def test_another_follows_for_a_reason(
@@ -50,12 +50,12 @@ def test_processes_that_started_together_aren_t_replaced_together() -> None:
 
 def test_a_process_too_large_from_the_start_has_a_pause_before_its_replacement() -> None:
     replacement = made(max_memory=100, since=50.0)
-    assert why(replacement, memory=200, now=50.0 + AGAIN_S - 0.1) == ""
-    assert why(replacement, memory=200, now=50.0 + AGAIN_S) != ""
+    assert why(replacement, memory=200, now=50.0 + RECYCLE_COOLDOWN_S - 0.1) == ""
+    assert why(replacement, memory=200, now=50.0 + RECYCLE_COOLDOWN_S) != ""
 
 
 def test_after_a_failed_replacement_there_is_a_pause() -> None:
     replacement = made(max_calls=1)
     replacement.failed(100.0)
-    assert why(replacement, calls=1, now=100.0 + AGAIN_S - 0.1) == ""
-    assert why(replacement, calls=1, now=100.0 + AGAIN_S) != ""
+    assert why(replacement, calls=1, now=100.0 + RECYCLE_COOLDOWN_S - 0.1) == ""
+    assert why(replacement, calls=1, now=100.0 + RECYCLE_COOLDOWN_S) != ""

@@ -12,7 +12,7 @@ import pytest
 
 import funker
 from funker.protocol.messages import BYTES, JSON, TEXT
-from funker_runtime.codec.results import MAX_HTTP, check
+from funker_runtime.codec.results import MAX_HTTP_HEAD_BYTES, check
 from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk.wrapping import prepared
 
@@ -225,11 +225,11 @@ def test_a_response_refuses_values_that_http_can_t_send(options: dict[str, Any],
     ("head", "why"),
     [
         (
-            {"status": 200, "headers": [["a", "b" * MAX_HTTP]]},
+            {"status": 200, "headers": [["a", "b" * MAX_HTTP_HEAD_BYTES]]},
             r"headers have \d+ bytes",
         ),
         (
-            {"status": 200, "headers": [["a", "ü" * (MAX_HTTP // 6)]]},
+            {"status": 200, "headers": [["a", "ü" * (MAX_HTTP_HEAD_BYTES // 6)]]},
             "the limit is 32768",
         ),
         ({"status": 0, "headers": []}, "the answer's status 0 isn't between"),

@@ -12,7 +12,7 @@ from funker.project.reader import read_project
 from funker.project.yaml_document import Document
 from funker.protocol.errors import FunkerError
 from funker.spec import parse_env_file
-from funker.spec.parse.text_files import MAX_PARSED, MAX_SETTINGS, TextError, read_text
+from funker.spec.parse.text_files import MAX_PARSED_BYTES, MAX_SETTINGS_BYTES, TextError, read_text
 
 
 def sparse(path: Path, size: int) -> Path:
@@ -22,11 +22,11 @@ def sparse(path: Path, size: int) -> Path:
 
 
 def test_a_file_of_settings_past_its_limit_is_refused_unread(tmp_path: Path) -> None:
-    large = sparse(tmp_path / "large", MAX_SETTINGS + 1)
+    large = sparse(tmp_path / "large", MAX_SETTINGS_BYTES + 1)
     for read in (Document, parse_env_file):
         with pytest.raises(FunkerError, match=r"large has more than 1 MiB"):
             read(large)
-    sparse(tmp_path / ".env", MAX_SETTINGS + 1)
+    sparse(tmp_path / ".env", MAX_SETTINGS_BYTES + 1)
     project = tmp_path / "funker.yaml"
     project.write_text("functions: {f: {source: .}}\n")
     with pytest.raises(TextError, match=r"\.env has more than 1 MiB"):
@@ -38,7 +38,7 @@ def test_a_file_of_settings_past_its_limit_is_refused_unread(tmp_path: Path) -> 
 )
 def test_a_file_of_a_source_that_is_parsed_has_a_limit(tmp_path: Path, file: str) -> None:
     (tmp_path / "handler.py").touch()
-    sparse(tmp_path / file, MAX_PARSED + 1)
+    sparse(tmp_path / file, MAX_PARSED_BYTES + 1)
     with pytest.raises(SourceError, match=f"{file} has more than 16 MiB"):
         read_source(tmp_path, name="f").subscriptions()
 

@@ -15,13 +15,13 @@ import threading
 from typing import Any
 
 #: The length of a lease's key.
-KEY = 32
+KEY_BYTES = 32
 #: Sent to the gateway once the server has accepted the connection.
-OPEN = b"\n"
+CONNECTED = b"\n"
 #: The listen backlog.
 BACKLOG = 1024
 #: The SO_LINGER value that makes `close` send a TCP reset.
-_RESET = struct.pack("ii", 1, 0)
+_LINGER_RESET = struct.pack("ii", 1, 0)
 
 
 class PortForwarder:
@@ -65,7 +65,7 @@ class _Side(asyncio.Protocol):
             return
         if error is not None:  # propagate the reset, or a truncated response could look complete
             self.other.get_extra_info("socket").setsockopt(
-                socket.SOL_SOCKET, socket.SO_LINGER, _RESET
+                socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET
             )
         self.other.close()  # flushes buffered bytes first
 
@@ -83,9 +83,9 @@ class _GatewaySide(_Side):
             self.other.write(data)
             return
         self._key += data
-        if len(self._key) > KEY or self._task is not None:
+        if len(self._key) > KEY_BYTES or self._task is not None:
             self.transport.close()
-        elif len(self._key) == KEY:
+        elif len(self._key) == KEY_BYTES:
             if self._key in self._forwarder.keys:
                 self._task = asyncio.create_task(self._open())
             else:
@@ -102,4 +102,4 @@ class _GatewaySide(_Side):
         if self.transport.is_closing():
             self.other.close()
         else:
-            self.transport.write(OPEN)
+            self.transport.write(CONNECTED)

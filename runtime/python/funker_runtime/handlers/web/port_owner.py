@@ -8,7 +8,7 @@ import struct
 from collections.abc import Iterator
 
 #: The TCP state LISTEN in /proc/net/tcp.
-_LISTENS = "0A"
+_TCP_LISTEN = "0A"
 
 
 def may_be_ours(port: int) -> bool:
@@ -51,7 +51,7 @@ def _listening() -> Iterator[tuple[str, str, int]]:
                 rows = [line.split() for line in lines][1:]
         except OSError:
             continue
-        for row in (row for row in rows if row[3] == _LISTENS):
+        for row in (row for row in rows if row[3] == _TCP_LISTEN):
             host, _, port = row[1].partition(":")
             # The kernel prints each 32-bit word in host byte order.
             words = [

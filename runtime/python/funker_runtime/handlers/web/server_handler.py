@@ -24,13 +24,13 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from funker.protocol.defaults import HELD_UP_S
+from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.messages import strip_partial_utf8
 from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_type, type_of_beginning
 from funker_runtime.handlers.child_process import CompanionProcess
 from funker_runtime.handlers.command import executable
-from funker_runtime.handlers.program_handler import CHUNK
+from funker_runtime.handlers.program_handler import READ_SIZE
 from funker_runtime.handlers.web import port_owner
 from funker_runtime.handlers.web.leases import HOST, ServerLeases
 from funker_runtime.sdk.http import request_of
@@ -40,34 +40,34 @@ if TYPE_CHECKING:
 
     from funker_runtime.settings import Settings
 
-HEALTH = "/_/health"
+HEALTH_PATH = "/_/health"
 #: Variables that hold the URL of an OpenFaaS watchdog's upstream, which starts after the watchdog.
-UPSTREAM = ("http_upstream_url", "upstream_url")
+UPSTREAM_VARIABLES = ("http_upstream_url", "upstream_url")
 
 #: Interval between readiness probes.
-PAUSE_S = 0.01
+PROBE_INTERVAL_S = 0.01
 #: Timeout of one readiness probe.
 PROBE_TIMEOUT_S = 5.0
 #: After a connection error, how long to wait to see whether the server has died.
-DYING_S = 0.5
+EXIT_WAIT_S = 0.5
 #: Interval between checks of why the server isn't ready. Each new reason is logged.
-SILENT_S = 5.0
+DIAGNOSE_INTERVAL_S = 5.0
 #: How long a per-call server has after its stop signal, to write its last log lines.
-END_S = 0.1
+STOP_GRACE_S = 0.1
 #: How long a long-lived server (`isolation: none`) has after its stop signal, to close connections.
-STAYED_END_S = 4.0
+LONG_LIVED_STOP_GRACE_S = 4.0
 #: How long an idle keep-alive connection may be reused. Servers close theirs after 2 s or more, and
 #: a request sent at that moment would be lost.
-KEPT_S = 1.0
+KEEP_ALIVE_TIMEOUT_S = 1.0
 #: How many ephemeral ports to try if the configured port is taken.
-_TRIES = 10
+_MAX_PORT_ATTEMPTS = 10
 
 #: Hop-by-hop and framing headers. Stripped in both directions.
 _HOP_BY_HOP = frozenset({"connection", "content-length", "keep-alive", "transfer-encoding"})
 #: Response headers to strip: the content type has its own field, and the gateway sets the date.
-_LEFT_OUT = _HOP_BY_HOP | {"content-type", "date"}
+_STRIPPED_RESPONSE_HEADERS = _HOP_BY_HOP | {"content-type", "date"}
 #: How much of an error page is reported to callers that don't use HTTP.
-_REPORTED = 500
+_ERROR_PAGE_BYTES = 500
 
 
 class ErrorStatus(Exception):
@@ -119,12 +119,12 @@ class Server(CompanionProcess):
     def load(self) -> None:
         if self._is_loaded:
             return
-        diagnose_at = time.monotonic() + SILENT_S
+        diagnose_at = time.monotonic() + DIAGNOSE_INTERVAL_S
         diagnosis = ""
         while not self._is_healthy():
             self._pause()
             if time.monotonic() >= diagnose_at:
-                diagnose_at += SILENT_S
+                diagnose_at += DIAGNOSE_INTERVAL_S
                 previous = diagnosis
                 diagnosis = why_silent(self._port, port_owner.our_addresses())
                 if diagnosis != previous:
@@ -174,7 +174,7 @@ class Server(CompanionProcess):
                 connection.close()
         except (HTTPException, OSError) as error:
             connection.close()
-            if self.wait_for(seconds=DYING_S):
+            if self.wait_for(seconds=EXIT_WAIT_S):
                 self.mirror_end()
             raise NoResponse(f"the server sent no response: {error!r}") from None
         except BaseException:  # a stopped call's response may still arrive
@@ -187,7 +187,11 @@ class Server(CompanionProcess):
         if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
             self._unused.append((connection, time.monotonic()))
         if response.status >= 400 and "http" not in call:
-            page = strip_partial_utf8(response_body[:_REPORTED]).decode(errors="replace").strip()
+            page = (
+                strip_partial_utf8(response_body[:_ERROR_PAGE_BYTES])
+                .decode(errors="replace")
+                .strip()
+            )
             raise ErrorStatus(f"the server responded with status {response.status}: {page}")
         return streamed_result or (
             _head(response, guess_type(response_body), has_length=not response_body),
@@ -226,7 +230,7 @@ class Server(CompanionProcess):
             # An idle connection that is readable has been closed by the server. This must be
             # detected before sending: afterwards the server may have read the request, so a retry
             # would break at-most-once delivery.
-            if time.monotonic() >= idle_since + KEPT_S:
+            if time.monotonic() >= idle_since + KEEP_ALIVE_TIMEOUT_S:
                 connection.close()
                 self._close_unused()
             elif connection.sock is None or _is_readable(connection.sock, 0):
@@ -236,7 +240,9 @@ class Server(CompanionProcess):
 
     def _wait(self, connection: HTTPConnection) -> None:
         """Wait for the response, closing idle connections that may block the server."""
-        while connection.sock is not None and not _is_readable(connection.sock, HELD_UP_S):
+        while connection.sock is not None and not _is_readable(
+            connection.sock, UPSTREAM_BLOCKED_AFTER_S
+        ):
             self._close_unused()
 
     def _close_unused(self) -> None:
@@ -250,7 +256,7 @@ class Server(CompanionProcess):
         try:
             connection = HTTPConnection(HOST, self._port, timeout=PROBE_TIMEOUT_S)
             with contextlib.closing(connection):
-                connection.request("GET", HEALTH)
+                connection.request("GET", HEALTH_PATH)
                 is_ok = connection.getresponse().status < 500
         except (HTTPException, OSError):
             return False
@@ -258,7 +264,7 @@ class Server(CompanionProcess):
         return is_ok and (self._is_loaded or port_owner.may_be_ours(self._port))
 
     def _pause(self) -> None:
-        if self.wait_for(seconds=PAUSE_S):
+        if self.wait_for(seconds=PROBE_INTERVAL_S):
             if not self._is_loaded and self._wanted not in (0, self._port):
                 print(
                     f"funker: port {self._wanted} is taken on this machine, perhaps by the "
@@ -274,14 +280,14 @@ class Server(CompanionProcess):
         with contextlib.suppress(ProcessLookupError):
             os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
             is_long_lived = self._settings.isolation == "none"
-            self.wait_for(seconds=STAYED_END_S if is_long_lived else END_S)
+            self.wait_for(seconds=LONG_LIVED_STOP_GRACE_S if is_long_lived else STOP_GRACE_S)
 
 
 def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     """Explain why the server isn't ready on `port`, given the addresses on which it listens."""
     hosts = {host for host, listen_port in addresses if listen_port == port}
     if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
-        return f"the server listens on port {port}, but {HEALTH} has no status below 500 yet."
+        return f"the server listens on port {port}, but {HEALTH_PATH} has no status below 500 yet."
     message = f"nothing responds on {HOST}:{port}"
     if not addresses:
         return (
@@ -306,7 +312,7 @@ def _stop_signal(text: str) -> int:
 def _connection(port: int) -> HTTPConnection:
     from http.client import HTTPConnection
 
-    connection = HTTPConnection(HOST, port, blocksize=CHUNK)
+    connection = HTTPConnection(HOST, port, blocksize=READ_SIZE)
     connection.response_class = _response_class()
     return connection
 
@@ -342,7 +348,7 @@ def _claim_port(preferred: int) -> tuple[int, socket.socket]:
     socket releases the port.
     """
     claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    for candidate in (preferred, *[0] * _TRIES):
+    for candidate in (preferred, *[0] * _MAX_PORT_ATTEMPTS):
         with contextlib.suppress(OSError), socket.create_server((HOST, candidate)) as server:
             port = int(server.getsockname()[1])
             claim.bind(f"\0funker-port-{port}")
@@ -371,7 +377,7 @@ class _BodySender:
     def _run(self, call: Mapping[str, Any]) -> None:
         with self._socket, request_stream.opened(call, b"") as file:
             try:
-                while data := file.read1(CHUNK):  # type: ignore[attr-defined]
+                while data := file.read1(READ_SIZE):  # type: ignore[attr-defined]
                     framed = b"%x\r\n%s\r\n" % (len(data), data) if self._is_chunked else data
                     self._socket.sendall(framed)
                 if self._is_chunked:
@@ -408,12 +414,12 @@ def _stream_response(response: HTTPResponse, call: Mapping[str, Any]) -> Encoded
     """Stream a response as the server produces it. Raises like `HTTPResponse.read`."""
     from funker_runtime.codec.result_stream import Delivery
 
-    data = response.read1(CHUNK)
+    data = response.read1(READ_SIZE)
     writer = Delivery(call, _head(response, type_of_beginning(data), has_length=True))
     try:
         while data:
             writer.write(data)
-            data = response.read1(CHUNK)
+            data = response.read1(READ_SIZE)
     finally:
         result = writer.end()
     return result
@@ -431,14 +437,16 @@ def _head(response: HTTPResponse, default_type: str, *, has_length: bool) -> dic
         "http": {
             "status": response.status,
             "headers": [
-                (name, value) for name, value in headers if name not in _LEFT_OUT - preserved
+                (name, value)
+                for name, value in headers
+                if name not in _STRIPPED_RESPONSE_HEADERS - preserved
             ],
         },
     }
 
 
 def _upstream() -> list[str]:
-    return [url for name in UPSTREAM if (url := os.environ.get(name))]
+    return [url for name in UPSTREAM_VARIABLES if (url := os.environ.get(name))]
 
 
 def _listens(url: str) -> bool:

@@ -32,8 +32,8 @@ def swarm():
 def tried(swarm, monkeypatch):
     """Run a trial whose relays answer or fail like this, the last relay again and again."""
 
-    monkeypatch.setattr(replica_readiness, "RELAY_RETRY_S", 2.0)
-    monkeypatch.setattr(replica_readiness, "_RELAY_PAUSE_S", 0.01)
+    monkeypatch.setattr(replica_readiness, "RELAY_RETRY_TIMEOUT_S", 2.0)
+    monkeypatch.setattr(replica_readiness, "_RELAY_RETRY_DELAY_S", 0.01)
 
     def tried(*relays, then=("running", ""), stable_s=0.0):
         left = [*relays]
@@ -79,7 +79,7 @@ def test_without_any_relay_no_version_passes(tried, then):
 
 
 def test_a_replica_that_exits_without_an_error_has_not_passed(tried, monkeypatch):
-    monkeypatch.setattr(replica_readiness, "_FIRST_PONG_S", 0.5)
+    monkeypatch.setattr(replica_readiness, "_FIRST_PONG_TIMEOUT_S", 0.5)
     with pytest.raises(DeployFailed, match="doesn't answer pings"):
         tried(ABSENT, then=("complete", ""))
 

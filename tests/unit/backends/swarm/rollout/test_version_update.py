@@ -19,7 +19,7 @@ from funker.backends.swarm.services.service_spec import same, service_spec
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.protocol.messages import Pong
 from funker.spec import FunctionSpec, Network, check_name
-from funker.spec.parse.values import MAX_NAME
+from funker.spec.parse.values import MAX_NAME_CHARS
 
 ID = "sha256:" + "a" * 64
 
@@ -47,7 +47,7 @@ def test_a_trial_is_the_same_version_with_one_replica_and_no_calls() -> None:
         assert template[part] == wanted["TaskTemplate"][part]
 
 
-@pytest.mark.parametrize("name", ["a" * MAX_NAME, "a" * 51 + "-" * 11 + "b"])
+@pytest.mark.parametrize("name", ["a" * MAX_NAME_CHARS, "a" * 51 + "-" * 11 + "b"])
 def test_a_trial_s_name_is_valid_however_long_the_function_s_name_is(name: str) -> None:
     tried = preflight_spec(made(name), "1f2e")
     assert check_name(tried["Name"]).endswith("a-trial-1f2e")

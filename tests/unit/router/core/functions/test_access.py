@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from funker.protocol.key_permissions import (
-    ALL,
-    ANYBODY,
+    ANONYMOUS_OWNER,
     ASYNC,
     CALLBACK,
     CONTROL,
     DASHBOARD_FUNCTION,
+    DEFAULT_CALL_GRANTS,
     GATEWAY,
     JOBS,
     SIGN_IN,
@@ -21,7 +21,7 @@ from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
 KEYS = [
     Key(GATEWAY, "gateway", call=("*",), for_others=True),
     Key("shop", "shop", call=("bill",), token="shop's"),
-    Key("web", "web", call=ALL),
+    Key("web", "web", call=DEFAULT_CALL_GRANTS),
 ]
 
 
@@ -30,7 +30,7 @@ OWN = Key(CONTROL, "jobs", call=("*", "funker.*"), serve=("funker.*",))
 
 @pytest.fixture
 def access() -> Access:
-    access = Access([OWN, Key("", "shared", call=ALL, serve=("*",))])
+    access = Access([OWN, Key("", "shared", call=DEFAULT_CALL_GRANTS, serve=("*",))])
     access.learn(KEYS, {"open"})
     return access
 
@@ -42,11 +42,11 @@ def access() -> Access:
         ("gateway", "a guess", "", {"open", ASYNC, SIGN_IN}),
         ("gateway", "shop's", "", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION}),
         # A job has the rights of its submitter, and may report its end to him.
-        ("jobs", "", ANYBODY, {"open", ASYNC, SIGN_IN, CALLBACK}),
+        ("jobs", "", ANONYMOUS_OWNER, {"open", ASYNC, SIGN_IN, CALLBACK}),
         ("jobs", "", "shop", {"open", "bill", ASYNC, SIGN_IN, DASHBOARD_FUNCTION, CALLBACK}),
         ("jobs", "", "gone", {"open", ASYNC, SIGN_IN}),
         # Other callers can't choose a name.
-        ("shop", "", ANYBODY, {"bill", DASHBOARD_FUNCTION}),
+        ("shop", "", ANONYMOUS_OWNER, {"bill", DASHBOARD_FUNCTION}),
         ("web", "", "shop", {"open", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
         ("shared", "", "shop", {"open", "bill", "add", JOBS, DASHBOARD_FUNCTION}),
         ("nobody", "", "shop", set()),

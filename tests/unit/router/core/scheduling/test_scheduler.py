@@ -14,8 +14,8 @@ from funker.protocol.messages import Accept, Ack, Busy, Bye, Cancel, Error, Mess
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.events import Unreachable
 from funker.router.core.functions.catalogue import Catalogue
-from funker.router.core.state.liveness import LOST_S
-from funker.router.core.state.replicas import REST_MAX_S, REST_S
+from funker.router.core.state.liveness import LOST_AFTER_S
+from funker.router.core.state.replicas import BUSY_BACKOFF_MAX_S, BUSY_BACKOFF_S
 from tests.unit.router.core.desk import (
     ANN,
     BOB,
@@ -126,8 +126,8 @@ def test_a_busy_replica_gets_the_call_again_after_a_rest_and_not_at_once() -> No
     desk = desk_with(ONE, calls=2)
     assert handed(desk.hears(ONE, busy(IDS[1]))) == []
     assert desk.phase(IDS[1]) == "queued"
-    assert handed(desk.waits(REST_S / 2)) == []
-    assert handed(desk.waits(REST_S)) == [(ONE, IDS[1])]
+    assert handed(desk.waits(BUSY_BACKOFF_S / 2)) == []
+    assert handed(desk.waits(BUSY_BACKOFF_S)) == [(ONE, IDS[1])]
 
 
 def test_a_replica_that_stays_busy_is_asked_ever_more_rarely() -> None:
@@ -139,14 +139,14 @@ def test_a_replica_that_stays_busy_is_asked_ever_more_rarely() -> None:
         for replica, id in handed(desk.lives(0.001, ANN, pings=[ONE])):
             asked += 1
             assert desk.hears(replica, busy(id)) == []
-    assert 30 <= asked <= 10 / REST_MAX_S + 10
+    assert 30 <= asked <= 10 / BUSY_BACKOFF_MAX_S + 10
 
 
 def test_calls_that_cross_with_a_busy_count_as_a_single_refusal() -> None:
     desk = desk_with(ONE, slots=8, calls=8)
     for id in IDS[:8]:
         desk.hears(ONE, busy(id))
-    assert [id for _, id in handed(desk.waits(1.5 * REST_S))] == [IDS[7]]
+    assert [id for _, id in handed(desk.waits(1.5 * BUSY_BACKOFF_S))] == [IDS[7]]
 
 
 def test_a_busy_that_comes_after_the_calls_end_frees_its_place_too() -> None:
@@ -156,7 +156,7 @@ def test_a_busy_that_comes_after_the_calls_end_frees_its_place_too() -> None:
     assert desk.phase(IDS[0]) is None
     desk.called(id=IDS[1])
     desk.hears(ONE, busy(IDS[0]))
-    assert handed(desk.waits(2 * REST_S)) == [(ONE, IDS[1])]
+    assert handed(desk.waits(2 * BUSY_BACKOFF_S)) == [(ONE, IDS[1])]
 
 
 def test_a_call_that_comes_back_past_its_deadline_is_not_handed_out_again() -> None:
@@ -184,7 +184,7 @@ def test_an_old_unanswered_question_no_longer_keeps_a_replica_from_the_call() ->
     desk.called(id=IDS[0], resend=True)
     desk.joins(slots=1)
     desk.hears(ONE, busy(IDS[0]))
-    assert handed(desk.lives(LOST_S + 1, ANN, pings=[ONE])) == [(ONE, IDS[0])]
+    assert handed(desk.lives(LOST_AFTER_S + 1, ANN, pings=[ONE])) == [(ONE, IDS[0])]
 
 
 def test_a_call_with_an_open_question_goes_to_another_replica() -> None:
@@ -205,7 +205,7 @@ def test_places_that_were_taken_are_all_found_again() -> None:
     desk = desk_with(ONE, slots=4, calls=4)
     for id in IDS[1:4]:
         desk.hears(ONE, busy(id))
-    desk.lives(5 * REST_MAX_S, ANN, pings=[ONE])
+    desk.lives(5 * BUSY_BACKOFF_MAX_S, ANN, pings=[ONE])
     assert len(in_hand(desk)) == 4
 
 
@@ -213,7 +213,7 @@ def test_places_that_a_replica_joins_without_are_found() -> None:
     desk = desk_with()
     desk.joins(slots=2, free=0)
     desk.called()
-    assert handed(desk.lives(2 * REST_MAX_S, ANN, pings=[ONE])) == [(ONE, ID)]
+    assert handed(desk.lives(2 * BUSY_BACKOFF_MAX_S, ANN, pings=[ONE])) == [(ONE, ID)]
 
 
 def test_a_one_shot_replica_that_reconnects_with_its_call_gets_no_other() -> None:
@@ -221,7 +221,7 @@ def test_a_one_shot_replica_that_reconnects_with_its_call_gets_no_other() -> Non
     desk.joins(once=True)
     desk.joins(once=True, free=0, held=(OTHER_ID,))
     desk.called()
-    assert handed(desk.lives(2 * REST_MAX_S, ANN, pings=[ONE])) == []
+    assert handed(desk.lives(2 * BUSY_BACKOFF_MAX_S, ANN, pings=[ONE])) == []
 
 
 def test_a_busy_to_a_question_takes_no_place() -> None:

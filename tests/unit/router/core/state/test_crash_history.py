@@ -7,8 +7,8 @@ import pytest
 from funker.protocol.messages import Crashed
 from funker.protocol.status import CrashLoop
 from funker.router.core.functions.catalogue import Catalogue
-from funker.router.core.state.crash_history import RESTART_S, STABLE_S
-from funker.router.core.state.liveness import LOST_S
+from funker.router.core.state.crash_history import RESET_AFTER_S, RESTART_MARGIN_S
+from funker.router.core.state.liveness import LOST_AFTER_S
 from tests.unit.router.core.desk import ANN, ONE, THREE, TWO, Desk, bye, queued
 
 HOW = "exited with status 1"
@@ -32,7 +32,7 @@ def looping() -> Desk:
 
 def test_three_crashes_in_a_row_are_a_loop_until_the_next_is_overdue() -> None:
     desk = looping()
-    desk.waits(2 * 6 + RESTART_S - 1)
+    desk.waits(2 * 6 + RESTART_MARGIN_S - 1)
     assert desk.state().crash_loop == CrashLoop(crashes=3, how=HOW, uptime_s=5.0)
     desk.waits(2)
     assert (desk.state().crash_loop, desk.state().crashes) == (None, 3)
@@ -43,7 +43,7 @@ def test_a_loop_is_back_with_the_first_crash_after_the_function_has_slept() -> N
     desk.waits(120)
     crash(desk)
     assert desk.state().crash_loop is not None
-    desk.waits(STABLE_S)
+    desk.waits(RESET_AFTER_S)
     crash(desk)
     assert desk.state().crash_loop is None
 
@@ -89,7 +89,7 @@ def test_a_lost_replica_has_crashed_if_its_node_is_still_up(
         desk.hears(ONE, bye(ONE))
     desk.waits(1)
     desk.joins(TWO, node=successor_node)
-    desk.lives(LOST_S, pings=[TWO])
+    desk.lives(LOST_AFTER_S, pings=[TWO])
     assert (desk.state().free, desk.state().crashes) == (1, crashes)
 
 
@@ -98,5 +98,5 @@ def test_a_replica_that_dies_with_a_call_has_not_crashed() -> None:
     desk.joins(ONE, node="node1")
     desk.waits(1)
     desk.joins(TWO, node="node1")
-    desk.lives(LOST_S, ANN, pings=[TWO])
+    desk.lives(LOST_AFTER_S, ANN, pings=[TWO])
     assert (desk.record.outcome, desk.state().crashes) == ("replica_lost", 0)

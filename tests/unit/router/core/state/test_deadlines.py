@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from funker.router.core.state.deadlines import SPARE, Deadlines
+from funker.router.core.state.deadlines import REBUILD_SLACK_ENTRIES, Deadlines
 
 
 def test_items_are_due_in_the_order_of_their_deadlines_then_of_setting() -> None:
@@ -44,7 +44,7 @@ def test_an_item_may_be_set_again_when_due() -> None:
 
 def test_cancelled_items_take_no_memory_for_long() -> None:
     deadlines = Deadlines[int]()
-    for item in range(10 * SPARE):
+    for item in range(10 * REBUILD_SLACK_ENTRIES):
         deadlines.set(item, 1e9)
         deadlines.cancel(item)
-    assert len(deadlines._heap) <= SPARE + 1
+    assert len(deadlines._heap) <= REBUILD_SLACK_ENTRIES + 1

@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.router.core.state.demand import (
-    DEPARTURES,
-    FADE_S,
-    FAST_WINDOW,
+    EWMA_TIME_CONSTANT_S,
+    MAX_DEPARTURES,
+    PANIC_WINDOW_S,
     RECYCLE_MAX_S,
-    WINDOW,
+    STABLE_WINDOW_S,
     DemandMeter,
     Mean,
     Rate,
@@ -33,11 +33,11 @@ def moments(gaps: list[float], since: float = START) -> list[float]:
 # λ
 
 
-@given(GAPS, st.sampled_from([0.0, 0.5, 3.9, 59.5, 61.0]), st.integers(1, WINDOW))
+@given(GAPS, st.sampled_from([0.0, 0.5, 3.9, 59.5, 61.0]), st.integers(1, STABLE_WINDOW_S))
 def test_a_rate_is_the_share_of_each_second_that_is_within_the_window(
     gaps: list[float], later: float, window: int
 ) -> None:
-    since = START - 2 * WINDOW
+    since = START - 2 * STABLE_WINDOW_S
     rate = Rate(since)
     arrivals = moments(gaps)
     for at in arrivals:
@@ -49,9 +49,9 @@ def test_a_rate_is_the_share_of_each_second_that_is_within_the_window(
     assert rate.over(window, now) == pytest.approx((whole + partly) / window)
 
 
-@given(GAPS, st.sampled_from([WINDOW, FAST_WINDOW]))
+@given(GAPS, st.sampled_from([STABLE_WINDOW_S, PANIC_WINDOW_S]))
 def test_a_rate_is_off_by_at_most_a_second_of_calls(gaps: list[float], window: int) -> None:
-    rate = Rate(START - 2 * WINDOW)
+    rate = Rate(START - 2 * STABLE_WINDOW_S)
     arrivals = moments(gaps)
     for at in arrivals:
         rate.record(at)
@@ -66,32 +66,36 @@ def test_a_steady_load_has_its_rate_in_both_windows_at_any_moment() -> None:
     for n in range(2000):  # 20 a second
         rate.record(n / 20)
     for now in (99.95, 99.99, 100.0):
-        assert rate.over(WINDOW, now) == pytest.approx(20, abs=0.2)
-        assert rate.over(FAST_WINDOW, now) == pytest.approx(20, abs=0.4)
+        assert rate.over(STABLE_WINDOW_S, now) == pytest.approx(20, abs=0.2)
+        assert rate.over(PANIC_WINDOW_S, now) == pytest.approx(20, abs=0.4)
 
 
 def test_a_burst_soon_enters_and_leaves_the_fast_window() -> None:
     rate = Rate(0.0)
     for _ in range(60):
         rate.record(100.5)
-    assert rate.over(FAST_WINDOW, 100.5) == 10
-    assert rate.over(WINDOW, 100.5) == 1
-    assert rate.over(FAST_WINDOW, 107.5) == 0
-    assert rate.over(WINDOW, 107.5) == 1
-    assert rate.over(WINDOW, 161.5) == 0
+    assert rate.over(PANIC_WINDOW_S, 100.5) == 10
+    assert rate.over(STABLE_WINDOW_S, 100.5) == 1
+    assert rate.over(PANIC_WINDOW_S, 107.5) == 0
+    assert rate.over(STABLE_WINDOW_S, 107.5) == 1
+    assert rate.over(STABLE_WINDOW_S, 161.5) == 0
 
 
 def test_a_router_that_has_just_started_doesnt_halve_the_load() -> None:
     rate = Rate(1000.0)
     for n in range(300):  # 30 a second, for 10 s
         rate.record(1000 + n / 30)
-    assert rate.over(WINDOW, 1010.0) == pytest.approx(30)
+    assert rate.over(STABLE_WINDOW_S, 1010.0) == pytest.approx(30)
 
 
 def test_the_first_call_after_a_start_is_no_storm() -> None:
     rate = Rate(1000.0)
     rate.record(1000.1)
-    assert rate.over(WINDOW, 1000.1) == rate.over(FAST_WINDOW, 1000.1) == pytest.approx(1 / 6)
+    assert (
+        rate.over(STABLE_WINDOW_S, 1000.1)
+        == rate.over(PANIC_WINDOW_S, 1000.1)
+        == pytest.approx(1 / 6)
+    )
 
 
 # S and R
@@ -102,7 +106,7 @@ def test_a_mean_weighs_each_sample_by_its_age(samples: list[tuple[float, float]]
     mean, times = Mean(), moments([gap for _, gap in samples])
     for (value, _), at in zip(samples, times, strict=True):
         mean.add(value, at)
-    weights = [exp((at - times[-1]) / FADE_S) for at in times]
+    weights = [exp((at - times[-1]) / EWMA_TIME_CONSTANT_S) for at in times]
     expected = sum(w * v for w, (v, _) in zip(weights, samples, strict=True)) / sum(weights)
     assert mean.value == pytest.approx(expected)
     values = [value for value, _ in samples]
@@ -155,9 +159,9 @@ def test_a_much_later_replica_is_no_replacement() -> None:
 
 def test_departures_are_bounded_in_number_and_time() -> None:
     demand = DemandMeter(0.0)
-    for n in range(DEPARTURES + 10):
+    for n in range(MAX_DEPARTURES + 10):
         demand.departed(f"add.{n}.aaa", 10.0)
-    assert len(demand._departures) == len(demand._departures_by_slot) == DEPARTURES
+    assert len(demand._departures) == len(demand._departures_by_slot) == MAX_DEPARTURES
     demand.departed("add.1.aaa", 100.0)
     assert len(demand._departures) == len(demand._departures_by_slot) == 1
 

@@ -10,7 +10,7 @@ from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
 from funker.protocol.status import FunctionStatus
 from funker.router.core.stats.call_log import CallLog
-from funker.router.core.stats.records import OUTPUT
+from funker.router.core.stats.records import MAX_OUTPUT_CHARS
 
 
 def a_record(id: str, function: str = "add", outcome: str = "ok", **fields: Any) -> CallRecord:
@@ -120,10 +120,10 @@ def test_output_that_arrives_behind_the_outcome_is_added() -> None:
 
 
 def test_the_end_of_a_long_output_is_kept() -> None:
-    log = a_log(a_record("a", output="x" * OUTPUT + "end"))
-    assert next(log.last()).output == "x" * (OUTPUT - 3) + "end"
-    log.printed("a", "y" * OUTPUT + "END")
-    assert next(log.last()).output == "y" * (OUTPUT - 3) + "END"
+    log = a_log(a_record("a", output="x" * MAX_OUTPUT_CHARS + "end"))
+    assert next(log.last()).output == "x" * (MAX_OUTPUT_CHARS - 3) + "end"
+    log.printed("a", "y" * MAX_OUTPUT_CHARS + "END")
+    assert next(log.last()).output == "y" * (MAX_OUTPUT_CHARS - 3) + "END"
 
 
 def test_of_a_call_that_ends_twice_the_last_end_counts() -> None:
@@ -146,7 +146,7 @@ def test_the_oldest_calls_go_where_all_together_are_too_large() -> None:
     log = CallLog(size=20_000)
     for n in range(10):
         log.add(a_record(str(n), f"f{n % 3}"), at=float(n))
-        log.printed(str(n), "x" * OUTPUT)
+        log.printed(str(n), "x" * MAX_OUTPUT_CHARS)
     log.add(a_record("last"), at=10.0)
     assert ids(log.last()) == ["last", "9", "8"]
     assert log.totals["f0"].calls == 4

@@ -9,7 +9,7 @@ import pytest
 from funker.protocol.call_record import CallRecord
 from funker.protocol.status import RecentCalls
 from funker.router.core.stats.call_statistics import Totals
-from funker.telemetry.rollups import RECENT_MIN
+from funker.telemetry.rollups import RECENT_MINUTES
 
 
 def add(totals: Totals, run_ms: int, error: str = "") -> None:
@@ -34,12 +34,16 @@ def test_this_minute_and_the_last_ones_are_recent() -> None:
     for _ in range(10):
         add(totals, 8)
     told = totals.recent(8)
-    assert (told.calls, told.errors, told.good) == (10 * RECENT_MIN + 10, 10 * RECENT_MIN, 10)
+    assert (told.calls, told.errors, told.good) == (
+        10 * RECENT_MINUTES + 10,
+        10 * RECENT_MINUTES,
+        10,
+    )
     assert (told.error, told.median_s, told.p95_s) == ("KeyError: 'x'", 0.004, 0.009)
     end(totals, 8)
-    told = totals.recent(8 + RECENT_MIN)
+    told = totals.recent(8 + RECENT_MINUTES)
     assert (told.calls, told.errors, told.error, told.good) == (10, 0, "", 10)
-    assert totals.recent(9 + RECENT_MIN) == RecentCalls()
+    assert totals.recent(9 + RECENT_MINUTES) == RecentCalls()
 
 
 @pytest.mark.parametrize("typical_ms", [1, 20, 900, 60_000])

@@ -5,9 +5,14 @@ from __future__ import annotations
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
 from funker.router.core.stats.call_log import CallLog
-from funker.router.core.stats.outbox import MAX_REPLY_ROWS, SETTLE_S, WAIT_S, Handover
-from funker.router.core.stats.records import OUTPUT, RawContents
-from funker.telemetry.payload_samples import BEGINNING
+from funker.router.core.stats.outbox import (
+    MAX_LONG_POLL_S,
+    MAX_REPLY_ROWS,
+    SETTLE_INTERVAL_S,
+    Handover,
+)
+from funker.router.core.stats.records import MAX_OUTPUT_CHARS, RawContents
+from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
 from tests.unit.router.core.stats.test_call_log import a_record
 
 FIRST = 1000
@@ -25,7 +30,7 @@ def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Handover]:
 
 def settle(receipts: Handover, now: float = 100.0) -> int:
     """Return the number of answered questions."""
-    return len(receipts.pop_ready(now)) + len(receipts.pop_ready(now + SETTLE_S))
+    return len(receipts.pop_ready(now)) + len(receipts.pop_ready(now + SETTLE_INTERVAL_S))
 
 
 def told(receipts: Handover) -> list[object]:
@@ -78,15 +83,15 @@ def test_another_routers_number_lets_go_of_nothing() -> None:
 def test_a_question_is_answered_when_its_time_is_over() -> None:
     _, receipts = a_log()
     receipts.hold(b"jobs", WAITING.replace(wait_ms=10**9), 100.0)
-    assert receipts.pop_ready(99.9 + WAIT_S) == []
-    assert len(receipts.pop_ready(100.0 + WAIT_S)) == 1
+    assert receipts.pop_ready(99.9 + MAX_LONG_POLL_S) == []
+    assert len(receipts.pop_ready(100.0 + MAX_LONG_POLL_S)) == 1
 
 
 def test_dropped_receipts_are_counted() -> None:
     log, receipts = a_log(*map(str, range(10)), size=5000)
     answer, _ = receipts.next_batch()
     assert (answer["dropped"], answer["dropped_at"]) == (5, 1.0)
-    log.printed("9", "x" * OUTPUT)
+    log.printed("9", "x" * MAX_OUTPUT_CHARS)
     log.printed("9", "")
     settle(receipts)
     assert told(receipts) == ["5", "6", "7", "8", "9"]
@@ -196,7 +201,7 @@ def test_contents_have_room_of_their_own_and_stay_text() -> None:
     first, second = rows(log, "contents", 1.0)
     assert (first["id"], first["input"], first["answer_type"]) == ("a", '{"x":1}', "text/plain")
     assert str(first["answer"]).startswith("größegröße")
-    assert BEGINNING - 4 < len(str(first["answer"]).encode()) <= BEGINNING
+    assert MAX_SAMPLE_BYTES - 4 < len(str(first["answer"]).encode()) <= MAX_SAMPLE_BYTES
     assert (second["query"], second["input"], second["answer"]) == ("x=1", None, "")
     assert str(second["traceback"]).endswith("KeyError: 'x'")
-    assert len(str(second["traceback"])) < BEGINNING + 10
+    assert len(str(second["traceback"])) < MAX_SAMPLE_BYTES + 10
