@@ -17,7 +17,7 @@ from typing import Any
 
 from benchmarks.report import Report, at_most, main, percentile
 from funker.jobs.db.schema import jobs
-from funker.jobs.queue.store import Ended, NewJob, State, Store
+from funker.jobs.queue.store import NewJob, State, Store, Transition
 from tests.postgres import programs, server
 
 FEW = 1_000
@@ -84,14 +84,14 @@ def _measured(store: Store, number: int, now: float) -> Medians:
 
     def run() -> None:
         """Find a due job, begin it and store its answer, in three transactions."""
-        (due,) = store.due(now, limit=1, busy=["busy"])
+        (due,) = store.due(now, limit=1, saturated=["busy"])
         (job,) = store.begin([due.id], now, {})
-        store.end(job, Ended(State.DONE, answer=bytes(ANSWER)), now)
+        store.end(job, Transition(State.DONE, answer=bytes(ANSWER)), now)
 
     work: dict[str, Callable[[], object]] = {
         "submit a job": submit,
         "begin and end a job": run,
-        "look for jobs that are due": lambda: store.due(now, limit=512, busy=["busy"]),
+        "look for jobs that are due": lambda: store.due(now, limit=512, saturated=["busy"]),
         "renew a process's lease": store.renew_lease,
         "get a job": lambda: store.get(random.choice(ids)),
         "list the latest": store.ls,

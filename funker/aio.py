@@ -50,12 +50,12 @@ class Client(LoopTransport):
         `function` is a name, or a `Function` from `funker.function`. The handler receives either
         the keyword arguments or the single value. Raises a `CallError`.
         """
-        return decode_result(await _handle(function)._begin_in_loop(value, kwargs, self.begin))
+        return decode_result(await _as_function(function)._begin_in_loop(value, kwargs, self.begin))
 
     def stream(self, function: str | Function, value: Any = NOTHING, /, **kwargs: Any) -> Stream:
         """Call a function and stream its result with `async for`. See `funker.stream`."""
-        return _handle(function)._stream(value, kwargs, self.begin)
+        return _as_function(function)._stream(value, kwargs, self.begin)
 
 
-def _handle(function: str | Function) -> Function:
+def _as_function(function: str | Function) -> Function:
     return functions.function(function) if isinstance(function, str) else function

@@ -27,7 +27,7 @@ def report_progress(message: str) -> None:
 
 
 @contextlib.contextmanager
-def steps_of(function: str) -> Iterator[None]:
+def progress_prefix(function: str) -> Iterator[None]:
     """Prefix this thread's progress messages with the function's name."""
     token = _function.set(function)
     try:
@@ -37,7 +37,7 @@ def steps_of(function: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def shown_by(show: Callable[[str], None]) -> Iterator[None]:
+def progress_handler(show: Callable[[str], None]) -> Iterator[None]:
     """Pass the progress messages of all threads to `show`."""
     handler = _Handler(show)
     log.addHandler(handler)

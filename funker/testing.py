@@ -41,14 +41,14 @@ from funker.client import call_context, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport import event_loop, pool
-from funker.names.lookup import choose
+from funker.names.lookup import resolve_name
 from funker.protocol.errors import CallError, FunctionError, FunkerError
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
 from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk import steps as durable_steps
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.sdk.wrapping import prepare_handler
 
 #: A callable that handles a function's calls, or the error with which all its calls fail.
 Handler = Callable[..., Any] | CallError
@@ -189,7 +189,7 @@ def job(
         # With no time left in the call, the handler suspends before its second step.
         call = {"content_type": JSON, "job": running.id, "timeout_ms": 1e-9}
         while True:
-            head, body = invoke(prepared(handler), call, encode_value(arguments)[1])
+            head, body = invoke(prepare_handler(handler), call, encode_value(arguments)[1])
             result = Result(id=running.id, content_type=head["content_type"], body=body)
             if not (ended := steps.after_call(store, running, result, now)).is_paused:
                 break
@@ -219,7 +219,7 @@ class Functions:
         try:
             if call.function == JOBS and JOBS not in self._handlers:
                 return self._handle_jobs_request(call)
-            name = choose(call.function, dict.fromkeys(self._handlers, ""))
+            name = resolve_name(call.function, dict.fromkeys(self._handlers, ""))
             head, body = self._invoke(name, call)
         except CallError as error:
             return Error(**{**error.fields(), "id": call.id})
@@ -254,7 +254,7 @@ class Functions:
         token = _in_function.set(True)
         try:
             call_fields = {"content_type": call.content_type}
-            return invoke(prepared(_finishing(handler)), call_fields, call.body or b"")
+            return invoke(prepare_handler(_synchronous(handler)), call_fields, call.body or b"")
         except Exception as error:
             exception_type = type(error).__name__
             raise FunctionError(
@@ -267,7 +267,7 @@ class Functions:
             _in_function.reset(token)
 
 
-def _finishing(handler: Callable[..., Any]) -> Callable[..., Any]:
+def _synchronous(handler: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a handler so that an awaitable that it returns is run to completion."""
 
     @functools.wraps(handler)

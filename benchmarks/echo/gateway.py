@@ -18,5 +18,5 @@ async def answer(_app: App, _target: Any, conversation: RequestCycle) -> None:
 
 
 if __name__ == "__main__":
-    App._call = answer  # type: ignore[assignment,method-assign]
+    App._handle_call = answer  # type: ignore[assignment,method-assign]
     server.main()

@@ -24,7 +24,7 @@ from typing import Any
 import zmq
 
 from benchmarks.echo.wire import Wire
-from funker.protocol.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, enable_curve
 from funker.protocol.messages import Error, Ping, Pong, Ready, decode, encode
 
 #: Seconds between a peer's PINGs.
@@ -89,7 +89,7 @@ class Peers:
             # The peer's name at the router, and the connection's name at our socket.
             self._wire.socket.setsockopt(zmq.ROUTING_ID, name)
             self._wire.socket.setsockopt(zmq.CONNECT_ROUTING_ID, name)
-            secure(self._wire.socket, self._keys)
+            enable_curve(self._wire.socket, self._keys)
             self._wire.socket.connect(self._url)
             if (function := self._replicas.get(name)) is not None:
                 ready = Ready(

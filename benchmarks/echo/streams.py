@@ -31,5 +31,5 @@ async def answer(_app: App, target: Any, conversation: RequestCycle) -> None:
 
 
 if __name__ == "__main__":
-    App._call = answer  # type: ignore[assignment,method-assign]
+    App._handle_call = answer  # type: ignore[assignment,method-assign]
     server.main()

@@ -11,7 +11,7 @@ import sys
 
 import zmq
 
-from funker.protocol.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, enable_curve
 from funker.protocol.messages import Query, Reply, decode, encode
 
 PATIENCE_MS = 10_000
@@ -21,7 +21,7 @@ def main(what: str, function: str = "", limit: str = "0") -> None:
     context = zmq.Context()
     dealer = context.socket(zmq.DEALER)
     dealer.rcvtimeo = PATIENCE_MS
-    secure(dealer, client_keys(os.environ))
+    enable_curve(dealer, client_keys(os.environ))
     dealer.connect(f"tcp://{os.environ['FUNKER_ROUTER']}")
     query = Query(number=1, what=what, function=function, limit=int(limit))
     dealer.send_multipart(encode(query))

@@ -20,7 +20,7 @@ import zmq
 from web import Connection  # type: ignore[import-not-found]  # beside this file
 
 import funker
-from funker.protocol.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, enable_curve
 
 #: Milliseconds for an answer over the bare connection: longer than a process takes to restart.
 PATIENCE_MS = 30_000
@@ -51,7 +51,7 @@ def bare() -> Callable[[], None]:
     context = zmq.Context()
     dealer = context.socket(zmq.DEALER)
     dealer.rcvtimeo = PATIENCE_MS
-    secure(dealer, client_keys(os.environ))
+    enable_curve(dealer, client_keys(os.environ))
     address = os.environ["FUNKER_ROUTER"]
     dealer.connect(address if "://" in address else f"tcp://{address}")
 

@@ -12,7 +12,7 @@ import sys
 
 import zmq
 
-from funker.protocol.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, enable_curve
 
 if sys.argv[1:]:
     endpoint = sys.argv[1]
@@ -20,7 +20,7 @@ else:
     endpoint = f"tcp://{os.environ['FUNKER_ROUTER'].partition(':')[0]}:5572"
 context = zmq.Context()
 dealer = context.socket(zmq.DEALER)
-secure(dealer, client_keys(os.environ))
+enable_curve(dealer, client_keys(os.environ))
 dealer.connect(endpoint)
 dealer.send(b"")
 dealer.send_multipart(dealer.recv_multipart())

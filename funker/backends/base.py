@@ -16,14 +16,21 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Protocol
 
 from funker.backends.errors import BackendError
-from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
+from funker.backends.models import (
+    DeployedFunction,
+    Deployment,
+    ExpectedState,
+    LogLine,
+    NodeReport,
+    PreparedImage,
+)
 from funker.client.transport import base as transport
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call, Error, Pong, Result
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
-from funker.spec.versions import NO_DEPLOY_INFO, About, Version
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -36,7 +43,7 @@ Permit = Callable[[], AbstractContextManager[None]]
 class ImageBuilder(Protocol):
     """Builds and publishes the images that replicas run."""
 
-    def ready(self) -> None:
+    def require_ready(self) -> None:
         """Raise unless a deploy can start. Lets callers fail fast, before a slow build."""
 
     def prepare(
@@ -46,7 +53,7 @@ class ImageBuilder(Protocol):
         base: str | None = None,
         registry: str | None = None,
         tag: str | None = None,
-    ) -> Prepared:
+    ) -> PreparedImage:
         """Build the image for this source, unless it already exists.
 
         `tag` is an additional name for the image. A backend without images ignores `base` and
@@ -61,7 +68,7 @@ class ImageBuilder(Protocol):
         port: int | None = None,
         base: str | None = None,
         registry: str | None = None,
-    ) -> Prepared:
+    ) -> PreparedImage:
         """Prepare an existing image for the function `name`.
 
         The runtime, with the Python of `base`, is added to the image of a web server on `port` and
@@ -89,8 +96,8 @@ class FunctionManager(Protocol):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NO_DEPLOY_INFO,
-        seen: Seen | None = None,
+        about: DeployInfo = NO_DEPLOY_INFO,
+        expected: ExpectedState | None = None,
         permit: Permit = nullcontext,
     ) -> Deployment:
         """Create or update a function, and wait until its replicas are up.
@@ -157,13 +164,13 @@ class VersionStore(Protocol):
     def versions(self, name: str) -> Sequence[Version]:
         """Return the function's recent versions, newest first. The first is the running one."""
 
-    def roll_back(self, version: Version, *, about: About) -> Deployment:
+    def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         """Redeploy an earlier version.
 
         The current version stops receiving calls immediately. New calls wait for the first replica.
         """
 
-    def reject(self, spec: FunctionSpec, about: About) -> None:
+    def reject(self, spec: FunctionSpec, about: DeployInfo) -> None:
         """Record a version as rolled back, so that no later rollback selects it."""
 
 
@@ -183,7 +190,7 @@ class PendingDeployStore(Protocol):
 class SecretStore(Protocol):
     """Stores secrets, and the contents of projects' secrets and configs."""
 
-    def secrets(self, *, of_deployers: bool = False) -> list[str]:
+    def secrets(self, *, deployer_owned: bool = False) -> list[str]:
         """Return the sorted names of the secrets from `set_secret`: all, or only deployer-owned."""
 
     def set_secret(
@@ -193,7 +200,7 @@ class SecretStore(Protocol):
         *,
         replace: bool = False,
         force: bool = False,
-        of_deployers: bool = False,
+        deployer_owned: bool = False,
     ) -> None:
         """Store a secret for functions. Raises `NameTaken` unless `replace` allows a new value.
 
@@ -208,8 +215,8 @@ class SecretStore(Protocol):
     def remove_secret(self, name: str) -> None:
         """Remove a secret created by `set_secret`. Raises `MissingResource`."""
 
-    def keep_content(
-        self, kind: Kind, of: str, content: bytes, *, make: bool = True
+    def store_content(
+        self, kind: Kind, base_name: str, content: bytes, *, create: bool = True
     ) -> tuple[str, bool]:
         """Store the content of a project's secret or config. Return its name and whether it is new.
 
@@ -218,7 +225,7 @@ class SecretStore(Protocol):
         is false.
         """
 
-    def clear_contents(self, gone: Collection[str] = ()) -> None:
+    def prune_contents(self, released: Collection[str] = ()) -> None:
         """Garbage-collect the contents that no function and no stored version references.
 
         Recent contents get a grace period, because their deploy may still be in progress. Those
@@ -254,7 +261,7 @@ class Endpoints(Protocol):
 class ControllerManager(Protocol):
     """Starts and stops the controller."""
 
-    def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:
+    def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         """Start or update the controller, and wait until it responds. Return a line per change.
 
         `overrides` maps variables of `CONTROLLER_SETTINGS` to values; an empty value restores the
@@ -353,7 +360,7 @@ class Fleet(Protocol):
     def wait(self, seconds: float) -> None:
         """Block until something may have changed, for at most `seconds`."""
 
-    def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
+    def scale(self, replica_counts: Mapping[str, int]) -> dict[str, FunkerError]:
         """Apply the autoscaler's replica counts, and return the errors. Both are by function name.
 
         All functions are scaled in one batch, because hundreds may receive calls at the same
@@ -366,7 +373,7 @@ class Fleet(Protocol):
         Returns whether replicas were started.
         """
 
-    def put_back(self, name: str, version: str) -> bool:
+    def restore_version(self, name: str, version: str) -> bool:
         """Restore a previously observed version. Return False if it is no longer available."""
 
 
@@ -395,7 +402,7 @@ class Controller(Protocol):
         Raises `RouterUnavailable`, or `NoController` if no controller is up.
         """
 
-    def news(
+    def watch(
         self, what: str, *, function: str = "", limit: int = 0, wait_s: float = ...
     ) -> Iterator[Any]:
         """Yield the reply to `query` now, and again after each change (long poll)."""

@@ -38,7 +38,7 @@ class ControllerSetting(NamedTuple):
     #: default. For the CLI `option`, an empty variable counts as unset.
     read_by: Literal["up", "option", "both", "nobody"] = "up"
     #: The variable of a mutually exclusive setting. Setting this one discards its saved value.
-    instead_of: str = ""
+    replaces: str = ""
     #: On the local backend, the only process that gets the variable. None for all.
     process: Literal["agent", "jobs"] | None = None
     #: An older name of the flag.
@@ -48,7 +48,7 @@ class ControllerSetting(NamedTuple):
     def flag(self) -> str:
         return f"--{self.option.replace('_', '-')}"
 
-    def typed(self, value: str) -> str:
+    def as_typed(self, value: str) -> str:
         """Format the setting as it is typed on a command line."""
         if self.read_by in ("up", "both"):
             return f"{self.variable}={value}"
@@ -62,10 +62,10 @@ _ROWS = (
     ControllerSetting("FUNKER_REGISTRY", "registry", "text",
         "Push the image to this registry, so that every node can run it.",
         group="Images and registry", metavar="HOST[:PORT][/PATH]", only="swarm", read_by="option",
-        instead_of="FUNKER_WITH_REGISTRY"),
+        replaces="FUNKER_WITH_REGISTRY"),
     ControllerSetting("FUNKER_WITH_REGISTRY", "with_registry", "flag",
         "Run a registry in the swarm, and push images there from now on. Swarm only.",
-        group="Images and registry", only="swarm", read_by="nobody", instead_of="FUNKER_REGISTRY"),
+        group="Images and registry", only="swarm", read_by="nobody", replaces="FUNKER_REGISTRY"),
     ControllerSetting("FUNKER_REGISTRY_AUTH", "with_registry_auth", "text",
         "Store your `docker login` credentials for these registries, for deploys with a key. "
         "`off` removes them.",
@@ -110,19 +110,19 @@ _ROWS = (
     ControllerSetting("FUNKER_JOBS_ON", "jobs_on", "text",
         "If several nodes have a job database, use the one on this node. Swarm only.",
         group="High availability and recovery", metavar="NODE", only="swarm", read_by="nobody",
-        instead_of="FUNKER_JOBS_PLACEMENT"),
+        replaces="FUNKER_JOBS_PLACEMENT"),
     ControllerSetting("FUNKER_NEW_JOBS", "new_jobs", "flag",
         "Start with an empty job database, if the old one's disk is lost. Swarm only.",
         group="High availability and recovery", only="swarm", read_by="nobody",
-        instead_of="FUNKER_JOBS_PLACEMENT"),
+        replaces="FUNKER_JOBS_PLACEMENT"),
 
     ControllerSetting("FUNKER_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_REPLICAS", only="swarm"),
     ControllerSetting("FUNKER_STORE", only="local", process="jobs",
-        instead_of="FUNKER_STORE_FILE"),
+        replaces="FUNKER_STORE_FILE"),
     ControllerSetting("FUNKER_STORE_FILE", only="local", process="jobs",
-        instead_of="FUNKER_STORE"),
+        replaces="FUNKER_STORE"),
     ControllerSetting("FUNKER_JOBS_KEEP", unit="duration", default="7d", process="jobs"),
     ControllerSetting("FUNKER_JOBS_KEEP_SIZE", unit="size", default="4g", process="jobs"),
     ControllerSetting("FUNKER_JOBS_KEEP_DEAD", unit="duration", default="90d", process="jobs"),
@@ -159,12 +159,12 @@ def without_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def merged(
+def effective_settings(
     backend: Backend,
     *,
-    remembered: Mapping[str, str],
+    saved: Mapping[str, str],
     environ: Mapping[str, str],
-    given: Mapping[str, str],
+    overrides: Mapping[str, str],
 ) -> dict[str, str]:
     """Return the effective settings of a `funker up`, without those that have their default.
 
@@ -175,15 +175,15 @@ def merged(
     rows = {name: row for name, row in CONTROLLER_SETTINGS.items() if row.only in (None, backend)}
     read_from_environ = {name for name, row in rows.items() if row.read_by in ("up", "both")}
     updates = {name: environ[name] for name in read_from_environ if name in environ}
-    updates |= {name: value for name, value in given.items() if name in rows}
-    replaced = {rows[name].instead_of for name in updates}
-    retained = {name: value for name, value in remembered.items() if name not in replaced}
+    updates |= {name: value for name, value in overrides.items() if name in rows}
+    replaced = {rows[name].replaces for name in updates}
+    retained = {name: value for name, value in saved.items() if name not in replaced}
     settings = without_defaults({**retained, **updates})
-    _check(settings)
+    _validate(settings)
     return settings
 
 
-def _check(settings: Mapping[str, str]) -> None:
+def _validate(settings: Mapping[str, str]) -> None:
     from funker.spec.parse import values  # slow to import, and `--help` doesn't need it
 
     checks: dict[str, Callable[..., object]] = {

@@ -24,26 +24,26 @@ from funker.backends.errors import (
     Unverified,
 )
 from funker.backends.labelled_store import VersionStore
-from funker.backends.models import Deployment, Outcome, Seen
+from funker.backends.models import Deployment, ExpectedState, Outcome
 from funker.spec import FunctionSpec, startup_hints
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import FunctionSettings
 from funker.spec.versions import (
     NO_DEPLOY_INFO,
-    About,
+    DeployInfo,
     Version,
     is_same,
-    number_in,
-    numbered,
-    version_in,
+    running_version,
+    version_number_of,
     with_running,
+    with_version_labels,
 )
 
 S = TypeVar("S", bound=FunctionSettings)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Written:
+class WriteResult:
     outcome: Outcome
     #: The desired replica count.
     replicas: int
@@ -57,7 +57,7 @@ class Written:
 
 
 @dataclass(frozen=True, slots=True)
-class Running:
+class RunningVersion:
     """The version of a function that the backend currently runs."""
 
     spec: FunctionSpec
@@ -65,7 +65,7 @@ class Running:
     changed: float
     #: Returns whether the version works. May query the replicas, or run a preflight if there are
     #: none.
-    works: Callable[[], bool]
+    verify: Callable[[], bool]
 
 
 class Rollout(Protocol):
@@ -80,7 +80,7 @@ class Rollout(Protocol):
     def new_spec(self) -> FunctionSpec:
         """Return the spec that is being deployed."""
 
-    def write(self) -> Written:
+    def write(self) -> WriteResult:
         """Create or update the function.
 
         Raises `BackendError` without changing anything. The error is `Removed` if the function was
@@ -94,24 +94,24 @@ class Rollout(Protocol):
         `Unverified` or another `BackendError` if their state is unknown.
         """
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         """Restore the function's previous version, or remove a newly created function.
 
         Returns False, and does nothing, if the function has been modified since `write`.
         """
 
 
-def version_history(stored: Sequence[Version], running: Running | None) -> Sequence[Version]:
+def version_history(stored: Sequence[Version], running: RunningVersion | None) -> Sequence[Version]:
     """Return the function's versions, newest first, including a running one that isn't stored."""
     return with_running(stored, running.spec, running.changed) if running else stored
 
 
-def begin(
+def assign_version(
     spec: FunctionSpec,
-    running: Running | None,
+    running: RunningVersion | None,
     versions: VersionStore,
     *,
-    about: About = NO_DEPLOY_INFO,
+    about: DeployInfo = NO_DEPLOY_INFO,
     back_to: int = 0,
 ) -> FunctionSpec:
     """Return the spec to pass to `deploy`, with labels that describe its version.
@@ -121,11 +121,13 @@ def begin(
     back, so that no later rollback selects it. `back_to` is the number of the version that a
     rollback redeploys.
     """
-    stored = versions.of(spec.name)
+    stored = versions.history(spec.name)
     history = version_history(stored, running)
-    spec = numbered(spec, history, about, back_to=back_to)
-    is_unrecorded = len(history) > len(stored) and history[0].number != number_in(spec.labels)
-    if is_unrecorded and running and (back_to or running.works()):
+    spec = with_version_labels(spec, history, about, back_to=back_to)
+    is_unrecorded = len(history) > len(stored) and history[0].number != version_number_of(
+        spec.labels
+    )
+    if is_unrecorded and running and (back_to or running.verify()):
         versions.add(spec.name, history[0])
     return spec
 
@@ -136,7 +138,7 @@ def deploy(
     versions: VersionStore,
     *,
     network: str,
-    seen: Seen | None = None,
+    expected: ExpectedState | None = None,
 ) -> Deployment:
     """Deploy a function and wait until its replicas are up. Raises `BackendError`.
 
@@ -147,14 +149,14 @@ def deploy(
     `spec` comes from `assign_version`. `network` is the network on which callers reach the
     function. The deploy fails if the function no longer matches `expected`.
     """
-    _require_unchanged(spec.name, rollout, seen)
-    with _with_remedies(spec):
+    _require_unchanged(spec.name, rollout, expected)
+    with _with_startup_hints(spec):
         written = rollout.write()
     warnings = [*written.warnings]
     is_verified = written.is_verified
     if written.replicas:
         try:
-            with _with_remedies(spec):
+            with _with_startup_hints(spec):
                 rollout.wait()
             is_verified = True
         except Overtaken:
@@ -174,7 +176,7 @@ def deploy(
         outcome = "unchanged"  # only Funker's internal labels have changed
     try:
         if is_verified:  # otherwise the next deploy stores the version, if it works by then
-            versions.add(spec.name, version_in(rollout.new_spec(), time.time()))
+            versions.add(spec.name, running_version(rollout.new_spec(), time.time()))
     except BackendError as error:
         warnings.append(f"{spec.name} can't be rolled back to this version: {error.message}")
     return Deployment(
@@ -209,14 +211,14 @@ def old_version_hint(name: str, versions_of: Callable[[str], Sequence[Version]])
 
 
 @contextlib.contextmanager
-def old_version_serves(name: str, versions: VersionStore) -> Iterator[None]:
+def with_old_version_hint(name: str, versions: VersionStore) -> Iterator[None]:
     """Add a hint that the function is unchanged to the error of a failed preflight."""
     try:
         yield
     except Overtaken:
         raise
     except BackendError as error:
-        error.add_hint(old_version_hint(name, versions.of))
+        error.add_hint(old_version_hint(name, versions.history))
         raise
 
 
@@ -226,7 +228,7 @@ def retry_hint(name: str) -> str:
 
 
 @contextlib.contextmanager
-def _with_remedies(spec: FunctionSpec) -> Iterator[None]:
+def _with_startup_hints(spec: FunctionSpec) -> Iterator[None]:
     """Add startup hints (options to try) to the error if the replicas fail to start."""
     try:
         yield
@@ -237,21 +239,21 @@ def _with_remedies(spec: FunctionSpec) -> Iterator[None]:
         raise
 
 
-def _require_unchanged(name: str, rollout: Rollout, seen: Seen | None) -> None:
+def _require_unchanged(name: str, rollout: Rollout, expected: ExpectedState | None) -> None:
     """Raise `Overtaken` if a concurrent deploy or removal has changed the function."""
-    if seen is None or not (seen.spec or seen.is_exact):
+    if expected is None or not (expected.spec or expected.is_exact):
         return
     old = rollout.old_spec()
-    if seen.spec is not None and old is None:
+    if expected.spec is not None and old is None:
         raise Removed(name)
-    if seen.is_exact and not is_same(seen.spec, old):
+    if expected.is_exact and not is_same(expected.spec, old):
         raise Overtaken(
             f"{name} was changed by another command since this deploy began",
             hint="Review the differences with `--dry-run`, and deploy again.",
         )
 
 
-def _may_stay_unverified(spec: FunctionSpec, written: Written) -> bool:
+def _may_stay_unverified(spec: FunctionSpec, written: WriteResult) -> bool:
     """Whether the new version may stay although its replicas can't be reached.
 
     It may if it has passed a preflight, or if it takes no calls away from a working version.
@@ -263,7 +265,7 @@ def _may_stay_unverified(spec: FunctionSpec, written: Written) -> bool:
 def _undo(
     rollout: Rollout,
     spec: FunctionSpec,
-    written: Written,
+    written: WriteResult,
     error: BackendError,
     versions: VersionStore,
 ) -> str:
@@ -276,10 +278,10 @@ def _undo(
     if written.outcome == "created" and has_traceback and not is_canary:
         return retry_hint(name)
     try:
-        if not rollout.put_back():
+        if not rollout.revert():
             return ""
     except BackendError as failure:
         return f"{name} couldn't be restored ({failure.message}): see `funker versions {name}`."
     if written.outcome != "updated":
         return f"{name} was removed again."
-    return old_version_hint(name, versions.of)
+    return old_version_hint(name, versions.history)

@@ -69,9 +69,9 @@ class NameTaken(BackendError):
 class AddressTaken(NameTaken):
     """Raised when a function's host name and path belong to another function."""
 
-    def __init__(self, address: str, owner: str, *, wanted_by: str) -> None:
+    def __init__(self, address: str, owner: str, *, claimant: str) -> None:
         super().__init__(
-            f"{wanted_by} can't have the address {address}: it belongs to {owner}",
+            f"{claimant} can't have the address {address}: it belongs to {owner}",
             hint="Choose another `--http-host` or `--http-path`. To move the address, first remove "
             f"{owner}, or deploy {owner} without the address.",
         )

@@ -19,10 +19,10 @@ from typing import NamedTuple, Protocol
 from funker import __version__
 from funker.backends.errors import BackendError, NameTaken
 from funker.protocol.key_permissions import Key
-from funker.spec.content import Kind, StoredContent, same_or_next, unused_contents
+from funker.spec.content import Kind, StoredContent, find_or_next_revision, unused_contents
 from funker.spec.function import FunctionSpec
 from funker.spec.labels import KEY_LABEL
-from funker.spec.versions import MAX_VERSIONS, About, Version, is_same, next_version
+from funker.spec.versions import MAX_VERSIONS, DeployInfo, Version, is_same, next_version
 
 #: Marks a config that holds a version. The value is the function's name.
 VERSION_LABEL = "funker.version-of"
@@ -71,7 +71,7 @@ class LabelledStore(Protocol):
     def remove(self, item: Item) -> None:
         """Remove an item if it exists."""
 
-    def held(self) -> str:
+    def references_text(self) -> str:
         """Return a text that contains the name of every secret and config that functions use."""
 
 
@@ -88,7 +88,7 @@ class VersionStore:
     def __init__(self, store: LabelledStore) -> None:
         self._store = store
 
-    def of(self, function: str) -> list[Version]:
+    def history(self, function: str) -> list[Version]:
         """Return the function's versions, newest first."""
         return [version for version, _ in self._stored(function)]
 
@@ -99,19 +99,21 @@ class VersionStore:
         """
         stored = self._stored(function)
         while not self._put(function, version):  # the number is taken
-            existing = next((v for v in self.of(function) if v.number == version.number), None)
+            existing = next((v for v in self.history(function) if v.number == version.number), None)
             if existing is not None and is_same(existing.spec, version.spec):
                 return
             version = replace(version, number=version.number + 1)
         for _, item in stored[MAX_VERSIONS - 1 :]:
             self._store.remove(item)
 
-    def reject(self, spec: FunctionSpec, about: About) -> None:
+    def reject(self, spec: FunctionSpec, about: DeployInfo) -> None:
         """Record a version that was tried, followed by a rollback to the current version."""
-        versions = self.of(spec.name)
+        versions = self.history(spec.name)
         self.add(spec.name, next_version(versions, spec, about))
         if versions and (current := versions[0]).spec is not None:
-            rollback = next_version(self.of(spec.name), current.spec, about, back_to=current.number)
+            rollback = next_version(
+                self.history(spec.name), current.spec, about, back_to=current.number
+            )
             self.add(spec.name, rollback)
 
     def all_text(self) -> str:
@@ -119,7 +121,7 @@ class VersionStore:
         items = self._store.items("config", VERSION_LABEL)
         return "\n".join(item.content.decode() for item in items)
 
-    def forget(self, function: str) -> None:
+    def remove_all(self, function: str) -> None:
         for item in self._store.items("config", VERSION_LABEL, function):
             self._store.remove(item)
 
@@ -161,13 +163,13 @@ class KeyStore:
         labels = {KEY_LABEL: key.name}
         # Check the label too: `replace` stores a key under a different item name.
         if self._store.items("config", KEY_LABEL, key.name) or not self._store.put(
-            "config", name, _encoded(key), labels
+            "config", name, _encode_key(key), labels
         ):
             raise NameTaken(f"a key {key.name} already exists")
 
     def replace(self, key: Key) -> None:
         name = item_name(key.name, f"-funker-key-{secrets.token_hex(4)}")
-        self._store.replace("config", name, _encoded(key), KEY_LABEL, key.name)
+        self._store.replace("config", name, _encode_key(key), KEY_LABEL, key.name)
 
     def remove(self, name: str) -> None:
         # Oldest first, or a replaced key would briefly become valid again.
@@ -175,7 +177,7 @@ class KeyStore:
             self._store.remove(item)
 
 
-def _encoded(key: Key) -> bytes:
+def _encode_key(key: Key) -> bytes:
     return json.dumps({"format": _KEY_FORMAT, "funker": __version__, **key.to_json()}).encode()
 
 
@@ -187,22 +189,22 @@ class StoreBackend:
         self._versions = VersionStore(store)
         self._keys = KeyStore(store)
 
-    def reject(self, spec: FunctionSpec, about: About) -> None:
+    def reject(self, spec: FunctionSpec, about: DeployInfo) -> None:
         self._versions.reject(spec, about)
 
-    def keep_content(
-        self, kind: Kind, of: str, content: bytes, *, make: bool = True
+    def store_content(
+        self, kind: Kind, base_name: str, content: bytes, *, create: bool = True
     ) -> tuple[str, bool]:
         previous_contents = None
         while True:
             existing_contents = self._contents(kind).keys()
-            entry, is_new = same_or_next(existing_contents, of, content)
+            entry, is_new = find_or_next_revision(existing_contents, base_name, content)
             labels = {
-                CONTENT_LABEL: of,
+                CONTENT_LABEL: base_name,
                 NUMBER_LABEL: str(entry.number),
                 DIGEST_LABEL: entry.digest,
             }
-            if not (is_new and make) or self._store.put(kind, entry.name, content, labels):
+            if not (is_new and create) or self._store.put(kind, entry.name, content, labels):
                 return entry.name, is_new
             if existing_contents == previous_contents:
                 raise NameTaken(
@@ -211,16 +213,16 @@ class StoreBackend:
                 )
             previous_contents = existing_contents  # lost a race with another deploy
 
-    def clear_contents(self, gone: Collection[str] = ()) -> None:
+    def prune_contents(self, released: Collection[str] = ()) -> None:
         kinds: tuple[Kind, ...] = ("secret", "config")
         for kind in kinds:
             stored = self._contents(kind)
             ages = {entry: time.time() - item.created for entry, item in stored.items()}
-            if not unused_contents(ages, (), gone):
+            if not unused_contents(ages, (), released):
                 continue
-            references = f"{self._store.held()}\n{self._versions.all_text()}"
+            references = f"{self._store.references_text()}\n{self._versions.all_text()}"
             used = {entry.name for entry in stored if entry.name in references}
-            for entry in unused_contents(ages, used, gone):
+            for entry in unused_contents(ages, used, released):
                 with contextlib.suppress(BackendError):  # a function has just started using it
                     self._store.remove(stored[entry])
 

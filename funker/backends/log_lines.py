@@ -15,7 +15,7 @@ _JSON_LINE_PREFIX = '{"time":'
 _JSON_LINE_KEYS = {"time", "function", "call", "stream", "text"}
 
 
-def unwrapped(line: LogLine) -> LogLine:
+def parse_structured_line(line: LogLine) -> LogLine:
     """Extract the text and call ID from a structured line. Plain lines are returned unchanged."""
     if not line.text.startswith(_JSON_LINE_PREFIX):
         return line

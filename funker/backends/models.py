@@ -74,7 +74,7 @@ class DeployedFunction:
         return self.spec.name
 
     @property
-    def records(self) -> bool:
+    def records_payloads(self) -> bool:
         """Whether payload samples (the first bytes of inputs and results) are recorded."""
         configured = self.spec.calls.record
         return self.records_by_default if configured is None else configured
@@ -115,7 +115,7 @@ class DeployedFunction:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Prepared:
+class PreparedImage:
     """An image for `Backend.deploy`."""
 
     #: A digest or an ID.
@@ -125,11 +125,11 @@ class Prepared:
     #: For example linux/amd64. Empty if the image runs on any platform.
     platform: str = ""
     #: Options to suggest if the replicas fail to start, like `--user root`.
-    remedies: tuple[str, ...] = ()
+    startup_hints: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class ExpectedState:
     """A precondition for `Backend.deploy`: the function as the caller last read it."""
 
     #: None if the function didn't exist.

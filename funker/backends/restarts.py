@@ -41,7 +41,7 @@ class Restart(Protocol):
     def wait(self) -> None:
         """Wait until the new replicas are serving."""
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         """Undo `write`. Returns False if the function has changed since."""
 
 
@@ -81,12 +81,12 @@ def apply_all(
                 undo()
         finally:
             for restart in reversed(written):
-                _put_back(restart)
+                _revert(restart)
         raise
 
 
 @contextlib.contextmanager
-def old_value_stays(secret: str) -> Iterator[None]:
+def with_old_value_hint(secret: str) -> Iterator[None]:
     """Add a hint that the secret wasn't replaced to any `BackendError`."""
     try:
         yield
@@ -107,8 +107,8 @@ def _wait(restart: Restart) -> None:
             raise
 
 
-def _put_back(restart: Restart) -> None:
+def _revert(restart: Restart) -> None:
     try:
-        restart.put_back()
+        restart.revert()
     except BackendError as error:  # the other functions must still be reverted
         report_progress(f"{restart.name} can't be restored: {error.message}")

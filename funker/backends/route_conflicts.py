@@ -22,7 +22,7 @@ from funker.spec.labels import read_http
 from funker.spec.route import Address
 
 
-def require_free(
+def require_free_address(
     spec: FunctionSettings,
     functions: Iterable[DeployedFunction],
     *,
@@ -34,21 +34,24 @@ def require_free(
     """
     if (address := spec.address) is None:
         return
-    original = _original(spec.name, spec.labels)
+    original = _production_identity(spec.name, spec.labels)
     claimants = [
         function
         for function in functions
-        if _wanted(function.labels) == address
+        if _claimed_address(function.labels) == address
         and function.name not in releasing
-        and (function.name == spec.name or _original(function.name, function.labels) != original)
+        and (
+            function.name == spec.name
+            or _production_identity(function.name, function.labels) != original
+        )
     ]
     if claimants and (owner := _owner(claimants)).name != spec.name:
-        raise AddressTaken(str(address), owner.name, wanted_by=spec.name)
+        raise AddressTaken(str(address), owner.name, claimant=spec.name)
 
 
 def owner_of_host(host: str, functions: Iterable[DeployedFunction]) -> str:
     """Return the name of a function served at this host name, or an empty string."""
-    hosts = ((function.name, _wanted(function.labels)) for function in functions)
+    hosts = ((function.name, _claimed_address(function.labels)) for function in functions)
     return next((name for name, address in hosts if address and address.host == host), "")
 
 
@@ -56,7 +59,7 @@ def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]
     """Set `address_owner` on the functions whose address belongs to another function."""
     claimants_by_address: defaultdict[Address, list[DeployedFunction]] = defaultdict(list)
     for function in functions:
-        if address := _wanted(function.labels):
+        if address := _claimed_address(function.labels):
             claimants_by_address[address].append(function)
     conflicts: dict[str, tuple[Address, DeployedFunction]] = {}
     for address, claimants in claimants_by_address.items():
@@ -72,12 +75,15 @@ def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]
     ]
 
 
-def _wanted(labels: Mapping[str, str]) -> Address | None:
+def _claimed_address(labels: Mapping[str, str]) -> Address | None:
     return Address.read(read_http(labels))
 
 
 def _owner(claimants: Sequence[DeployedFunction]) -> DeployedFunction:
-    originals = {function.name: _original(function.name, function.labels) for function in claimants}
+    originals = {
+        function.name: _production_identity(function.name, function.labels)
+        for function in claimants
+    }
     oldest = min(claimants, key=lambda function: (function.created, function.name))
     copies = [
         function for function in claimants if originals[function.name] == originals[oldest.name]
@@ -92,7 +98,7 @@ def _owner(claimants: Sequence[DeployedFunction]) -> DeployedFunction:
     )
 
 
-def _original(name: str, labels: Mapping[str, str]) -> tuple[str, str]:
+def _production_identity(name: str, labels: Mapping[str, str]) -> tuple[str, str]:
     """Return a function's project and its name in production, whichever environment it is in."""
     if environment := read(labels):
         return environment.project, name.removesuffix(environment.suffix)
@@ -103,7 +109,9 @@ def _without_address(
     function: DeployedFunction, address: Address, owner: DeployedFunction
 ) -> DeployedFunction:
     function = replace(function, address_owner=owner.name)
-    if _original(function.name, function.labels) == _original(owner.name, owner.labels):
+    if _production_identity(function.name, function.labels) == _production_identity(
+        owner.name, owner.labels
+    ):
         return function  # copies of one function: intended by the project file, so no warning
     warnings = (*function.warnings, f"{address} belongs to {owner.name}, which is older")
     problem = "; ".join(warnings) if function.has_only_warnings else function.problem

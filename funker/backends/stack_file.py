@@ -90,14 +90,15 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
         "labels": _quoted({FUNCTION_LABEL: "true", **_policies(function), **function.labels}),
         "endpoint_mode": "dnsrr",
         "restart_policy": {"condition": "any", "delay": "0s"},
-        "update_config": _update(function),
+        "update_config": _update_config(function),
     }
     if function.scale is None:
         deploy["replicas"] = function.replicas
     if function.constraints:
         deploy["placement"] = {"constraints": [*function.constraints]}
     resources = {
-        kind.lower(): _amounts(limits) for kind, limits in write_resources(function).items()
+        kind.lower(): _resource_amounts(limits)
+        for kind, limits in write_resources(function).items()
     }
     if resources := {kind: amounts for kind, amounts in resources.items() if amounts}:
         deploy["resources"] = resources
@@ -150,7 +151,7 @@ def _named_volume(mount: Mount) -> dict[str, Any]:
     return {field: value for field, value in volume.items() if value}
 
 
-def _update(function: FunctionConfig) -> dict[str, str]:
+def _update_config(function: FunctionConfig) -> dict[str, str]:
     if function.isolation == "container":  # replicas exit after each call
         return {"order": "start-first", "failure_action": "continue"}
     return {"order": "start-first", "failure_action": "rollback", "monitor": "30s", "delay": "10s"}
@@ -169,7 +170,7 @@ def _policies(function: FunctionConfig) -> dict[str, str]:
     }
 
 
-def _amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
+def _resource_amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
     """Convert resource limits or reservations from Docker API format to stack file format."""
     amounts: dict[str, Any] = {}
     if cpus := resources.get("NanoCPUs"):

@@ -9,19 +9,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from funker.spec.versions import About
+    from funker.spec.versions import DeployInfo
 
 
-def who(message: str | None, source_path: Path | None = None) -> About:
+def deploy_metadata(message: str | None, source_path: Path | None = None) -> DeployInfo:
     """Return a new version's metadata, with the git commit of the deployed source or project."""
     from funker.images.source.git_command import commit_of
-    from funker.spec.versions import About
+    from funker.spec.versions import DeployInfo
 
     try:
         user = getpass.getuser()
     except (KeyError, OSError):  # a container's UID may have no passwd entry
         user = str(os.getuid())
-    return About(
+    return DeployInfo(
         by=f"{user}@{socket.gethostname()}",
         message=message or "",
         commit=commit_of(source_path) if source_path else "",

@@ -27,11 +27,11 @@ class Payload(NamedTuple):
     body: bytes
     content_type: str
     #: The body as a stream, if it is too large for one message. `body` is then empty.
-    rest: Iterator[bytes] | None = None
+    chunks: Iterator[bytes] | None = None
 
     def require_single_message(self) -> Self:
         """Return the payload. Raises `PayloadTooLarge` if the body exceeds one message."""
-        if self.rest is None:
+        if self.chunks is None:
             return self
         from funker.client.caller_settings import max_body
         from funker.protocol.errors import PayloadTooLarge
@@ -46,7 +46,7 @@ class Payload(NamedTuple):
 EMPTY_PAYLOAD = Payload(b"{}", JSON)
 
 
-def from_words(words: Sequence[str]) -> Payload:
+def from_arguments(words: Sequence[str]) -> Payload:
     """Build a JSON object from `x=1 y=2`. Raises `UsageError` for a malformed or repeated name."""
     values: dict[str, object] = {}
     for word in words:
@@ -58,7 +58,7 @@ def from_words(words: Sequence[str]) -> Payload:
             )
         if name in values:
             raise UsageError(f"the argument {name!r} is given twice")
-        values[name] = _value(name, text)
+        values[name] = _parse_value(name, text)
     return Payload(json.dumps(values, ensure_ascii=False).encode(), JSON)
 
 
@@ -68,10 +68,10 @@ def from_data(data: str, *, content_type: str | None = None) -> Payload:
         return from_bytes(data.encode("utf-8", "surrogateescape"), content_type=content_type)
     path = Path(data[1:])
     try:
-        return from_body(_chunks(path), content_type=content_type or _type_of(path))
+        return from_body(_chunks(path), content_type=content_type or _guess_content_type(path))
     except OSError as error:
         hint = "`-d @FILE` reads a file; `-d DATA` sends the text itself."
-        raise _unreadable(path, error, hint) from error
+        raise _read_error(path, error, hint) from error
 
 
 def from_body(source: BinaryIO | Iterator[bytes], *, content_type: str | None = None) -> Payload:
@@ -87,10 +87,10 @@ def from_body(source: BinaryIO | Iterator[bytes], *, content_type: str | None = 
 
 def from_bytes(body: bytes, *, content_type: str | None = None) -> Payload:
     """Return a payload. Without `content_type`, the type is guessed from the content."""
-    return Payload(body, content_type or sniff(body))
+    return Payload(body, content_type or sniff_content_type(body))
 
 
-def sniff(body: bytes) -> str:
+def sniff_content_type(body: bytes) -> str:
     """Guess the content type of a body: JSON, text or bytes."""
     try:
         text = body.decode()
@@ -103,7 +103,7 @@ def sniff(body: bytes) -> str:
     return JSON
 
 
-def header_type(value: str) -> str:
+def parse_content_type(value: str) -> str:
     """Parse the value of `-H`: a bare content type, or a header line as in curl."""
     name, colon, header_value = value.partition(":")
     if not colon:
@@ -159,7 +159,7 @@ def as_value(body: bytes, content_type: str) -> object:
         ) from None
 
 
-def _value(name: str, text: str) -> object:
+def _parse_value(name: str, text: str) -> object:
     if text.startswith("@"):
         literal = json.dumps(text, ensure_ascii=False)
         body = _read(Path(text[1:]), hint=f"For the text itself, write {name}='{literal}'.")
@@ -184,7 +184,7 @@ def _read(path: Path, *, hint: str) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise _unreadable(path, error, hint) from error
+        raise _read_error(path, error, hint) from error
 
 
 def _chunks(path: Path) -> Iterator[bytes]:
@@ -195,11 +195,11 @@ def _chunks(path: Path) -> Iterator[bytes]:
             yield data
 
 
-def _unreadable(path: Path, error: OSError, hint: str) -> UsageError:
+def _read_error(path: Path, error: OSError, hint: str) -> UsageError:
     return UsageError(f"can't read {str(path)!r}: {error.strerror}", hint=hint)
 
 
-def _type_of(path: Path) -> str | None:
+def _guess_content_type(path: Path) -> str | None:
     # Use only Python's built-in table. With the system's mime.types, the result would differ
     # between machines.
     content_type, encoding = mimetypes.MimeTypes().guess_type(path.name)

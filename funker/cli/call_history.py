@@ -13,7 +13,7 @@ from funker.cli import output, router_address
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import age, milliseconds
 from funker.cli.session import Session
-from funker.cli.views.call_tree import connected
+from funker.cli.views.call_tree import calls_in_tree
 from funker.client.builtin_request import BuiltinRequest
 from funker.names.lookup import FunctionNames
 from funker.protocol.call_record import CallRecord
@@ -42,17 +42,21 @@ def open_history(session: Session, name: str | None, router: str | None) -> Iter
     A removed function is found only by its full name.
     """
     if address := router_address.address(router):
-        with router_address.opened(address) as transport:
+        with router_address.connect(address) as transport:
             status = RouterStatus.from_json(transport.query("status")) if name else RouterStatus()
-            yield History(transport, *_meant(name, lambda name: _full_name(status, name)))
+            yield History(
+                transport, *_resolve_function(name, lambda name: _full_name(status, name))
+            )
         return
     backend = session.backend()
-    resolved = _meant(name, lambda name: backend.find(name).name)
+    resolved = _resolve_function(name, lambda name: backend.find(name).name)
     with backend.controller() as controller:
         yield History(controller, *resolved)
 
 
-def _meant(name: str | None, find: Callable[[str], str]) -> tuple[str, FunctionNotFound | None]:
+def _resolve_function(
+    name: str | None, find: Callable[[str], str]
+) -> tuple[str, FunctionNotFound | None]:
     """Return the function's full name, or else the given name and the lookup error."""
     try:
         return find(name) if name else "", None
@@ -75,11 +79,11 @@ class History:
     """
 
     def __init__(
-        self, router: Controller, function: str, unknown: FunctionNotFound | None = None
+        self, router: Controller, function: str, not_found: FunctionNotFound | None = None
     ) -> None:
         self._router = router
         self.function = function
-        self._unknown = unknown
+        self._not_found = not_found
         # Messages about gaps in the history. The dict serves as an ordered set.
         self._gaps: dict[str, None] = {}
 
@@ -102,7 +106,7 @@ class History:
 
         `id` is an id prefix. `after` is the pagination cursor: the previous page's last call id.
         """
-        records = self._stored(
+        records = self._stored_calls(
             id=id, since=since, failed=failed, limit=limit, slowest=slowest, after=after
         )
         if after:  # the router has only the newest calls, which are on the first page
@@ -114,8 +118,8 @@ class History:
             limit=max(limit, _SEARCH_LIMIT) if is_filtered else limit,
         )
         records |= {record["id"]: CallRecord.from_json(record) for record in recent}
-        if not records and self._unknown is not None:
-            raise self._unknown
+        if not records and self._not_found is not None:
+            raise self._not_found
         matches = [
             record
             for record in records.values()
@@ -133,9 +137,9 @@ class History:
         stored = self._query_job_service(jobs_admin_api.tree(id)) or []
         recent = self._router.query("calls", function="", limit=_SEARCH_LIMIT)
         records = {fields["id"]: CallRecord.from_json(fields) for fields in [*stored, *recent]}
-        return connected([*records.values()], id) if id in records else []
+        return calls_in_tree([*records.values()], id) if id in records else []
 
-    def contents(self, id: str) -> Mapping[str, Any]:
+    def payload_sample(self, id: str) -> Mapping[str, Any]:
         """Return a call's payload sample: its truncated input, result and traceback, if stored."""
         details = self._query_job_service(dashboard_api.call(id))
         return (details["contents"] if details else None) or {}
@@ -145,8 +149,8 @@ class History:
 
         For a range longer than 3 hours, each item covers several minutes.
         """
-        if self._unknown is not None:
-            raise self._unknown
+        if self._not_found is not None:
+            raise self._not_found
         minutes = round((time.time() - since) / 60)
         request = dashboard_api.function(
             self.function, minutes=min(max(minutes, 1), ROLLUP_RETENTION_MINUTES)
@@ -182,7 +186,7 @@ class History:
         elif (record := self._router.query("call", id=id_prefix)) is not None:
             matches = [CallRecord.from_json(record)]
         else:
-            matches = [*self._stored(function="", id=id_prefix).values()]
+            matches = [*self._stored_calls(function="", id=id_prefix).values()]
         if name != JOBS and all(record.function == JOBS for record in matches):
             # `funker submit` prints the job's id: find the job's latest call.
             recent = self.calls(limit=_SEARCH_LIMIT) if len(id_prefix) == 32 else []
@@ -190,7 +194,7 @@ class History:
             matches = job_calls[:1] or ([] if name else matches)
         if not matches:
             self.report_gaps()
-            raise self._unknown or Forgotten(
+            raise self._not_found or Forgotten(
                 f"call {id} of {name or 'any function'} isn't on record",
                 hint=f"{list_command} lists the calls on record.",
             )
@@ -207,7 +211,7 @@ class History:
             )
         return call
 
-    def _stored(self, *, limit: int = _SEARCH_LIMIT, **filters: Any) -> dict[str, CallRecord]:
+    def _stored_calls(self, *, limit: int = _SEARCH_LIMIT, **filters: Any) -> dict[str, CallRecord]:
         """Fetch records from the job service page by page, and return them by id."""
         records: dict[str, CallRecord] = {}
         filters = {"function": self.function, **filters}
@@ -217,7 +221,7 @@ class History:
                 page := self._query_job_service(jobs_admin_api.calls(limit=page_size, **filters))
             ) is None:
                 break
-            self._gaps |= dict.fromkeys(_missing(gap, now=time.time()) for gap in page["gaps"])
+            self._gaps |= dict.fromkeys(_describe_gap(gap, now=time.time()) for gap in page["gaps"])
             records |= {record["id"]: CallRecord.from_json(record) for record in page["calls"]}
             if len(page["calls"]) < page_size:
                 break
@@ -243,7 +247,7 @@ class History:
             return None
 
 
-def _missing(gap: jobs_admin_api.HistoryGap, *, now: float) -> str:
+def _describe_gap(gap: jobs_admin_api.HistoryGap, *, now: float) -> str:
     ago = age(now - gap["at"])
     if gap["dropped"]:
         return f"{gap['dropped']} calls until {ago} ago are missing: there were too many to store"
@@ -256,10 +260,10 @@ def _full_name(status: RouterStatus, name: str) -> str:
         function: function_status.names or ()
         for function, function_status in status.functions.items()
     }
-    return FunctionNames(names).choose(name)
+    return FunctionNames(names).resolve(name)
 
 
-def described(record: CallRecord, *, now: float) -> list[str]:
+def describe_call(record: CallRecord, *, now: float) -> list[str]:
     """Return a one-line summary of a call, followed by the lines of its error message."""
     location = f" on {record.replica}" if record.replica else ""
     summary = f"call {record.id} of {record.function}: {record.outcome}{location}"

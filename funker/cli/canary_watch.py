@@ -22,7 +22,7 @@ _POLL_INTERVAL_S = 1.0
 _CONTROLLER_TIMEOUT_S = 90.0
 
 
-def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float) -> int:
+def watch_canaries(backend: Backend, previous_versions: Mapping[str, int], weight: float) -> int:
     """Show the metrics of both versions until each canary is promoted or rolled back.
 
     `previous_versions` maps each function to its version before the deploy, and `weight` is the
@@ -56,8 +56,8 @@ def watch(backend: Backend, previous_versions: Mapping[str, int], weight: float)
                         del last_lines[name]
                         code = _report_decision(backend, name, previous_versions[name]) or code
                         continue
-                    new = _line(statuses, canary_of(name))
-                    old = _line(statuses, name)
+                    new = _format_metrics(statuses, canary_of(name))
+                    old = _format_metrics(statuses, name)
                     line = f"{name}: new version {new}; current version {old}"
                     if line != last_line:
                         show(line)
@@ -95,7 +95,7 @@ def _report_decision(backend: Backend, name: str, previous_version: int) -> int:
     return exit_codes.OK
 
 
-def _line(functions: dict[str, FunctionStatus], name: str) -> str:
+def _format_metrics(functions: dict[str, FunctionStatus], name: str) -> str:
     status = functions.get(name, FunctionStatus())
     recent = status.recent
     median = milliseconds(None if recent.median_s is None else recent.median_s * 1000)

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from funker.cli import exit_codes, output
 from funker.cli.output import Format
-from funker.cli.parallel import side_by_side
+from funker.cli.parallel import parallel_map
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.models import Deployment
     from funker.deploy.deployer import Change, Deployer
     from funker.deploy.remote import KeyDeployer
-    from funker.project.reader import Wanted
+    from funker.project.reader import DesiredFunction
     from funker.spec.function import FunctionSettings
 
 P = TypeVar("P")
@@ -34,7 +34,7 @@ _CHANGE_MARKERS = {
 
 def deploy_all(
     deployer: Deployer,
-    functions: Sequence[Wanted],
+    functions: Sequence[DesiredFunction],
     orphans: Sequence[str],
     output_format: Format,
     *,
@@ -45,22 +45,22 @@ def deploy_all(
     `left_out` names the project's functions that aren't part of this deploy.
     """
     if deployer.before:
-        deployer.start_listing()
+        deployer.prefetch_serving()
     plans, errors = _plan_each(deployer.plan, functions)
     if errors:
-        return _refuse(errors, output_format)
+        return _report_invalid(errors, output_format)
     changing = [name for name, plan in plans.items() if plan.is_change]
     deployer.begin([plan.spec for plan in plans.values()], changing, left_out)
     code = _deploy_each(
         lambda function: deployer.apply(plans[function.name]), functions, output_format
     )
     with contextlib.suppress(FunkerError):  # the next deploy retries the cleanup
-        deployer.backend.clear_contents()
+        deployer.backend.prune_contents()
     if code:  # a function that failed to update may still depend on the orphans
         if orphans:
             output.note(f"not removed: {', '.join(orphans)}")
         return code
-    for name, error in side_by_side(orphans, deployer.backend.remove):
+    for name, error in parallel_map(orphans, deployer.backend.remove):
         if error is None:
             output.note(f"{name} removed")
         else:
@@ -71,7 +71,7 @@ def deploy_all(
 
 def deploy_all_by_key(
     deployer: KeyDeployer,
-    functions: Sequence[Wanted],
+    functions: Sequence[DesiredFunction],
     output_format: Format,
     *,
     left_out: Collection[str] = (),
@@ -81,20 +81,20 @@ def deploy_all_by_key(
     if not errors and len(plans) > 1:
         errors = deployer.begin([*plans.values()], left_out, warn=output.warn)
     if errors:
-        return _refuse(errors, output_format)
+        return _report_invalid(errors, output_format)
     return _deploy_each(
         lambda function: deployer.apply(plans[function.name]), functions, output_format
     )
 
 
 def _plan_each(
-    plan: Callable[[Wanted], P], functions: Sequence[Wanted]
+    plan: Callable[[DesiredFunction], P], functions: Sequence[DesiredFunction]
 ) -> tuple[dict[str, P], dict[str, FunkerError]]:
     """Plan functions in parallel. Return the plans and the errors, by function name."""
     plans: dict[str, P] = {}
     errors: dict[str, FunkerError] = {}
     with output.progress():
-        for function, result in side_by_side(functions, plan):
+        for function, result in parallel_map(functions, plan):
             if isinstance(result, FunkerError):
                 errors[function.name] = result
             else:
@@ -102,7 +102,7 @@ def _plan_each(
     return plans, errors
 
 
-def _refuse(errors: Mapping[str, FunkerError], output_format: Format) -> int:
+def _report_invalid(errors: Mapping[str, FunkerError], output_format: Format) -> int:
     """Report the functions that failed validation. Return the exit code."""
     for name, error in errors.items():
         output.note(f"{name} failed:")
@@ -113,16 +113,18 @@ def _refuse(errors: Mapping[str, FunkerError], output_format: Format) -> int:
 
 
 def _deploy_each(
-    deploy: Callable[[Wanted], Deployment], functions: Sequence[Wanted], output_format: Format
+    deploy: Callable[[DesiredFunction], Deployment],
+    functions: Sequence[DesiredFunction],
+    output_format: Format,
 ) -> int:
     """Deploy functions in parallel and report each result. Return the exit code."""
     from funker.deploy.deployer import TakenBack
 
-    deployed: list[tuple[Wanted, Deployment]] = []
+    deployed: list[tuple[DesiredFunction, Deployment]] = []
     failed: list[str] = []
     code = exit_codes.OK
     with output.progress():
-        for function, result in side_by_side(functions, deploy):
+        for function, result in parallel_map(functions, deploy):
             if isinstance(result, TakenBack):
                 output.warn(f"{result.message}. {result.hint}")
             elif isinstance(result, FunkerError):
@@ -144,8 +146,11 @@ def _deploy_each(
     return code
 
 
-def preview(
-    deployer: Deployer, functions: Sequence[Wanted], orphans: Sequence[str], output_format: Format
+def show_dry_run(
+    deployer: Deployer,
+    functions: Sequence[DesiredFunction],
+    orphans: Sequence[str],
+    output_format: Format,
 ) -> int:
     """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would."""
     from funker.deploy.deployer import Change
@@ -153,7 +158,7 @@ def preview(
     changes: list[Change] = []
     code = exit_codes.OK
     with output.progress():
-        for function, change in side_by_side(functions, deployer.preview):
+        for function, change in parallel_map(functions, deployer.preview):
             if isinstance(change, FunkerError):
                 output.note(f"{function.name} would fail:")
                 output.fail(change)
@@ -189,22 +194,22 @@ def show_change(change: Change) -> None:
     )
     for path, before, after in change.differences:
         if change.kind == "create":
-            line = f"    {path}: {shown(after)}"
+            line = f"    {path}: {format_value(after)}"
         else:
-            line = f"    {path}: {shown(before)} → {shown(after)}"
+            line = f"    {path}: {format_value(before)} → {format_value(after)}"
         output.data(f"{line}\n")
     if change.reason:
         output.warn(change.reason)
 
 
-def shown(value: Any) -> str:
+def format_value(value: Any) -> str:
     """Format a setting's value in one line."""
     if value is None:
         return "(default)"
     return value if isinstance(value, str) and value else json.dumps(value, ensure_ascii=False)
 
 
-def done(deployment: Deployment, function: FunctionSettings) -> str:
+def describe_deployment(deployment: Deployment, function: FunctionSettings) -> str:
     """Describe the result of a deploy in one line."""
     count = deployment.replicas
     scale = function.scale
@@ -215,7 +220,7 @@ def done(deployment: Deployment, function: FunctionSettings) -> str:
     )
 
 
-def _report(deployed: Sequence[tuple[Wanted, Deployment]], output_format: Format) -> None:
+def _report(deployed: Sequence[tuple[DesiredFunction, Deployment]], output_format: Format) -> None:
     """Print the function names on stdout, and a human-readable summary on stderr."""
     unchanged_count = 0
     for function, deployment in deployed:
@@ -224,7 +229,7 @@ def _report(deployed: Sequence[tuple[Wanted, Deployment]], output_format: Format
         if deployment.outcome == "unchanged":
             unchanged_count += 1
         else:
-            output.note(done(deployment, function.config))
+            output.note(describe_deployment(deployment, function.config))
     if unchanged_count:
         output.note(f"{unchanged_count} function{'' if unchanged_count == 1 else 's'} unchanged")
     items = [asdict(deployment) for _, deployment in deployed]

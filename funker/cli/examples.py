@@ -32,7 +32,7 @@ def example(name: str, source: Source | None) -> Example:
     return Example(f"funker call {name}{cli_arguments}", f'funker.call("{name}"{keywords})')
 
 
-def over_http(config: FunctionConfig, backend: Backend) -> str:
+def describe_url(config: FunctionConfig, backend: Backend) -> str:
     """Return the function's URL with a note on access, or a hint on how to enable HTTP."""
     urls = urls_of(config.name, config.address, backend.gateway(), https=backend.https())
     if not urls:

@@ -83,14 +83,14 @@ def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     # Not only call errors have these attributes: a failed deploy does too.
     traceback = getattr(error, "traceback", "")
     output = getattr(error, "output_tail", "")
-    yield from _block("", traceback)
+    yield from _detail_lines("", traceback)
     # A handler that failed to load has also printed the traceback. Don't show it twice.
-    yield from _block("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
-    if hint := " ".join([*_remedies(error), *error.hint.split()]):
+    yield from _detail_lines("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
+    if hint := " ".join([*_fix_hints(error), *error.hint.split()]):
         yield "hint", hint
 
 
-def _remedies(error: FunkerError) -> Iterator[str]:
+def _fix_hints(error: FunkerError) -> Iterator[str]:
     """Yield hints on the options and files that would fix a handler's error."""
     error_text = getattr(error, "traceback", "") + getattr(error, "output_tail", "")
     if error_text:  # only handler errors have a traceback or output
@@ -104,7 +104,7 @@ def _remedies(error: FunkerError) -> Iterator[str]:
             )
 
 
-def _block(title: str, text: str) -> Iterator[tuple[str, str]]:
+def _detail_lines(title: str, text: str) -> Iterator[tuple[str, str]]:
     if not text.strip():
         return
     if title:

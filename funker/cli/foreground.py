@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from funker.cli import call_history, output
-from funker.cli.examples import example, over_http
+from funker.cli.examples import describe_url, example
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
-from funker.cli.parallel import side_by_side
+from funker.cli.parallel import parallel_map
 from funker.cli.session import ForegroundBackend, Session
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
@@ -25,7 +25,7 @@ from funker.protocol.status import FunctionStatus, RouterStatus
 if TYPE_CHECKING:
     from funker.backends.models import Deployment, LogLine
     from funker.images.source.reader import Source
-    from funker.project.reader import Wanted
+    from funker.project.reader import DesiredFunction
     from funker.spec import FunctionConfig
 
 #: Seconds between attempts to reconnect to the router.
@@ -58,20 +58,20 @@ class Foreground:
         self.name = config.name
         self.backend = target.backend
         self._variables = target.variables
-        self._before = self._recorded_call_ids()
+        self._earlier_call_ids = self._recorded_call_ids()
         self._config = config
-        self._output: _Output | None = None
+        self._log_follower: _LogFollower | None = None
         #: Whether any version has started successfully.
-        self.serves = False
+        self.is_serving = False
         #: Whether `remove` has been called. From then on, connection errors are expected.
-        self.ending = False
+        self.is_stopping = False
 
-    def give(self, desired: Wanted, source: Source | None) -> None:
+    def attach_contents(self, desired: DesiredFunction, source: Source | None) -> None:
         """Store the secrets and configs that the project defines, and add them to the config."""
         from funker.project.contents import with_contents
 
         self._config, _ = with_contents(
-            self._config, desired.contents, self.backend.keep_content, source
+            self._config, desired.contents, self.backend.store_content, source
         )
 
     def deploy(self, source: Source | None, *, show: Callable[[LogLine], None]) -> Deployment:
@@ -83,7 +83,7 @@ class Foreground:
         from funker.backends.errors import DeployFailed
         from funker.deploy.pipeline import deploy_function
 
-        old_replicas = next(self._idle(), set()) if self.serves else set()
+        old_replicas = next(self._idle_replicas(), set()) if self.is_serving else set()
         with output.progress():
             try:
                 # Disable automatic rollback: the running version must match the source.
@@ -92,13 +92,13 @@ class Foreground:
                 error.hint = error.hint.removesuffix(retry_hint(self.name)).rstrip()
                 raise
             if deployment.restarted:
-                self._wait_for_the_end_of(old_replicas)
-        self.serves = True
+                self._wait_for_drain(old_replicas)
+        self.is_serving = True
         for warning in deployment.warnings:
             output.warn(warning)
-        if self._output is None or not self._output.is_alive():
-            self._output = _Output(self.backend.logs(self.name, follow=True), show)
-            self._output.start()
+        if self._log_follower is None or not self._log_follower.is_alive():
+            self._log_follower = _LogFollower(self.backend.logs(self.name, follow=True), show)
+            self._log_follower.start()
         return deployment
 
     def require_controller(self) -> None:
@@ -106,7 +106,7 @@ class Foreground:
         with self.backend.controller():
             pass
 
-    def introduce(self, source: Source) -> None:
+    def print_usage(self, source: Source) -> None:
         """Print how to call the function from another terminal."""
         example_call = example(self.name, source)
         env_prefix = "".join(
@@ -117,19 +117,19 @@ class Foreground:
         context = "with the same environment" if env_prefix else "on its network"
         output.note(f"  {example_call.python}   # in Python, {context}")
         if self._config.public and self.backend.gateway():
-            output.note(f"  {over_http(self._config, self.backend)}")
+            output.note(f"  {describe_url(self._config, self.backend)}")
 
     def calls(self) -> Iterator[CallRecord]:
         """Yield the record of each call as it finishes, indefinitely.
 
         Skips calls to earlier functions of the same name. Raises `NoController` without retrying.
         """
-        seen = self._before
+        seen = self._earlier_call_ids
         unreachable_since: float | None = None
         while True:
             with self.backend.controller() as controller:
                 try:
-                    for reply in controller.news(
+                    for reply in controller.watch(
                         "calls", function=self.name, limit=_MAX_RECORDS_PER_QUERY
                     ):
                         records = [CallRecord.from_json(record) for record in reply]
@@ -142,17 +142,17 @@ class Foreground:
                         raise
             time.sleep(_RETRY_DELAY_S)
 
-    def _wait_for_the_end_of(self, old_replicas: set[str]) -> None:
+    def _wait_for_drain(self, old_replicas: set[str]) -> None:
         """Wait until the old replicas stop taking calls, so the next call reaches the new version.
 
         Swarm starts the new replicas before it stops the old ones.
         """
         deadline = time.monotonic() + _DRAIN_TIMEOUT_S
-        for idle in self._idle():
+        for idle in self._idle_replicas():
             if not old_replicas & idle or time.monotonic() > deadline:
                 return
 
-    def _idle(self) -> Iterator[set[str]]:
+    def _idle_replicas(self) -> Iterator[set[str]]:
         """Yield the names of the idle replicas after each change, and at least once a second."""
         from funker.backends.errors import NoController
 
@@ -160,7 +160,7 @@ class Foreground:
             contextlib.suppress(NoController, RouterUnavailable),
             self.backend.controller() as controller,
         ):
-            for reply in controller.news("status", function=self.name, wait_s=1.0):
+            for reply in controller.watch("status", function=self.name, wait_s=1.0):
                 functions = RouterStatus.from_json(reply).functions
                 replicas = functions.get(self.name, FunctionStatus()).replicas
                 yield {replica.replica for replica in replicas if replica.state == "free"}
@@ -178,7 +178,7 @@ class Foreground:
 
     def remove(self) -> None:
         """Remove the function gracefully, after its in-flight calls have finished."""
-        self.ending = True
+        self.is_stopping = True
         notice_timer = threading.Timer(
             _DRAIN_NOTICE_DELAY_S, output.note, [_DRAIN_NOTICE.format(name=self.name)]
         )
@@ -190,13 +190,13 @@ class Foreground:
         finally:
             notice_timer.cancel()
 
-    def last_lines(self) -> None:
+    def flush_logs(self) -> None:
         """Wait for the last lines of the log."""
-        if self._output is not None:
-            self._output.join(_LOG_FLUSH_TIMEOUT_S)
+        if self._log_follower is not None:
+            self._log_follower.join(_LOG_FLUSH_TIMEOUT_S)
 
 
-class _Output(threading.Thread):
+class _LogFollower(threading.Thread):
     """A thread that follows a function's log until the function is removed."""
 
     def __init__(self, lines: Iterator[LogLine], show: Callable[[LogLine], None]) -> None:
@@ -215,7 +215,7 @@ class _Output(threading.Thread):
 
 
 @contextlib.contextmanager
-def opened(
+def temporary_functions(
     session: Session,
     configs: Sequence[FunctionConfig],
     sources: Sequence[Source | None],
@@ -228,13 +228,13 @@ def opened(
     reused. On a shared backend the names must be unused (raises `NameTaken`), and without `join` a
     default name gets a random suffix.
     """
-    from funker.progress_log import shown_by
+    from funker.progress_log import progress_handler
 
     with contextlib.ExitStack() as stack:
-        with shown_by(output.note):
+        with progress_handler(output.note):
             target = stack.enter_context(session.foreground_backend(join=join))
         names = [
-            _name(target, config, source, join=join)
+            _choose_name(target, config, source, join=join)
             for config, source in zip(configs, sources, strict=True)
         ]
         if not target.private:
@@ -249,21 +249,21 @@ def opened(
             try:
                 _remove(functions)
             except KeyboardInterrupt:  # the second Ctrl-C
-                if target.hurry is not None:
-                    target.hurry()
+                if target.kill is not None:
+                    target.kill()
                 raise
             finally:
                 for function in functions:
-                    function.last_lines()
+                    function.flush_logs()
 
 
 def _remove(functions: Sequence[Foreground]) -> None:
-    for _, error in side_by_side(functions, Foreground.remove):
+    for _, error in parallel_map(functions, Foreground.remove):
         if error is not None:
             raise error
 
 
-def _name(
+def _choose_name(
     target: ForegroundBackend, config: FunctionConfig, source: Source | None, *, join: bool
 ) -> str:
     name = config.name or (source.name if source is not None else "")
@@ -292,16 +292,16 @@ def config(src: str, name: str | None, flags: FunctionOptions) -> FunctionConfig
     """
     from funker.spec import FunctionConfig
 
-    if flags.given.get("replicas") == 0:
+    if flags.values.get("replicas") == 0:
         raise UsageError(
             "--replicas 0: no replica would serve calls", hint="Leave it out to run one replica."
         )
-    if not flags.scales:
-        flags.given.setdefault("replicas", 1)
+    if not flags.has_autoscaling:
+        flags.values.setdefault("replicas", 1)
     return FunctionConfig(source=src, name=name or "", **flags.fields())
 
 
 def show_call(record: CallRecord) -> None:
     """Print the outcome of a call on stderr."""
-    for line in call_history.described(record, now=time.time()):
+    for line in call_history.describe_call(record, now=time.time()):
         output.note(line)

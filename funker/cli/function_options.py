@@ -36,7 +36,7 @@ class FunctionOptions:
     @staticmethod
     def parameters() -> list[inspect.Parameter]:
         return [
-            option(
+            option_parameter(
                 row.option,
                 Literal[row.choices] if row.choices else _TYPES[row.unit],
                 setting_option(row.option),
@@ -45,7 +45,7 @@ class FunctionOptions:
         ]
 
     def __init__(self, **values: Any) -> None:
-        self.given = {name: value for name, value in values.items() if value is not None}
+        self.values = {name: value for name, value in values.items() if value is not None}
 
     @functools.cached_property
     def variables(self) -> dict[str, str]:
@@ -56,19 +56,19 @@ class FunctionOptions:
         from funker.spec.replica_env import parse_env, parse_env_file
 
         variables: dict[str, str] = {}
-        for file in self.given.get("env_file", ()):
+        for file in self.values.get("env_file", ()):
             variables |= parse_env_file(file, warn=output.warn)
-        return variables | parse_env(self.given.get("env", ()), warn=output.warn)
+        return variables | parse_env(self.values.get("env", ()), warn=output.warn)
 
     @property
     def bare_variables(self) -> list[str]:
         """The arguments of `--env` that have no value."""
-        return [text for text in self.given.get("env", ()) if "=" not in text]
+        return [text for text in self.values.get("env", ()) if "=" not in text]
 
     @property
-    def scales(self) -> bool:
+    def has_autoscaling(self) -> bool:
         """Whether any autoscaling option is set."""
-        return any(field_of(name).startswith("scale.") for name in self.given)
+        return any(field_of(name).startswith("scale.") for name in self.values)
 
     def settings(self) -> dict[str, Any]:
         """Return the options, nested like the fields of a function config.
@@ -78,7 +78,7 @@ class FunctionOptions:
         from funker.spec import parse_pair
 
         fields: dict[str, Any] = {}
-        for name, value in self.given.items():
+        for name, value in self.values.items():
             if name not in ("env", "env_file"):
                 policy, _, field = field_of(name).rpartition(".")
                 (fields.setdefault(policy, {}) if policy else fields)[field] = value
@@ -89,7 +89,7 @@ class FunctionOptions:
                 "least that many."
             )
             raise UsageError(f"--replicas and {flags} exclude each other", hint=hint)
-        if "env" in self.given or self.variables:
+        if "env" in self.values or self.variables:
             fields["env"] = self.variables
         if "labels" in fields:
             fields["labels"] = dict(parse_pair(text, field="label") for text in fields["labels"])
@@ -97,12 +97,12 @@ class FunctionOptions:
 
     def fields(self) -> dict[str, Any]:
         """Return the fields for a `FunctionConfig`. Raises `UsageError`, `SpecError`."""
-        from funker.spec.export import settled
+        from funker.spec.export import with_implied_defaults
 
-        return settled(self.settings())
+        return with_implied_defaults(self.settings())
 
 
-def spread(command: Callable[..., None]) -> Callable[..., None]:
+def expand_options(command: Callable[..., None]) -> Callable[..., None]:
     """Replace a command's `FunctionOptions` or `ControllerOptions` parameter with its options."""
     # Compare the annotations as strings: evaluating them would slow down every command.
     annotations = inspect.get_annotations(command)
@@ -129,7 +129,7 @@ def spread(command: Callable[..., None]) -> Callable[..., None]:
     return run
 
 
-def option(name: str, value_type: Any, option_info: Any) -> inspect.Parameter:
+def option_parameter(name: str, value_type: Any, option_info: Any) -> inspect.Parameter:
     """Return a keyword-only parameter for an option. `option_info` is a `typer.Option`."""
     return inspect.Parameter(
         name,

@@ -45,7 +45,7 @@ from funker.cli.commands.jobs import group as jobs
 from funker.cli.commands.jobs import steps  # noqa: F401 - adds commands to `jobs`
 from funker.cli.commands.run import run as run_source
 from funker.cli.exit_codes import UsageError
-from funker.cli.function_options import spread
+from funker.cli.function_options import expand_options
 from funker.cli.grouped_help import EXAMPLES, GroupedCommand
 from funker.cli.session import BackendName, Session
 from funker.protocol.errors import FunkerError
@@ -154,16 +154,16 @@ def parser(name: str = "") -> typer.Typer:
             app.add_typer(command, name=command_name)
         elif command_name in EXAMPLES:
             app.command(command_name, cls=GroupedCommand, epilog=EXAMPLES[command_name])(
-                spread(command)
+                expand_options(command)
             )
         else:
-            app.command(command_name)(spread(command))
+            app.command(command_name)(expand_options(command))
     return app
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit. Tracebacks are shown only with `--debug`."""
-    argv = hoisted(sys.argv[1:] if arguments is None else arguments)
+    argv = hoist_global_options(sys.argv[1:] if arguments is None else arguments)
     _interrupt_on_signals()
     code = run(argv)
     with contextlib.suppress(BrokenPipeError):
@@ -175,7 +175,7 @@ def run(argv: Sequence[str]) -> int:
     """Run one command, print any error, and return the exit code."""
     debug = "--debug" in argv or os.environ.get("FUNKER_DEBUG", "") not in ("", "0", "false")
     try:
-        app = parser(_command(argv))
+        app = parser(_command_name(argv))
         result = app(list(argv) or ["--help"], prog_name="funker", standalone_mode=False)
     except (KeyboardInterrupt, typer.Abort):
         return exit_codes.INTERRUPTED
@@ -190,18 +190,18 @@ def run(argv: Sequence[str]) -> int:
         if type(error).__name__ == "NoArgsIsHelpError":  # typer has no public name for it
             output.data(f"{error.format_message()}\n")
             return exit_codes.OK
-        return _failed(_usage(error), error, debug=debug, code=error.exit_code)
+        return _report_error(_usage_error(error), error, debug=debug, code=error.exit_code)
     except FunkerError as error:
-        return _failed(error, error, debug=debug, code=error.exit_code)
+        return _report_error(error, error, debug=debug, code=error.exit_code)
     except Exception as error:  # noqa: BLE001  # last resort: report a bug in one line too
         bug = FunkerError(
             f"unexpected {type(error).__name__}: {error}", hint="`--debug` shows the traceback."
         )
-        return _failed(bug, error, debug=debug, code=exit_codes.INFRASTRUCTURE_ERROR)
+        return _report_error(bug, error, debug=debug, code=exit_codes.INFRASTRUCTURE_ERROR)
     return result if isinstance(result, int) else exit_codes.OK
 
 
-def hoisted(argv: Sequence[str]) -> list[str]:
+def hoist_global_options(argv: Sequence[str]) -> list[str]:
     """Move the global options to the start of the arguments, where typer expects them."""
     global_args: list[str] = []
     other_args: list[str] = []
@@ -222,7 +222,7 @@ def hoisted(argv: Sequence[str]) -> list[str]:
     return global_args + other_args
 
 
-def _command(argv: Sequence[str]) -> str:
+def _command_name(argv: Sequence[str]) -> str:
     """Return the first argument that is neither an option nor the value of a global option."""
     remaining = iter(argv)
     for arg in remaining:
@@ -233,7 +233,7 @@ def _command(argv: Sequence[str]) -> str:
     return ""
 
 
-def _failed(error: FunkerError, cause: Exception, *, debug: bool, code: int) -> int:
+def _report_error(error: FunkerError, cause: Exception, *, debug: bool, code: int) -> int:
     if debug:
         import traceback
 
@@ -253,12 +253,12 @@ _COMMAND_SYNONYMS = {
 }
 
 
-def _usage(error: typer.TyperException) -> FunkerError:
+def _usage_error(error: typer.TyperException) -> FunkerError:
     """Convert a typer error into a one-line `UsageError` with a suggestion."""
     message = error.format_message()
     context = getattr(error, "ctx", None)
     if context is None:
-        return UsageError(_plain(message))
+        return UsageError(_simplify_message(message))
     command = context.command_path
     hint = f"See `{command} --help`."
     option = getattr(error, "option_name", None)
@@ -284,12 +284,12 @@ def _usage(error: typer.TyperException) -> FunkerError:
         elif command == "funker call":
             hint = f"To pass it to the function: {option.lstrip('-')}=VALUE"
     else:
-        message = f"{command}: {_plain(message)}"
+        message = f"{command}: {_simplify_message(message)}"
         hint = context.get_usage().translate(_STRIP_BRACES)
     return UsageError(message, hint=" ".join(hint.split()))
 
 
-def _plain(message: str) -> str:
+def _simplify_message(message: str) -> str:
     """Strip pydantic's additions, the initial capital and the period from a typer message."""
     message = message.replace("Value error, ", "").partition(", unable to parse")[0]
     return message[:1].lower() + message[1:].rstrip(".")

@@ -14,10 +14,10 @@ from urllib.request import Request, urlopen
 from funker.cli.exit_codes import UsageError
 from funker.mcp import messages
 
-_writing = threading.Lock()
+_stdout_lock = threading.Lock()
 
 
-def pass_on(environ: Mapping[str, str]) -> None:
+def proxy_stdio(environ: Mapping[str, str]) -> None:
     """Proxy until stdin closes. Each message gets a thread, so a slow call blocks no other."""
     url = environ.get("FUNKER_MCP_URL")
     token = environ.get("FUNKER_TOKEN")
@@ -26,10 +26,10 @@ def pass_on(environ: Mapping[str, str]) -> None:
         raise UsageError("--stdio needs FUNKER_MCP_URL and FUNKER_TOKEN", hint=hint)
     headers = {"authorization": f"Bearer {token}", "mcp-session-id": secrets.token_hex(16)}
     for line in filter(bytes.strip, sys.stdin.buffer):
-        threading.Thread(target=_send, args=(line, url, headers), daemon=True).start()
+        threading.Thread(target=_forward, args=(line, url, headers), daemon=True).start()
 
 
-def _send(line: bytes, url: str, headers: Mapping[str, str]) -> None:
+def _forward(line: bytes, url: str, headers: Mapping[str, str]) -> None:
     message = messages.Message()
     try:
         message = messages.read(line)
@@ -40,16 +40,16 @@ def _send(line: bytes, url: str, headers: Mapping[str, str]) -> None:
         with response:
             for response_line in response:
                 if (payload := response_line.removeprefix(b"data: ")).startswith(b"{"):
-                    _say(payload.strip())
+                    _write_message(payload.strip())
     except (OSError, HTTPException, ValueError, messages.Refused) as error:
         reason = f"can't forward the message to {url}: {error}. `funker up` starts the gateway"
         error_response = message.response(
             error={"code": messages.INTERNAL_ERROR, "message": reason}
         )
-        _say(json.dumps(error_response).encode())
+        _write_message(json.dumps(error_response).encode())
 
 
-def _say(message: bytes) -> None:
-    with _writing:
+def _write_message(message: bytes) -> None:
+    with _stdout_lock:
         sys.stdout.buffer.write(message + b"\n")
         sys.stdout.buffer.flush()

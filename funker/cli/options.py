@@ -16,7 +16,7 @@ from funker.protocol.errors import FunkerError
 from funker.spec.settings_table import SETTINGS
 
 
-def functions(ctx: typer.Context, incomplete: str) -> list[str]:
+def complete_functions(ctx: typer.Context, incomplete: str) -> list[str]:
     """Complete function names for the shell. Errors are ignored: completion can't show them."""
     try:
         with contextlib.closing(Session.of(ctx)) as session:
@@ -45,18 +45,21 @@ def setting_option(name: str, help: str = "") -> Any:
 
 
 Function = Annotated[
-    str, typer.Argument(metavar="NAME", help="The function.", autocompletion=functions)
+    str, typer.Argument(metavar="NAME", help="The function.", autocompletion=complete_functions)
 ]
 Functions = Annotated[
-    list[str], typer.Argument(metavar="NAME", help="The functions.", autocompletion=functions)
+    list[str],
+    typer.Argument(metavar="NAME", help="The functions.", autocompletion=complete_functions),
 ]
 MaybeFunction = Annotated[
     str | None,
-    typer.Argument(metavar="NAME", help="The function. Default: all.", autocompletion=functions),
+    typer.Argument(
+        metavar="NAME", help="The function. Default: all.", autocompletion=complete_functions
+    ),
 ]
 MaybeFunctions = Annotated[
     list[str] | None,
-    typer.Argument(metavar="NAME", help="The functions.", autocompletion=functions),
+    typer.Argument(metavar="NAME", help="The functions.", autocompletion=complete_functions),
 ]
 Arguments = Annotated[
     list[str] | None,
@@ -167,7 +170,9 @@ BareOutput = Annotated[
 Json = Annotated[bool, typer.Option("--json", help="Short for -o json.")]
 
 
-def chosen(format: Format | None, json: bool, *, default: Format, has_wide: bool = False) -> Format:
+def resolve_format(
+    format: Format | None, json: bool, *, default: Format, has_wide: bool = False
+) -> Format:
     """Return the requested output format. Raises `UsageError` if `--json` conflicts with `-o`."""
     if not json:
         return Format.TABLE if format is Format.WIDE and not has_wide else format or default
@@ -176,12 +181,12 @@ def chosen(format: Format | None, json: bool, *, default: Format, has_wide: bool
     return Format.JSON
 
 
-def given(**flags: Any) -> dict[str, Any]:
+def without_none(**flags: Any) -> dict[str, Any]:
     """Return the flags that aren't None."""
     return {name: value for name, value in flags.items() if value is not None}
 
 
-def moment(text: str, *, now: float) -> float:
+def parse_since(text: str, *, now: float) -> float:
     """Parse `--since` into a Unix time: a duration before `now`, a Unix time, or a date and time.
 
     As in Docker, a date without a time zone is local time.

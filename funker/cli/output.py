@@ -68,7 +68,7 @@ def as_table(
         available = width - sum(column_width + 3 for column_width in widths[:-1])
         widths[-1] = min(widths[-1], max(available, _MIN_LAST_COLUMN_WIDTH))
         for line in lines:
-            line[-1] = shortened(line[-1], widths[-1])
+            line[-1] = truncate(line[-1], widths[-1])
     return "".join(
         "   ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
         + "\n"
@@ -76,7 +76,7 @@ def as_table(
     )
 
 
-def shortened(text: str, max_length: int) -> str:
+def truncate(text: str, max_length: int) -> str:
     return text if len(text) <= max_length else f"{text[: max_length - 1]}…"
 
 
@@ -192,16 +192,16 @@ def note(text: str) -> None:
 
 
 def warn(text: str) -> None:
-    _labelled("warning", text)
+    _print_labelled("warning", text)
 
 
 def fail(error: FunkerError) -> None:
     """Print an error with its details and hint."""
     for kind, text in describe(error):
         if kind == "detail":
-            note(f"  {_painted('detail', text)}" if text else "")
+            note(f"  {_styled('detail', text)}" if text else "")
         else:
-            _labelled(kind, text)
+            _print_labelled(kind, text)
 
 
 def confirm(prompt: str, *, yes: bool) -> None:
@@ -232,25 +232,25 @@ def prompt_choice(prompt: str, choices: Mapping[str, str]) -> str:
 
 
 @contextlib.contextmanager
-def progress(*, elsewhere: bool = True) -> Iterator[Callable[[str], None]]:
+def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None]]:
     """Display progress messages, and yield the function that displays one.
 
     A terminal gets a single line with a spinner. Otherwise each message gets its own line, or is
     dropped if `print_without_tty` is false.
     """
-    from funker.progress_log import shown_by
+    from funker.progress_log import progress_handler
 
     display = (
-        _moving_line()
-        if _lively()
-        else contextlib.nullcontext(note if elsewhere else lambda _: None)
+        _spinner()
+        if _supports_animation()
+        else contextlib.nullcontext(note if print_without_tty else lambda _: None)
     )
-    with display as show, shown_by(show):
+    with display as show, progress_handler(show):
         yield show
 
 
 @contextlib.contextmanager
-def _moving_line() -> Iterator[Callable[[str], None]]:
+def _spinner() -> Iterator[Callable[[str], None]]:
     """Show a spinner, and yield a function that updates its text."""
     from rich.console import Console
     from rich.live import Live
@@ -262,9 +262,7 @@ def _moving_line() -> Iterator[Callable[[str], None]]:
 
     def show(text: str) -> None:
         line = " ".join(text.split())
-        spinner.update(
-            text=Text(shortened(line, console.width - _SPINNER_WIDTH))
-        )  # always one line
+        spinner.update(text=Text(truncate(line, console.width - _SPINNER_WIDTH)))  # always one line
 
     with Live(
         spinner,
@@ -277,7 +275,7 @@ def _moving_line() -> Iterator[Callable[[str], None]]:
         yield show
 
 
-def _lively() -> bool:
+def _supports_animation() -> bool:
     return sys.stderr.isatty() and os.environ.get("TERM", "dumb") != "dumb" and not _no_colour()
 
 
@@ -285,9 +283,9 @@ def _no_colour() -> bool:
     return bool(os.environ.get("NO_COLOR"))
 
 
-def _labelled(kind: str, text: str) -> None:
-    note(f"{_painted(kind, kind + ':')} {text}")
+def _print_labelled(kind: str, text: str) -> None:
+    note(f"{_styled(kind, kind + ':')} {text}")
 
 
-def _painted(kind: str, text: str) -> str:
+def _styled(kind: str, text: str) -> str:
     return coloured(text, _COLOURS[kind], sys.stderr)

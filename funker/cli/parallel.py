@@ -15,7 +15,7 @@ R = TypeVar("R")
 MAX_THREADS = 16
 
 
-def side_by_side(
+def parallel_map(
     items: Sequence[T], operation: Callable[[T], R]
 ) -> Iterator[tuple[T, R | FunkerError]]:
     """Apply `operation` to each item in parallel, and yield (item, result or error) in order.

@@ -40,7 +40,7 @@ def project_of(
     names = project.names_of(arguments)
     if file is None and arguments and names is None:
         if not is_source(arguments[0]):
-            project.chosen(tuple(arguments))  # raises for the unknown name
+            project.select(tuple(arguments))  # raises for the unknown name
         return None
     for warning in project.warnings:
         output.warn(warning)
@@ -94,7 +94,7 @@ def deployed_in(
                 f"{qualified_name} exists with {suffix} and {other_suffixes[0]}", hint=hint
             )
     else:
-        deployed, suffix = _of_file(environment, file, session)
+        deployed, suffix = _deployed_from_file(environment, file, session)
     selected = {}
     for name in names or sorted(deployed):
         full_name = name if name in deployed else name + suffix
@@ -105,7 +105,7 @@ def deployed_in(
     return selected
 
 
-def _of_file(
+def _deployed_from_file(
     environment: str, file: Path | None, session: Session
 ) -> tuple[dict[str, FunctionSpec], str]:
     """Return the deployed functions of an environment in the project's file, and their suffix."""
@@ -119,9 +119,9 @@ def _of_file(
             f"{environment} has neither a suffix nor a context: its functions are production's"
         )
         raise UsageError(problem, hint="Name the functions to remove: `funker rm NAME...`.")
-    session.prefer(project.context)
+    session.prefer_context(project.context)
     deployed = session.backend().deployed().items()
-    return {name: spec for name, spec in deployed if project.has_deployed(spec)}, project.suffix
+    return {name: spec for name, spec in deployed if project.owns(spec)}, project.suffix
 
 
 def is_source(text: str) -> bool:

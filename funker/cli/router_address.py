@@ -21,10 +21,10 @@ def address(text: str | None) -> str:
     """
     if not text or text == "direct":
         return ""
-    return text if "://" in text else checked(text, "--router")
+    return text if "://" in text else validate(text, "--router")
 
 
-def checked(text: str, flag: str) -> str:
+def validate(text: str, flag: str) -> str:
     """Return the address. Raises `UsageError` for an invalid port."""
     if ":" in text and not is_host_and_port(text):
         raise UsageError(f"{flag}: {text!r} has no port number", hint="Write HOST:PORT.")
@@ -32,7 +32,7 @@ def checked(text: str, flag: str) -> str:
 
 
 @contextlib.contextmanager
-def opened(address: str) -> Iterator[RoutedOrDirect]:
+def connect(address: str) -> Iterator[RoutedOrDirect]:
     """Yield a transport to the router at this address.
 
     Raises `Unauthorized` for an invalid key file.

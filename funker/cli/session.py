@@ -34,7 +34,7 @@ class ForegroundBackend(NamedTuple):
     #: Whether the backend was started for this command alone.
     private: bool = False
     #: Kills the remaining functions of a private backend.
-    hurry: Callable[[], None] | None = None
+    kill: Callable[[], None] | None = None
 
 
 class Session:
@@ -64,8 +64,8 @@ class Session:
         context: str | None = params.get("context")
         name: str | None = params.get("backend")
         backend_name = BackendName(name) if name else None
-        if context and _is_typed(ctx, "context"):
-            if backend_name is BackendName.LOCAL and _is_typed(ctx, "backend"):
+        if context and _is_from_command_line(ctx, "context"):
+            if backend_name is BackendName.LOCAL and _is_from_command_line(ctx, "backend"):
                 raise UsageError(
                     "--context and --backend local exclude each other",
                     hint="Only a swarm has docker contexts.",
@@ -73,7 +73,7 @@ class Session:
             backend_name = BackendName.SWARM
         return cls(context=context, backend=backend_name)
 
-    def prefer(self, context: str) -> None:
+    def prefer_context(self, context: str) -> None:
         """Use this Docker context, unless the user has selected a backend or a context."""
         if context and self._context is None and self._backend_name is None:
             self._context = context
@@ -82,7 +82,11 @@ class Session:
     def backend_name(self) -> BackendName:
         """Return the backend's name. Cached, because a local controller may start meanwhile."""
         if self._backend_name is None:
-            self._backend_name = BackendName.LOCAL if _runs(self.environ) else BackendName.SWARM
+            self._backend_name = (
+                BackendName.LOCAL
+                if _is_local_controller_running(self.environ)
+                else BackendName.SWARM
+            )
         return self._backend_name
 
     def backend(self, *, subnet: str | None = None) -> Backend:
@@ -104,14 +108,21 @@ class Session:
             if self._context:
                 variables["FUNKER_CONTEXT"] = self._context
             yield ForegroundBackend(self.backend(), variables)
-        elif join and self.backend_name() is BackendName.LOCAL and _runs(self.environ):
+        elif (
+            join
+            and self.backend_name() is BackendName.LOCAL
+            and _is_local_controller_running(self.environ)
+        ):
             yield ForegroundBackend(self.backend(), {})
         else:
             from funker.backends.local.temporary import temporary_controller
 
             with temporary_controller(self.environ) as controller:
                 yield ForegroundBackend(
-                    controller.backend, controller.variables, private=True, hurry=controller.hurry
+                    controller.backend,
+                    controller.variables,
+                    private=True,
+                    kill=controller.skip_drain,
                 )
 
     def engine(self) -> Engine:
@@ -122,7 +133,7 @@ class Session:
             self._engine = connect(self._context)
         return self._engine
 
-    def workshop(self) -> Backend:
+    def build_backend(self) -> Backend:
         """Return the backend that builds images for a remote swarm.
 
         Raises `BackendError`.
@@ -169,16 +180,16 @@ def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deplo
         return None
     from funker.backends.swarm.rollout import runtime_upgrade
 
-    return runtime_upgrade.renew_runtime(session.engine(), name, registry=registry)
+    return runtime_upgrade.upgrade_runtime(session.engine(), name, registry=registry)
 
 
-def _runs(environ: Mapping[str, str]) -> bool:
-    from funker.backends.local import running
+def _is_local_controller_running(environ: Mapping[str, str]) -> bool:
+    from funker.backends.local import is_running
 
-    return running(environ)
+    return is_running(environ)
 
 
-def _is_typed(ctx: typer.Context, option: str) -> bool:
+def _is_from_command_line(ctx: typer.Context, option: str) -> bool:
     """Whether a global option was set on the command line, not by an environment variable."""
     source = ctx.find_root().get_parameter_source(option)
     return source is not None and source.name == "COMMANDLINE"

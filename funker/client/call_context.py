@@ -23,7 +23,7 @@ class RunningCall(NamedTuple):
 
 
 #: The current call, in a process that serves several concurrently. None if it serves only one.
-of_context: ContextVar[RunningCall | None] = ContextVar("funker_running_call", default=None)
+current_call: ContextVar[RunningCall | None] = ContextVar("funker_running_call", default=None)
 
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 
@@ -37,13 +37,13 @@ def traceparent() -> str:
         context = trace.get_current_span().get_span_context()
         if context.is_valid:
             return f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
-    running = of_context.get()
+    running = current_call.get()
     return os.environ.get("TRACEPARENT", "") if running is None else running.traceparent
 
 
 def parent() -> str | None:
     """Return the ID of the running call, or None if this process isn't serving one."""
-    running = of_context.get()
+    running = current_call.get()
     id = os.environ.get("FUNKER_CALL_ID", "") if running is None else running.id
     return id if _is_id(id) else None
 
@@ -53,7 +53,7 @@ class RunningJob:
 
     def __init__(self, call: Mapping[str, Any]) -> None:
         self.call = call
-        self.began = time.monotonic()
+        self.started_at = time.monotonic()
         self.run: object = None
         #: Set once the job is suspended: the steps that it waits for, one per line. Never reset.
         self.suspended_on: str | None = None
@@ -62,7 +62,7 @@ class RunningJob:
 #: Has the key "alone", with the current job, if this process serves one call at a time. Has the key
 #: "several" if it serves calls concurrently. The job is then in the context variable below.
 _jobs: dict[str, RunningJob | None] = {}
-_job_of_context: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
+_current_job: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
 
 
 def begin(call: Mapping[str, Any]) -> RunningJob | None:
@@ -70,12 +70,12 @@ def begin(call: Mapping[str, Any]) -> RunningJob | None:
     if "job" not in call and not _jobs:
         return None
     running_job = RunningJob(call) if "job" in call else None
-    if of_context.get() is None:
+    if current_call.get() is None:
         _jobs["alone"] = running_job
         os.environ["FUNKER_JOB_ID"] = call.get("job", "")
     else:
         _jobs["several"] = None
-        _job_of_context.set(running_job)
+        _current_job.set(running_job)
     return running_job
 
 
@@ -83,9 +83,9 @@ def job() -> RunningJob | None:
     """Return the running call's job, or None. Raises `FunkerError` if the call is unknown."""
     if "several" not in _jobs:
         return _jobs.get("alone")
-    if of_context.get() is None:
+    if current_call.get() is None:
         raise FunkerError(
             "this thread has no call context, and the process runs several calls. Start the thread "
             "with `contextvars.copy_context().run`, or deploy with `--isolation process`"
         )
-    return _job_of_context.get()
+    return _current_job.get()

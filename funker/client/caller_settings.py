@@ -53,7 +53,7 @@ def router_address(environ: Mapping[str, str]) -> str:
     return _address(text, f"{file.path}: ROUTER_ADDRESS")
 
 
-def way(environ: Mapping[str, str]) -> tuple[object, ...]:
+def transport_key(environ: Mapping[str, str]) -> tuple[object, ...]:
     """Return the cache key of the transport for these settings.
 
     It is computed for each call. The settings and the key file are only reloaded when it changes.

@@ -29,14 +29,14 @@ def publish(
       and extension attributes with lower-case names.
     - `in_environment`: deliver the event in this environment instead of the caller's.
     """
-    event = described(type, data, attributes)
+    event = build_event(type, data, attributes)
     send_jobs_request(
         jobs_api.publish([event], environment=in_environment), deadline=PUBLISH_TIMEOUT_S
     )
     return str(event["id"])
 
 
-def described(type: str, data: Any, attributes: dict[str, str]) -> dict[str, Any]:
+def build_event(type: str, data: Any, attributes: dict[str, str]) -> dict[str, Any]:
     """Build a CloudEvent. The client generates the ID, so that a retry is deduplicated."""
     event: dict[str, Any] = {"id": os.urandom(16).hex(), **attributes, "type": type}
     if isinstance(data, bytes | bytearray | memoryview):

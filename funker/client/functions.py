@@ -86,7 +86,7 @@ def function(
     return Function(name, timeout, deadline, idempotent, address)
 
 
-def is_read(value: Any) -> bool:
+def is_stream_source(value: Any) -> bool:
     """Whether a value is a file or an iterator, which must be read to get the bytes to send."""
     return hasattr(value, "read") or hasattr(value, "__next__")
 
@@ -240,13 +240,13 @@ class Function(NamedTuple):
 
         from funker.client.transport import admission, event_loop
 
-        waited_s = await admission.take_turn()
-        if is_read(value):
+        waited_s = await admission.wait_for_admission()
+        if is_stream_source(value):
             call, body = await asyncio.to_thread(self.upload, value, kwargs)
         else:
             call = self.request(value, kwargs)
             body = None
-        call = admission.without_wait(call, waited_s)
+        call = admission.deduct_wait(call, waited_s)
         if window:
             call = self._with_streaming(call, stream=window)
         if self.address:
@@ -259,7 +259,7 @@ class Function(NamedTuple):
 
     def upload(self, value: Any, kwargs: Mapping[str, Any]) -> tuple[Call, Iterator[bytes] | None]:
         """Like `request`, but return a body too large for one message as a separate iterator."""
-        if not is_read(value):
+        if not is_stream_source(value):
             return self.request(value, kwargs), None
         from funker.client.transport.upload import read
 

@@ -40,7 +40,7 @@ ENVELOPE_BYTES = 64 * 1024
 SendRequest = Callable[[BuiltinRequest[Any]], Any]
 
 
-def in_json(max_body: int) -> int:
+def max_json_size(max_body: int) -> int:
     """Return the maximum size of a JSON request or result that embeds such a body in base64."""
     return max_body * 4 // 3 + ENVELOPE_BYTES
 
@@ -147,7 +147,7 @@ def build_jobs_call(
     The call is idempotent: sending the same submission twice creates one job.
     """
     content_type, body = call_encoding.encode_value(request)
-    limit = in_json(max_body())
+    limit = max_json_size(max_body())
     call = call_encoding.request(
         JOBS,
         body,

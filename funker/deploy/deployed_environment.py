@@ -92,7 +92,7 @@ def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()
     pending_deploys.forget(backend, {name: spec.labels for name, spec in to_remove.items()})
     cancel_jobs(backend, to_remove)
     if contents:
-        backend.clear_contents(contents)
+        backend.prune_contents(contents)
     return warnings
 
 

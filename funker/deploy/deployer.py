@@ -11,30 +11,30 @@ from typing import Literal, NamedTuple, TypeVar
 
 from funker.backends.base import Backend, Permit
 from funker.backends.errors import NameTaken, Unsupported
-from funker.backends.models import DeployedFunction, Deployment, Outcome, Seen
-from funker.backends.route_conflicts import require_free
+from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
+from funker.backends.route_conflicts import require_free_address
 from funker.deploy import pending_deploys
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
-from funker.deploy.pipeline import open_source, prepared, warnings_of
-from funker.deploy.smoke_tests import require_readable
+from funker.deploy.pipeline import build_spec, open_source, warnings_of
+from funker.deploy.smoke_tests import validate_checks
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
-from funker.progress_log import report_progress, steps_of
+from funker.progress_log import progress_prefix, report_progress
 from funker.project import last_applied
 from funker.project.contents import ContentCache, with_contents
-from funker.project.reader import Project, Wanted
+from funker.project.reader import DesiredFunction, Project
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.protocol.status import RouterStatus
 from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
 from funker.spec.canary import as_canary, is_canary
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
-from funker.spec.export import Difference, differences, written
+from funker.spec.export import Difference, differences, export_settings
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.reserved_names import check_function_name
 from funker.spec.signature import LABEL as SIGNATURE
-from funker.spec.versions import NO_DEPLOY_INFO, About, find_rolled_back, is_same
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, find_rolled_back, is_same
 
 F = TypeVar("F", Secret, Config)
 
@@ -56,9 +56,9 @@ class Change(NamedTuple):
 class Plan(NamedTuple):
     """A function whose image is built, and whose settings are validated."""
 
-    wanted: Wanted
+    function: DesiredFunction
     spec: FunctionSpec
-    about: About
+    about: DeployInfo
     warnings: tuple[str, ...]
     #: Whether applying the plan creates or updates the function.
     is_change: bool
@@ -80,7 +80,7 @@ class Deployer:
     """Deploys the functions of a project, or single functions. Thread-safe."""
 
     backend: Backend
-    about: About = NO_DEPLOY_INFO
+    about: DeployInfo = NO_DEPLOY_INFO
     #: Whether to fetch the newest commits of git sources.
     update: bool = False
     #: Whether the user named the functions explicitly, which allows redeploying rolled-back
@@ -105,12 +105,12 @@ class Deployer:
     _pending: set[str] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.backend.ready()
+        self.backend.require_ready()
         self.before = self.backend.deployed()
-        self._contents = ContentCache(self.backend.keep_content)
+        self._contents = ContentCache(self.backend.store_content)
         self._pending = {*self.backend.pending_deploys()}
 
-    def start_listing(self) -> None:
+    def prefetch_serving(self) -> None:
         """Prefetch the list of serving functions in the background, while images are built."""
         threading.Thread(target=self._list_serving, name="look-ahead", daemon=True).start()
 
@@ -120,7 +120,7 @@ class Deployer:
                 self._serving = _serving(self.backend)
             return self._serving
 
-    def deploy(self, function: Wanted, opened: Source | None = None) -> Deployment:
+    def deploy(self, function: DesiredFunction, opened: Source | None = None) -> Deployment:
         """Build and deploy a function. `opened` is its source, if that is already open.
 
         Raises `TakenBack`, or the errors of `Backend.deploy`.
@@ -133,16 +133,16 @@ class Deployer:
                 deployment, warnings=(*deployment.warnings, *warnings_of(function.config, source))
             )
 
-    def plan(self, function: Wanted) -> Plan:
+    def plan(self, function: DesiredFunction) -> Plan:
         """Build the image and validate the function, without changing any function or secret.
 
         Raises `FunkerError`.
         """
         with self._open(function.config) as source:
-            spec, new_contents = self._spec(function, source, make=False)
+            spec, new_contents = self._spec(function, source, create=False)
             about = about_of(source, self.about)
             warnings = warnings_of(function.config, source)
-            with located(function):
+            with with_error_location(function):
                 is_change = self.validate(spec, function.config.checks, new_contents)
         return Plan(function, spec, about, warnings, is_change)
 
@@ -158,10 +158,10 @@ class Deployer:
         if before is not None and spec.labels == before.labels and is_same(spec, before):
             return False
         try:
-            self._check(spec, Seen(before))
+            self._require_not_rolled_back(spec, ExpectedState(before))
         except TakenBack:
             return False
-        require_readable(checks)
+        validate_checks(checks)
         self.backend.preview(_without(spec, new_contents))
         return True
 
@@ -179,35 +179,35 @@ class Deployer:
 
     def apply(self, plan: Plan) -> Deployment:
         """Deploy a planned function. Raises like `deploy`."""
-        with steps_of(plan.name):
+        with progress_prefix(plan.name):
             spec = plan.spec.changed(
-                secrets=[self._contents.stored("secret", file) for file in plan.spec.secrets],
-                configs=[self._contents.stored("config", file) for file in plan.spec.configs],
+                secrets=[self._contents.commit("secret", file) for file in plan.spec.secrets],
+                configs=[self._contents.commit("config", file) for file in plan.spec.configs],
             )
-            deployment = self.deploy_spec(spec, plan.wanted.config.checks, plan.about)
+            deployment = self.deploy_spec(spec, plan.function.config.checks, plan.about)
         return replace(deployment, warnings=(*deployment.warnings, *plan.warnings))
 
-    def spec_for(self, function: Wanted, source: Source | None) -> FunctionSpec:
+    def spec_for(self, function: DesiredFunction, source: Source | None) -> FunctionSpec:
         """Build the image and return the spec."""
         spec, _ = self._spec(function, source)
         return spec
 
     def deploy_spec(
-        self, spec: FunctionSpec, checks: Sequence[str] = (), about: About | None = None
+        self, spec: FunctionSpec, checks: Sequence[str] = (), about: DeployInfo | None = None
     ) -> Deployment:
         """Deploy a spec. Raises like `deploy`."""
-        expected = Seen(self.before.get(spec.name), self.is_guarded)
+        expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
         warnings = self._require_names(spec, checks)
         deployment = self._unchanged(spec, expected.spec) if expected.spec else None
         if deployment is None:
-            self._check(spec, expected)
-            deployment = self._carry_out(spec, expected, checks, about or self.about)
+            self._require_not_rolled_back(spec, expected)
+            deployment = self._roll_out(spec, expected, checks, about or self.about)
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
         return replace(deployment, warnings=(*warnings, *deployment.warnings))
 
-    def _carry_out(
-        self, spec: FunctionSpec, expected: Seen, checks: Sequence[str], about: About
+    def _roll_out(
+        self, spec: FunctionSpec, expected: ExpectedState, checks: Sequence[str], about: DeployInfo
     ) -> Deployment:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         canary_name = canary_of(spec.name)
@@ -220,7 +220,9 @@ class Deployer:
                 self.check(self.backend, spec.name, canary_name, checks)
             if gets_traffic:
                 return self._start_canary(spec, about)
-            deployment = self.backend.deploy(spec, about=about, seen=expected, permit=self.permit)
+            deployment = self.backend.deploy(
+                spec, about=about, expected=expected, permit=self.permit
+            )
         except BaseException:
             if uses_canary:
                 with contextlib.suppress(FunctionNotFound):
@@ -230,18 +232,18 @@ class Deployer:
             self.backend.remove(canary_name, wait=False)
         return deployment
 
-    def _start_canary(self, spec: FunctionSpec, about: About) -> Deployment:
+    def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
-        previous_number = self._newest(spec.name)
+        previous_number = self._latest_version_number(spec.name)
         try:
             self.backend.deploy(as_canary(spec, self.canary_weight, about))
         except FunkerError:
-            if self._newest(spec.name) == previous_number:
+            if self._latest_version_number(spec.name) == previous_number:
                 raise
         self.canaries[spec.name] = previous_number
         return self._result(spec, "updated", spec.replicas)
 
-    def _newest(self, name: str) -> int:
+    def _latest_version_number(self, name: str) -> int:
         return max((version.number for version in self.backend.versions(name)), default=0)
 
     def _unchanged(self, spec: FunctionSpec, before: FunctionSpec) -> Deployment | None:
@@ -269,17 +271,17 @@ class Deployer:
             restarted=False,
         )
 
-    def preview(self, function: Wanted) -> Change:
+    def preview(self, function: DesiredFunction) -> Change:
         """Return what `deploy` would change (dry run). The image is built, but not pushed.
 
         Raises like `deploy`.
         """
         with self._open(function.config) as source:
             config = function.config.changed(registry="")
-            spec, new_contents = self._spec(function._replace(config=config), source, make=False)
+            spec, new_contents = self._spec(function._replace(config=config), source, create=False)
         name = spec.name
         # The backend can't look up contents that don't exist yet.
-        with located(function):
+        with with_error_location(function):
             before, after = self.backend.preview(_without(spec, new_contents))
         after = after.changed(
             secrets=_with_new(after.secrets, spec.secrets, new_contents),
@@ -287,20 +289,20 @@ class Deployer:
         )
         warnings = self._require_names(spec, function.config.checks)
         if before is None:
-            return Change(name, "create", compared(None, after))
-        changes = compared(before, after)
+            return Change(name, "create", diff_specs(None, after))
+        changes = diff_specs(before, after)
         if not changes:
             return Change(name, "unchanged", warnings=warnings)
         try:
-            self._check(spec, Seen(before))
+            self._require_not_rolled_back(spec, ExpectedState(before))
         except TakenBack as error:
             return Change(name, "keep", changes, reason=f"{error.message}. {error.hint}")
         return Change(name, "update", changes, warnings=warnings)
 
-    def with_image(self, function: Wanted) -> FunctionConfig:
+    def with_image(self, function: DesiredFunction) -> FunctionConfig:
         """Return the function with an image instead of a source, for stack files."""
         with self._open(function.config) as source:
-            return of_image(self.spec_for(function, source))
+            return config_from_image(self.spec_for(function, source))
 
     def orphans(self, project: Project) -> list[str]:
         """Return the deployed functions that the project no longer has."""
@@ -311,7 +313,7 @@ class Deployer:
         return [
             name
             for name, spec in sorted(self.before.items())
-            if project.has_deployed(spec) and name not in declared_names
+            if project.owns(spec) and name not in declared_names
         ]
 
     def _is_canary(self, name: str) -> bool:
@@ -351,14 +353,14 @@ class Deployer:
                     hint="Choose another `--http-host`.",
                 )
             releasing = {*self.together} - {spec.name}
-            require_free(spec, self._deployed_functions, releasing=releasing)
+            require_free_address(spec, self._deployed_functions, releasing=releasing)
 
     @functools.cached_property
     def _deployed_functions(self) -> list[DeployedFunction]:
         """All deployed functions. Cached, to avoid querying the engine once per function."""
         return self.backend.functions()
 
-    def _check(self, spec: FunctionSpec, expected: Seen) -> None:
+    def _require_not_rolled_back(self, spec: FunctionSpec, expected: ExpectedState) -> None:
         if self.is_named or expected.spec is None or is_same(expected.spec, spec):
             return
         if version := find_rolled_back(self.backend.versions(spec.name), spec):
@@ -367,7 +369,7 @@ class Deployer:
             raise TakenBack(f"{spec.name} was not changed: {reason}", hint=hint)
 
     def _spec(
-        self, function: Wanted, source: Source | None, *, make: bool = True
+        self, function: DesiredFunction, source: Source | None, *, create: bool = True
     ) -> tuple[FunctionSpec, set[str]]:
         """Return the spec, and the names of the secrets and configs that aren't stored yet.
 
@@ -378,22 +380,24 @@ class Deployer:
             labels[PROJECT_LABEL] = function.project
         config = function.config.changed(labels=labels)
         if config.address and is_preview(labels):
-            config = config.changed(**previews.at(config.address, self.backend.preview_host()))
+            config = config.changed(
+                **previews.address_settings(config.address, self.backend.preview_host())
+            )
         config, new_contents = with_contents(
             config,
             function.contents,
-            self._contents.keep,
+            self._contents.store,
             source,
-            make=make,
+            create=create,
         )
-        return prepared(config, source, self.backend), new_contents
+        return build_spec(config, source, self.backend), new_contents
 
     @contextlib.contextmanager
     def _open(
         self, config: FunctionConfig, opened: Source | None = None
     ) -> Iterator[Source | None]:
         """Yield the source, or None for an image. Progress messages get the function's name."""
-        with steps_of(config.name):
+        with progress_prefix(config.name):
             if opened or config.source is None:
                 yield opened
             else:
@@ -401,7 +405,7 @@ class Deployer:
 
 
 @contextlib.contextmanager
-def located(function: Wanted) -> Iterator[None]:
+def with_error_location(function: DesiredFunction) -> Iterator[None]:
     """Add the setting's location in the project file to an error about that setting."""
     try:
         yield
@@ -413,12 +417,12 @@ def located(function: Wanted) -> Iterator[None]:
         raise function.locate(error) from None
 
 
-def about_of(source: Source | None, about: About) -> About:
+def about_of(source: Source | None, about: DeployInfo) -> DeployInfo:
     """Return the metadata to store with a version. A git source supplies its own commit."""
     return replace(about, commit=source.commit) if source and source.commit else about
 
 
-def of_image(spec: FunctionSpec) -> FunctionConfig:
+def config_from_image(spec: FunctionSpec) -> FunctionConfig:
     """Return a config that deploys the same function from its image."""
     settings = {name: getattr(spec, name) for name in FunctionSettings.model_fields}
     labels = {
@@ -467,11 +471,11 @@ def _serving(backend: Backend) -> dict[str, DeployedFunction]:
     }
 
 
-def compared(before: FunctionSpec | None, after: FunctionSpec) -> tuple[Difference, ...]:
+def diff_specs(before: FunctionSpec | None, after: FunctionSpec) -> tuple[Difference, ...]:
     """Return the differences between two versions, in the form that is shown to users."""
-    return tuple(differences(_shown(before) if before else {}, _shown(after)))
+    return tuple(differences(_display_settings(before) if before else {}, _display_settings(after)))
 
 
-def _shown(spec: FunctionSpec) -> dict[str, object]:
-    settings = {name: value for name, value in written(spec).items() if name != "image"}
+def _display_settings(spec: FunctionSpec) -> dict[str, object]:
+    settings = {name: value for name, value in export_settings(spec).items() if name != "image"}
     return {"image": spec.image_name or spec.image, **settings}

@@ -49,7 +49,7 @@ def create_key(
     *,
     call: Sequence[str],
     serve: Sequence[str],
-    lasts: float = 0.0,
+    ttl_s: float = 0.0,
     deliver: Deliver = lambda _: None,
 ) -> NewKey:
     """Create a key for these functions, and wait until the router accepts it.
@@ -57,7 +57,7 @@ def create_key(
     The key expires after `ttl_s`, or never if that is 0. Raises `SpecError`, `NameTaken`,
     `NoController` or another `BackendError`.
     """
-    new_key = _new_key(backend, name, call, serve, expires=time.time() + lasts if lasts else 0.0)
+    new_key = _new_key(backend, name, call, serve, expires=time.time() + ttl_s if ttl_s else 0.0)
     if _stored(backend, name) is not None:
         raise NameTaken(
             f"a key {name} already exists",
@@ -65,7 +65,7 @@ def create_key(
         )
     backend.add_key(new_key.key)
     try:
-        _wait(backend, new_key.key, is_known=True)
+        _wait_for_router(backend, new_key.key, is_known=True)
         deliver(new_key)
     except BaseException:  # its secret is lost
         backend.remove_key(name)
@@ -79,7 +79,7 @@ def replace_key(
     *,
     call: Sequence[str] | None = None,
     serve: Sequence[str] | None = None,
-    lasts: float | None = None,
+    ttl_s: float | None = None,
     deliver: Deliver = lambda _: None,
 ) -> NewKey:
     """Replace the key with this name, and wait until the router rejects the old one.
@@ -90,10 +90,10 @@ def replace_key(
     """
     if (old := _stored(backend, name)) is None:
         return create_key(
-            backend, name, call=call or (), serve=serve or (), lasts=lasts or 0.0, deliver=deliver
+            backend, name, call=call or (), serve=serve or (), ttl_s=ttl_s or 0.0, deliver=deliver
         )
-    if lasts is not None:
-        expires = time.time() + lasts if lasts else 0.0
+    if ttl_s is not None:
+        expires = time.time() + ttl_s if ttl_s else 0.0
     elif old.is_expired(time.time()):
         hint = "Set the new key's lifetime: `--expires 90d`, or `--expires 0` for no expiry."
         raise SpecError("expires", f"the key {name} has expired", hint=hint)
@@ -106,8 +106,8 @@ def replace_key(
         pass
     try:
         backend.replace_key(new_key.key)
-        _wait(backend, new_key.key, is_known=True)
-        _wait(backend, old, is_known=False)
+        _wait_for_router(backend, new_key.key, is_known=True)
+        _wait_for_router(backend, old, is_known=False)
         deliver(new_key)
     except BaseException:  # the new secret is lost
         if _stored(backend, name) == new_key.key:  # and wasn't removed or replaced meanwhile
@@ -125,7 +125,7 @@ def _new_key(
     backend: Backend, name: str, call: Sequence[str], serve: Sequence[str], *, expires: float
 ) -> NewKey:
     """Generate a key without storing it. Raises `SpecError`, `NoController`."""
-    _check_ours(name)
+    _validate_name(name)
     may_call = parse_patterns(call, field="call")
     may_serve = parse_patterns(serve, field="serve")
     if not may_call and not may_serve:
@@ -158,7 +158,7 @@ def remove_key(backend: Backend, name: str) -> None:
 
     Raises `MissingResource` with a suggestion, or another `BackendError`.
     """
-    _check_ours(name)
+    _validate_name(name)
     keys = backend.keys()
     key = next((key for key in keys if key.name == name), None)
     if key is None:
@@ -167,7 +167,7 @@ def remove_key(backend: Backend, name: str) -> None:
         raise MissingResource(f"there is no key {name}", hint=hint)
     backend.remove_key(name)
     try:
-        _wait(backend, key, is_known=False)
+        _wait_for_router(backend, key, is_known=False)
     except NoController:
         return  # without a router, the key is useless
 
@@ -189,10 +189,10 @@ def rotate_key(backend: Backend, name: str) -> None:
     Replicas are replaced as in a deploy: no call is lost. Raises like `Backend.rotate_key`.
     """
     old_public_key = backend.rotate_key(name)
-    _wait(backend, Key(name, old_public_key), is_known=False)
+    _wait_for_router(backend, Key(name, old_public_key), is_known=False)
 
 
-def _check_ours(name: str) -> None:
+def _validate_name(name: str) -> None:
     check_name(name)
     if name.startswith(RESERVED_PREFIX):
         raise SpecError(
@@ -202,7 +202,7 @@ def _check_ours(name: str) -> None:
         )
 
 
-def _wait(backend: Backend, key: Key, *, is_known: bool) -> None:
+def _wait_for_router(backend: Backend, key: Key, *, is_known: bool) -> None:
     deadline = time.monotonic() + _CONTROLLER_TIMEOUT_S
     with backend.controller() as controller:
         while bool(controller.query("key", id=key.public)) != is_known:

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from funker.backends.errors import NameTaken
 from funker.spec import FunctionSpec, environments
-from funker.spec.export import written
+from funker.spec.export import export_settings
 
 
 class Owner(NamedTuple):
@@ -32,7 +32,7 @@ class Owner(NamedTuple):
         suffix = f" (suffix {self.suffix})" if self.suffix else ""
         return f"the environment {self.environment}{suffix} of {project}"
 
-    def is_continued_by(self, other: Owner) -> bool:
+    def matches(self, other: Owner) -> bool:
         """Whether `other` is the same owner, allowing for a project name or suffix added since."""
         return (
             self.project in ("", other.project)
@@ -60,7 +60,7 @@ def require_replaceable(
         return ()
     owner = owner_of(current.labels)
     claimant = owner_of(new.labels)
-    is_same_owner = owner != NO_OWNER and owner.is_continued_by(claimant)
+    is_same_owner = owner != NO_OWNER and owner.matches(claimant)
     if environments.is_preview(new.labels) and not (is_same_owner and owner.project):
         owner_label = current.labels.get(environments.PROJECT_LABEL, "no project")
         hint = "Name previews by the numbers of their requests, which never collide."
@@ -92,7 +92,7 @@ def _may_adopt(current: FunctionSpec, new: FunctionSpec, claimant: Owner) -> boo
 
 
 def _settings(spec: FunctionSpec) -> dict[str, Any]:
-    return {name: value for name, value in written(spec).items() if name != "image"}
+    return {name: value for name, value in export_settings(spec).items() if name != "image"}
 
 
 def _refusal(new: FunctionSpec, owner: Owner, claimant: Owner) -> NameTaken:

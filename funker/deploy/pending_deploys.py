@@ -34,7 +34,7 @@ def begin(
     marks = read(backend)
     for name, marked_by in marks.items():
         is_obsolete = name not in changing and name not in left_out
-        if is_obsolete and marked_by.is_continued_by(owner):
+        if is_obsolete and marked_by.matches(owner):
             backend.clear_pending_deploy(name)
     for name in changing:
         if marks.get(name) != owner:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from funker.backends.base import Backend
-from funker.backends.models import Deployment, Prepared
+from funker.backends.models import Deployment, PreparedImage
 from funker.images.errors import SourceError
 from funker.images.source import git
 from funker.images.source.handler_arguments import missing_without_a_body, signature_of
@@ -48,11 +48,11 @@ def deploy_function(config: FunctionConfig, source: Source | None, backend: Back
     Without `source`, the config names an existing image. Raises `FunkerError`, in which case the
     previous version is kept.
     """
-    backend.ready()
-    return backend.deploy(prepared(config, source, backend))
+    backend.require_ready()
+    return backend.deploy(build_spec(config, source, backend))
 
 
-def prepared(config: FunctionConfig, source: Source | None, backend: Backend) -> FunctionSpec:
+def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) -> FunctionSpec:
     """Build the image, and return the spec to deploy. Raises like `deploy_function`.
 
     This may take minutes, so call `backend.require_ready()` first. If the config's registry is
@@ -61,11 +61,11 @@ def prepared(config: FunctionConfig, source: Source | None, backend: Backend) ->
     """
     name = config.name or (source.name if source else "")
     if source is not None:
-        config = config.changed(triggers=config.triggers.subscribed(source.subscriptions()))
+        config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
     config = config.changed(labels=config.labels | signature_of(source, config).label())
-    image = _made(config, source, backend)
+    image = _prepare_image(config, source, backend)
     untried_hints = [
-        hint for hint in image.remedies if not (config.user and hint.startswith("--user"))
+        hint for hint in image.startup_hints if not (config.user and hint.startswith("--user"))
     ]
     return config.changed(labels=config.labels | startup_hints.label(untried_hints)).with_image(
         image.image, name=name, image_name=image.image_name, platform=image.platform
@@ -84,8 +84,10 @@ def warnings_of(config: FunctionConfig, source: Source | None) -> tuple[str, ...
     return (f"{problem}: each run will fail. Give {arguments} a default",)
 
 
-def _made(config: FunctionConfig, source: Source | None, backend: Backend) -> Prepared:
-    def make(registry: str | None) -> Prepared:
+def _prepare_image(
+    config: FunctionConfig, source: Source | None, backend: Backend
+) -> PreparedImage:
+    def make(registry: str | None) -> PreparedImage:
         options = {"base": config.base, "registry": registry}
         if source is not None:
             return backend.prepare(source, **options)

@@ -14,17 +14,17 @@ from funker.backends.errors import DeployFailed
 from funker.backends.models import Deployment
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.fallback import open_transport
-from funker.deploy.deployer import TakenBack, about_of, of_image
-from funker.deploy.pipeline import open_source, prepared, warnings_of
+from funker.deploy.deployer import TakenBack, about_of, config_from_image
+from funker.deploy.pipeline import build_spec, open_source, warnings_of
 from funker.images.source.reader import Source
-from funker.progress_log import report_progress, steps_of
-from funker.project.reader import Wanted
+from funker.progress_log import progress_prefix, report_progress
+from funker.project.reader import DesiredFunction
 from funker.protocol.errors import FunctionError, FunctionNotFound, FunkerError, Unauthorized
-from funker.protocol.key_files import keys_in
+from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import is_preview
-from funker.spec.versions import NO_DEPLOY_INFO, About
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
 #: Timeout of a deploy request. It is long because nodes may have to pull an image.
 _DEPLOY_TIMEOUT_S = 600.0
@@ -50,9 +50,9 @@ class KeyDeployer:
         self,
         key_file: str,
         *,
-        workshop: Callable[[], Backend],
+        open_builder: Callable[[], Backend],
         environ: Mapping[str, str],
-        about: About = NO_DEPLOY_INFO,
+        about: DeployInfo = NO_DEPLOY_INFO,
         is_named: bool = False,
         update: bool = False,
     ) -> None:
@@ -61,17 +61,17 @@ class KeyDeployer:
         Raises `FunkerError` for an invalid key file.
         """
         try:
-            keys_in(key_file)  # otherwise the router would report the missing file
+            read_client_keys(key_file)  # otherwise the router would report the missing file
         except Unauthorized as error:
             error.hint = f"Create it with `funker keys create ci --call {DEPLOY} > {key_file}`."
             raise
         self._router = open_transport({**environ, "FUNKER_KEY_FILE": key_file})
-        self._workshop = workshop
+        self._open_builder = open_builder
         self._about = about
         self._is_named = is_named
         self._update = update
 
-    def plan(self, function: Wanted) -> KeyPlan:
+    def plan(self, function: DesiredFunction) -> KeyPlan:
         """Build and push the function's image. Raises `FunkerError`."""
         used = {("secret", secret.source) for secret in function.config.secrets}
         used |= {("config", config.source) for config in function.config.configs}
@@ -81,13 +81,13 @@ class KeyDeployer:
                 "Write `external: true` here. An operator creates it and deploys the function once."
             )
             raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)
-        with steps_of(function.name):
+        with progress_prefix(function.name):
             source = (
                 open_source(function.config, update=self._update)
                 if function.config.source
                 else None
             )
-            config, image_name = self._of_image(function.config, source)
+            config, image_name = self._build_image(function.config, source)
         warnings = warnings_of(function.config, source)
         fields: fleet_api.DeployFields = {
             "config": config.model_dump(mode="json", exclude_defaults=True),
@@ -147,7 +147,7 @@ class KeyDeployer:
     def close(self) -> None:
         self._router.close()
 
-    def _of_image(
+    def _build_image(
         self, config: FunctionConfig, source: Source | None
     ) -> tuple[FunctionConfig, str]:
         """Build the image. Return the config that uses it, and the image's human-readable name."""
@@ -158,5 +158,5 @@ class KeyDeployer:
             raise SpecError(
                 "registry", "the swarm needs a registry to get the image from", hint=hint
             )
-        spec = prepared(config, source, self._workshop())
-        return of_image(spec).changed(checks=config.checks), spec.image_name
+        spec = build_spec(config, source, self._open_builder())
+        return config_from_image(spec).changed(checks=config.checks), spec.image_name

@@ -21,14 +21,14 @@ from funker.protocol.errors import CallError
 from funker.spec import SpecError
 
 #: Encodes a call's arguments as a JSON object.
-Read = Callable[[Sequence[str]], bytes]
+EncodeArguments = Callable[[Sequence[str]], bytes]
 
 #: Timeout of each call.
 _CALL_TIMEOUT_S = 60.0
 
 
 def check(
-    backend: Backend, function: str, served_as: str, calls: Sequence[str], *, read: Read
+    backend: Backend, function: str, served_as: str, calls: Sequence[str], *, read: EncodeArguments
 ) -> None:
     """Make each call to `served_as`, the name under which the new version's replicas run.
 
@@ -54,13 +54,13 @@ def check(
                 )
 
 
-def require_readable(calls: Sequence[str]) -> None:
+def validate_checks(calls: Sequence[str]) -> None:
     """Raise `SpecError` for a check with unbalanced quotes."""
     for text in calls:
         _parsed(text, lambda _: b"")
 
 
-def without_files(words: Sequence[str]) -> bytes:
+def encode_without_files(words: Sequence[str]) -> bytes:
     """Encode arguments as JSON, rejecting `@file` references. Raises `SpecError`."""
     values = {}
     for word in words:
@@ -71,7 +71,7 @@ def without_files(words: Sequence[str]) -> bytes:
     return json.dumps(values).encode()
 
 
-def _parsed(text: str, read: Read) -> tuple[bytes, list[Any]]:
+def _parsed(text: str, read: EncodeArguments) -> tuple[bytes, list[Any]]:
     """Return the request body, and a list with the expected result if the text has one.
 
     Raises `SpecError`, or whatever `read` raises.

@@ -32,8 +32,8 @@ from funker.gateway.api.mcp import Mcp
 from funker.gateway.api.sign_in import handle_sign_in
 from funker.gateway.http.cycle import RequestCycle, run_asgi
 from funker.gateway.http.parser import Head
-from funker.gateway.http.response import refusal
-from funker.gateway.request.cache_refresh import FunctionList
+from funker.gateway.http.response import error_response
+from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_request import URL_HINT, Request
 from funker.gateway.request.routes import GATEWAY_PATHS, Headers, Target, host_of, target_of
@@ -89,7 +89,7 @@ async def _no_route(request: StarletteRequest, error: Exception) -> StarletteRes
         "message": f"{request.method} {request.url.path}: {error.detail}",
         "hint": URL_HINT,
     }
-    status, headers, body = refusal(error.status_code, fields)
+    status, headers, body = error_response(error.status_code, fields)
     text_headers = {name.decode(): value.decode() for name, value in headers}
     return StarletteResponse(body, status, {**(error.headers or {}), **text_headers})
 
@@ -103,54 +103,56 @@ class App:
         *,
         timeout_s: float,
         tracebacks: bool,
-        functions: FunctionList,
+        refresher: FunctionCacheRefresher,
         clients: ClientAddresses,
         sessions: Sessions,
         tracer: Tracer | None = None,
-        max_held: int = MAX_BUFFERED_BYTES,
+        max_buffered_bytes: int = MAX_BUFFERED_BYTES,
     ) -> None:
         self._router = router
         self._tracer = tracer
         self._timeout_s = timeout_s
         self._tracebacks = tracebacks
         self._max_body = max_body()
-        self._functions = functions
+        self._refresher = refresher
         self._clients = clients
         self._sessions = sessions
-        self._cache = functions.cache
+        self._cache = refresher.cache
         # Total bytes of the request and response bodies that are currently in memory.
-        self._held = 0
-        self._max_held = max_held
+        self._buffered_bytes = 0
+        self._max_buffered_bytes = max_buffered_bytes
         self._dashboard_cache = DashboardCache()
-        self._others = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
-        self._others.state.router = router
-        self._others.state.functions = functions
+        self._endpoints = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
+        self._endpoints.state.router = router
+        self._endpoints.state.functions = refresher
         self._mcp = Mcp(router, self._cache, timeout_s)
-        self._others.state.tools = self._mcp.tools
+        self._endpoints.state.tools = self._mcp.tools
 
     async def __call__(self, cycle: RequestCycle) -> None:
         path = cycle.head.path.decode("latin-1")
         if self._cache.hosts.is_cross_function_request(cycle.head.headers, path):
-            _separate(cycle)
+            _isolate_cross_function_request(cycle)
         headers = cycle.head.headers
         target = self._cache.target(headers, path)
-        if self._may_be_new(target, cycle.head):
-            if not await self._functions.read_again() and target is None:
-                await cycle.respond(*refusal(503, _NO_ROUTER_ERROR, [(b"retry-after", b"1")]))
+        if self._needs_refresh(target, cycle.head):
+            if not await self._refresher.refresh() and target is None:
+                await cycle.respond(
+                    *error_response(503, _NO_ROUTER_ERROR, [(b"retry-after", b"1")])
+                )
                 return
-            if cycle.pass_on():
+            if cycle.try_reroute():
                 return
             target = self._cache.target(headers, path)
         if target is not None:
-            await self._call(target, cycle)
+            await self._handle_call(target, cycle)
         elif path.startswith("/async-function/"):
-            await self._call(_async_target(path), cycle)
+            await self._handle_call(_async_target(path), cycle)
         elif path.rstrip("/") == "/mcp":
             await self._mcp(cycle)
         else:
-            await run_asgi(self._others, cycle)
+            await run_asgi(self._endpoints, cycle)
 
-    async def _call(self, target: Target, cycle: RequestCycle) -> None:
+    async def _handle_call(self, target: Target, cycle: RequestCycle) -> None:
         function = self._cache.function_for(target)
         now = time.time_ns()
         request = Request(
@@ -176,11 +178,11 @@ class App:
         def count_buffered(size: int) -> None:
             nonlocal buffered_bytes
             buffered_bytes += size
-            self._held += size
+            self._buffered_bytes += size
 
         try:
             try:
-                body, body_stream = await self._body(request, cycle, count_buffered)
+                body, body_stream = await self._read_body(request, cycle, count_buffered)
                 call = request.call(body, self._timeout_s, upload=body_stream is not None)
                 if body_stream is not None and target.function == ASYNC:
                     raise PayloadTooLarge(
@@ -188,13 +190,13 @@ class App:
                         hint="Send a reference to the data, or call /function/ and wait.",
                     )
                 if target.function == ASYNC:
-                    call = await _checked_job(call, self._router)
+                    call = await _validate_job(call, self._router)
                 if self._tracer is not None:
                     call, span = self._tracer.begin(call, request)
                 call = call.replace(stream=WINDOW_BYTES)
                 outcome = await self._outcome(call, body_stream)
                 if function.status.http is None and _is_redirect(outcome):  # may be a new app
-                    await self._functions.read_again()
+                    await self._refresher.refresh()
                     request.function = self._cache.function_for(target)
                 if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}
@@ -205,7 +207,7 @@ class App:
             except CallError as error:
                 outcome = Error(**error.fields())
             except asyncio.CancelledError:
-                if cycle.is_over:
+                if cycle.is_finished:
                     raise
                 outcome = Error(code="router_unavailable", message="the gateway is shutting down")
             status, headers, response_body = respond(
@@ -216,7 +218,7 @@ class App:
             count_buffered(len(response_body))
             await cycle.respond(status, headers, response_body)
         finally:
-            self._held -= buffered_bytes
+            self._buffered_bytes -= buffered_bytes
             if self._tracer is not None and span is not None:
                 self._tracer.abort(span)
 
@@ -224,13 +226,13 @@ class App:
         self, call: Call, body: AsyncIterator[bytes] | None
     ) -> Result | Error | AsyncStreamReader:
         """Make the call and return its outcome, unless the dashboard cache has a fresh result."""
-        if (cached := self._dashboard_cache.find(call)) is not None:
+        if (cached := self._dashboard_cache.get(call)) is not None:
             return cached
         outcome = await self._router.begin_routed(call, body=body)
-        self._dashboard_cache.keep(call, outcome)
+        self._dashboard_cache.put(call, outcome)
         return outcome
 
-    def _may_be_new(self, target: Target | None, head: Head) -> bool:
+    def _needs_refresh(self, target: Target | None, head: Head) -> bool:
         """Whether routing may depend on a deploy that isn't in the function cache yet."""
         if target is None:
             return not self._is_gateway_endpoint(head.headers, head.path.decode("latin-1"))
@@ -245,12 +247,12 @@ class App:
         first_segment = path[1:].partition("/")[0]
         host = host_of(headers)
         # Until the cache is loaded, any domain may belong to an app, which can use any path.
-        may_be_app = not self._functions.is_read and _is_domain(host)
+        may_be_app = not self._refresher.is_loaded and _is_domain(host)
         if first_segment in ("", "page") or (may_be_app and first_segment not in _ROUTERLESS_PATHS):
             return self._cache.hosts.is_dashboard(host)
         return first_segment in GATEWAY_PATHS or first_segment == "async-function"
 
-    async def _body(
+    async def _read_body(
         self, request: Request, cycle: RequestCycle, count_buffered: Callable[[int], None]
     ) -> tuple[bytes, AsyncIterator[bytes] | None]:
         """Return `(body, None)`, or `(b"", chunks)` if the body is too large and must be streamed.
@@ -268,14 +270,14 @@ class App:
             size = sum(map(len, chunks))
             if not has_more and size <= self._max_body:
                 return b"".join(chunks), None
-            if has_more and self._held > self._max_held:
+            if has_more and self._buffered_bytes > self._max_buffered_bytes:
                 raise QueueFull(
-                    f"the gateway already buffers {self._max_held} bytes of requests and responses"
+                    f"the gateway already buffers {self._max_buffered_bytes} bytes of requests and responses"
                 )
         return b"", _remaining_body(chunks, cycle, has_more=has_more)
 
 
-def _separate(cycle: RequestCycle) -> None:
+def _isolate_cross_function_request(cycle: RequestCycle) -> None:
     """Strip cookies and browser credentials when one function's web page calls another function.
 
     At `shop.localhost`, `/function/add` routes to the function `add`, but the browser sees a single
@@ -284,12 +286,14 @@ def _separate(cycle: RequestCycle) -> None:
     permits.
     """
     head = cycle.head
-    headers = [(name, value) for name, value in head.headers if not _is_automatic(name, value)]
+    headers = [
+        (name, value) for name, value in head.headers if not _is_ambient_credential(name, value)
+    ]
     cycle.head = head._replace(headers=headers)
-    cycle.dropped = _HOST_WIDE_HEADERS
+    cycle.stripped_headers = _HOST_WIDE_HEADERS
 
 
-def _is_automatic(name: bytes, value: bytes) -> bool:
+def _is_ambient_credential(name: bytes, value: bytes) -> bool:
     """Whether the browser attaches this header automatically: cookies or Basic authentication.
 
     Scripts send their tokens as `Bearer`.
@@ -325,7 +329,7 @@ def _async_target(path: str) -> Target:
     return Target(ASYNC, path.removeprefix("/async-function"))
 
 
-async def _checked_job(call: Call, router: LoopTransport) -> Call:
+async def _validate_job(call: Call, router: LoopTransport) -> Call:
     """Validate a request that submits a job, and expand the function's name to its full name.
 
     Raises the `CallError` that a direct call of the function or of its callback would raise.

@@ -39,7 +39,7 @@ from funker.gateway.app import MAX_BUFFERED_BYTES, App
 from funker.gateway.http.listener import Listener
 from funker.gateway.proxy.dispatch import Dispatcher
 from funker.gateway.proxy.leases import Leases
-from funker.gateway.request.cache_refresh import FunctionList
+from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.forwarded import ClientAddresses, trusted_proxies
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import open_tracer
@@ -61,7 +61,7 @@ TICK_INTERVAL_S = 1.0
 GC_THRESHOLD = 50_000
 
 
-class PatientTransport(LoopTransport):
+class FailoverTransport(LoopTransport):
     """Waits out a router failover, because the gateway can't call replicas directly."""
 
     wait_s = TAKEOVER_WAIT_S
@@ -89,28 +89,28 @@ async def serve(
     tracer = open_tracer(environ)
     keys = client_keys(environ)
     sessions = Sessions(keys.secret if keys else b"")
-    async with PatientTransport() as router, contextlib.AsyncExitStack() as stack:
-        refresher = FunctionList(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
+    async with FailoverTransport() as router, contextlib.AsyncExitStack() as stack:
+        refresher = FunctionCacheRefresher(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
         await stack.enter_async_context(on_demand_tls.serving(tls_check_socket, refresher))
         leases = Leases(router, timeout_s=request_timeout_s)
         app = App(
             router,
             timeout_s=request_timeout_s,
             tracebacks=tracebacks,
-            functions=refresher,
+            refresher=refresher,
             clients=clients,
             sessions=sessions,
             tracer=tracer,
-            max_held=MAX_BUFFERED_BYTES // workers.size,
+            max_buffered_bytes=MAX_BUFFERED_BYTES // workers.size,
         )
         dispatcher = Dispatcher(app, leases, refresher.cache, clients, sessions, tracer)
         http = Listener(dispatcher.handler_for, max_connections=max_connections())
         should_exit = asyncio.Event()
         for signal_number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(signal_number, should_exit.set)
-        workers.watch(should_exit.set)
+        workers.watch_parent(should_exit.set)
         server = await http.listen(listener)
-        if workers.is_first:
+        if workers.is_parent:
             host, port = listener.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
         refresh_task = asyncio.create_task(refresher.follow())
@@ -124,7 +124,7 @@ async def serve(
             workers.failure = f"the function cache can't be refreshed: {cause}"
         if workers.failure:
             log.error("%s, so the gateway exits", workers.failure)
-        workers.dismiss()
+        workers.stop_children()
         await http.close(server, has_others=environ.get("FUNKER_GATEWAYS", "") not in ("", "1"))
         refresh_task.cancel()
         await asyncio.wait([refresh_task])
@@ -147,7 +147,7 @@ def main() -> None:
             else None
         )
         workers = Workers(worker_count(os.environ))
-        malloc_trim.give_back()
+        malloc_trim.start_trimming()
         uvloop.run(serve(os.environ, listener, tls_check_socket, workers))
     except FunkerError as error:
         log.error(error)

@@ -38,14 +38,14 @@ def max_connections() -> int:
 
 def open_listener(address: str, field: str = "FUNKER_HTTP") -> socket.socket:
     """Listen on `[HOST:]PORT` or `fd:N`. Accepted connections inherit the socket's options."""
-    listener = _opened(address, field)
+    listener = _open_socket(address, field)
     listener.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TCP_KEEPALIVE_IDLE_S)
     return listener
 
 
-def _opened(address: str, field: str) -> socket.socket:
+def _open_socket(address: str, field: str) -> socket.socket:
     if address.startswith("fd:"):
         return socket.socket(fileno=int(address.removeprefix("fd:")))
     host, port = parse_address(address, field=field)

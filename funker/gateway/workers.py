@@ -25,46 +25,46 @@ class Workers:
 
     def __init__(self, size: int) -> None:
         self.size = size
-        self._others: list[int] = []
+        self._child_pids: list[int] = []
         #: The reason for an unrequested shutdown. Empty if nothing has failed.
         self.failure = ""
-        self._pipe_reader, self._end = os.pipe()
+        self._pipe_reader, self._pipe_writer = os.pipe()
         for _ in range(size - 1):
             if not (pid := os.fork()):
-                os.close(self._end)
-                self._end = -1
-                self._others = []
+                os.close(self._pipe_writer)
+                self._pipe_writer = -1
+                self._child_pids = []
                 return
-            self._others.append(pid)
+            self._child_pids.append(pid)
 
     @property
-    def is_first(self) -> bool:
+    def is_parent(self) -> bool:
         """Whether this is the parent process. False after `stop_children`."""
-        return self._end != -1
+        return self._pipe_writer != -1
 
-    def watch(self, callback: Callable[[], None]) -> None:
+    def watch_parent(self, callback: Callable[[], None]) -> None:
         """In a child, run `callback` in the current event loop when the parent closes the pipe."""
-        if not self.is_first:
+        if not self.is_parent:
             asyncio.get_running_loop().add_reader(self._pipe_reader, callback)
 
     def are_all_running(self) -> bool:
         """Whether all children are still running. Always true in a child."""
-        for pid in self._others:
+        for pid in self._child_pids:
             exited_pid, status = os.waitpid(pid, os.WNOHANG)
             if exited_pid:
                 self.failure = f"process {pid} {_describe_exit(status)}"
                 return False
         return True
 
-    def dismiss(self) -> None:
+    def stop_children(self) -> None:
         """Close the pipe, so that the children shut down. Safe to call from a signal handler."""
-        if self.is_first:
-            os.close(self._end)
-            self._end = -1
+        if self.is_parent:
+            os.close(self._pipe_writer)
+            self._pipe_writer = -1
 
     def wait(self) -> None:
         """Wait until all children have exited."""
-        for pid in self._others:
+        for pid in self._child_pids:
             with contextlib.suppress(ChildProcessError):  # `are_all_running` has already reaped it
                 os.waitpid(pid, 0)
 

@@ -40,7 +40,7 @@ class BuildLog:
         self.error = ""  # the engine's error message
         self.exit_code: int | None = None
         self._output: deque[str] = deque(maxlen=TAIL_LINES)
-        self._rest = ""
+        self._partial_line = ""
 
     def feed(self, message: Mapping[str, Any]) -> Iterator[str]:
         if "aux" in message:
@@ -49,11 +49,11 @@ class BuildLog:
             self.error = error
             match = _EXIT_CODE.search(self.error)
             self.exit_code = int(match[1]) if match else None
-        *lines, self._rest = (self._rest + message.get("stream", "")).split("\n")
+        *lines, self._partial_line = (self._partial_line + message.get("stream", "")).split("\n")
         for line in lines:
             match = _STEP.fullmatch(line.strip())
             if match is None:
-                self._keep(line)
+                self._record_line(line)
                 continue
             self.step = match[1]
             self.command = match[2].strip()
@@ -62,8 +62,8 @@ class BuildLog:
 
     def tail(self) -> str:
         """Return the last lines of the current step's output."""
-        self._keep(self._rest)
-        self._rest = ""
+        self._record_line(self._partial_line)
+        self._partial_line = ""
         return "\n".join(self._output)
 
     def failure(self) -> str:
@@ -78,7 +78,7 @@ class BuildLog:
         """Return a hint for the error, or "" if there is none."""
         return NO_BUILDKIT_HINT if "BuildKit" in self.error else ""
 
-    def _keep(self, line: str) -> None:
+    def _record_line(self, line: str) -> None:
         # Progress bars overwrite their line with CR. Keep only the final state.
         line = _COLOUR.sub("", line).rstrip().rpartition("\r")[2].rstrip()
         if line and not _BUILDER_NOISE.match(line):

@@ -62,11 +62,13 @@ class Image:
     tag: str  # funker/NAME:HASH, or the caller's own tag
     name: str
     platform: str  # like linux/amd64
-    remedies: tuple[str, ...] = ()  # startup hints: options to suggest if replicas fail to start
+    startup_hints: tuple[
+        str, ...
+    ] = ()  # startup hints: options to suggest if replicas fail to start
 
 
 @dataclass(frozen=True)
-class Planned:
+class BuildPlan:
     source: Source
     base: str
     platform: str
@@ -76,7 +78,7 @@ class Planned:
     files: Mapping[str, bytes]
 
 
-def planned(source: Source, *, docker: DockerClient, base: str | None = None) -> Planned:
+def plan_build(source: Source, *, docker: DockerClient, base: str | None = None) -> BuildPlan:
     """Plan a source's image without building it.
 
     Raises `SourceError`, `BaseImageError` or `BuildError`.
@@ -95,7 +97,7 @@ def planned(source: Source, *, docker: DockerClient, base: str | None = None) ->
             language=base_language(source),
         )
     plan = plan_function(source, runtime)
-    return Planned(source, base, platform, plan, runtime, files)
+    return BuildPlan(source, base, platform, plan, runtime, files)
 
 
 def build(
@@ -114,12 +116,12 @@ def build(
     """
     if not isinstance(source, Source):
         source = read_source(source, name=name, handler=handler)
-    build_plan = planned(source, docker=docker, base=base)
+    build_plan = plan_build(source, docker=docker, base=base)
     built = build_planned(build_plan, docker=docker)
     return built if tag is None else tagged(built, tag, docker=docker)
 
 
-def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
+def build_planned(planned: BuildPlan, *, docker: DockerClient) -> Image:
     source = planned.source
     plan = planned.plan
     with engine_errors(f"can't build {source.name}"):
@@ -135,7 +137,7 @@ def build_planned(planned: Planned, *, docker: DockerClient) -> Image:
                     dockerfile=plan.labelled(plan.dockerfile),
                     files=context(source),
                     tag=plan.tag,
-                    buildargs=_variables(source),
+                    buildargs=_build_args(source),
                 )
     return Image(image, plan.tag, source.name, planned.platform)
 
@@ -176,11 +178,11 @@ def ensure_runtime(
     context_files = {f"runtime/{path}": data for path, data in files.items()}
     with _RUNTIME_BUILD_LOCK:
         detail = f", the runtime for all functions on {base}"
-        image = ensure_planned(docker, plan, why=detail, extra=context_files)
+        image = ensure_planned(docker, plan, detail=detail, extra=context_files)
     _tag(docker, image, plan.alias)
 
 
-def _variables(source: Source) -> dict[str, str]:
+def _build_args(source: Source) -> dict[str, str]:
     """Return the build arguments to take from the environment, such as a package registry's token.
 
     Only the stage that installs packages sees them, and that stage isn't part of the final image.
@@ -190,7 +192,7 @@ def _variables(source: Source) -> dict[str, str]:
     return {name: os.environ[name] for name in names if name in os.environ}
 
 
-def build_dockerfile(planned: Planned, *, docker: DockerClient) -> str:
+def build_dockerfile(planned: BuildPlan, *, docker: DockerClient) -> str:
     """Build the source's own Dockerfile, and return the image's ID. Raises `BuildError`."""
     files = [(file.path, file) for file in planned.source.files]
     dockerfile = dict(files)["Dockerfile"]
@@ -202,7 +204,7 @@ def build_dockerfile(planned: Planned, *, docker: DockerClient) -> str:
         return run(docker, files=files, buildargs={"FUNKER_BASE": planned.runtime.tag})
 
 
-def _build_custom(planned: Planned, docker: DockerClient) -> str:
+def _build_custom(planned: BuildPlan, docker: DockerClient) -> str:
     source = planned.source
     plan = planned.plan
     runtime = planned.runtime
@@ -267,7 +269,7 @@ def ensure_planned(
     docker: DockerClient,
     plan: Plan,
     *,
-    why: str = "",
+    detail: str = "",
     extra: Mapping[str, bytes] | None = None,
     buildargs: dict[str, str] | None = None,
 ) -> str:
@@ -277,7 +279,7 @@ def ensure_planned(
     """
     if image := find_planned(docker, plan):
         return image
-    report_progress(f"building {plan.tag}{why}")
+    report_progress(f"building {plan.tag}{detail}")
     dockerfile = plan.labelled(plan.dockerfile)
     return run(docker, dockerfile=dockerfile, extra=extra, tag=plan.tag, buildargs=buildargs)
 

@@ -47,7 +47,7 @@ _ROOT_FILES = (
 )
 
 
-def provide(*, docker: DockerClient, base: str | None = None) -> Image:
+def pull_or_build(*, docker: DockerClient, base: str | None = None) -> Image:
     """Return the published image, or build one in a clone, with `base`, or if the pull fails.
 
     Raises `BaseImageError` or `BuildError`.
@@ -60,7 +60,7 @@ def provide(*, docker: DockerClient, base: str | None = None) -> Image:
         # Keep using an image that was built earlier. Switching to the published one when the
         # registry is reachable again would restart the controller for no reason.
         if not _was_built(docker):
-            attrs = inspect_image(docker, published) or _pulled(docker, published)
+            attrs = inspect_image(docker, published) or _try_pull(docker, published)
     if attrs is None:
         return build(docker=docker)
     return Image(str(attrs["Id"]), published, NAME, platform_of(attrs))
@@ -97,10 +97,10 @@ def _was_built(docker: DockerClient) -> bool:
     return base is not None and find_planned(docker, _plan_on(base, context())) is not None
 
 
-def _pulled(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:
+def _try_pull(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:
     report_progress(f"pulling {reference}")
     try:
-        pull(reference, docker=docker, silence_s=PULL_IDLE_TIMEOUT_S)
+        pull(reference, docker=docker, idle_timeout_s=PULL_IDLE_TIMEOUT_S)
     except PullError as error:
         report_progress(error.message)
         return None
@@ -109,7 +109,7 @@ def _pulled(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:
 
 def context() -> dict[str, bytes]:
     """Return the build context: the files that the Dockerfile copies, laid out as in a clone."""
-    paths = runtime.code(Path(funker.__file__).parent, "funker")
-    paths |= runtime.code(runtime.directory(), "runtime/python/funker_runtime")
+    paths = runtime.code_files(Path(funker.__file__).parent, "funker")
+    paths |= runtime.code_files(runtime.directory(), "runtime/python/funker_runtime")
     files = {path: file.read_bytes() for path, file in paths.items()}
     return files | {name: packaged.text(name).encode() for name in _ROOT_FILES}

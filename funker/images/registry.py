@@ -53,7 +53,7 @@ def push(
     """
     target = _target(image.name, registry)
     version = version or image.id.removeprefix("sha256:")[:TAG_DIGITS]
-    if existing := pushed_before(image.name, registry, version, docker=docker):
+    if existing := find_pushed(image.name, registry, version, docker=docker):
         return existing
     report_progress(f"pushing {target}:{version}")
     problem = digest = ""
@@ -70,33 +70,35 @@ def push(
     return f"{target}@{digest}"
 
 
-def pushed_before(name: str, registry: str, version: str, *, docker: DockerClient) -> str:
+def find_pushed(name: str, registry: str, version: str, *, docker: DockerClient) -> str:
     """Return `REGISTRY/NAME@sha256:...` if the registry has this version, or ""."""
     target = _target(name, registry)
-    digest = _digest_there(docker, f"{target}:{version}")
+    digest = _remote_digest(docker, f"{target}:{version}")
     return f"{target}@{digest}" if digest else ""
 
 
-def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
+def pull(reference: str, *, docker: DockerClient, idle_timeout_s: float) -> None:
     """Pull an image. Raises `PullError` on failure, or after `idle_timeout_s` without progress."""
     messages: queue.SimpleQueue[Mapping[str, Any] | None] = queue.SimpleQueue()
 
     def read_messages() -> None:
-        for message in _pulling(reference, docker):
+        for message in _pull_messages(reference, docker):
             messages.put(message)
         messages.put(None)
 
     # The engine waits forever for an unresponsive registry, so read its stream in a daemon thread.
     threading.Thread(target=read_messages, daemon=True).start()
     pending = {"manifest"}
-    deadline = time.monotonic() + silence_s
+    deadline = time.monotonic() + idle_timeout_s
     while True:
         # No timeout once all layers are downloaded, because extraction may take longer.
         remaining_s = max(0.0, deadline - time.monotonic()) if pending else None
         try:
             message = messages.get(timeout=remaining_s)
         except queue.Empty:
-            raise PullError(f"can't pull {reference}: no response for {silence_s:g} s") from None
+            raise PullError(
+                f"can't pull {reference}: no response for {idle_timeout_s:g} s"
+            ) from None
         if message is None:
             return
         if problem := error_of(message):
@@ -109,10 +111,10 @@ def pull(reference: str, *, docker: DockerClient, silence_s: float) -> None:
         elif not status.startswith("Retrying"):
             pending.discard(layer)
         if not status.startswith("Retrying"):
-            deadline = time.monotonic() + silence_s
+            deadline = time.monotonic() + idle_timeout_s
 
 
-def _pulling(reference: str, docker: DockerClient) -> Iterator[Mapping[str, Any]]:
+def _pull_messages(reference: str, docker: DockerClient) -> Iterator[Mapping[str, Any]]:
     """Yield the engine's pull messages. An exception is yielded as a final error message."""
     try:
         yield from docker.api.pull(reference, stream=True, decode=True)
@@ -131,7 +133,7 @@ def _target(function: str, registry: str) -> str:
     return f"{registry}/{repository(function).removeprefix('funker/')}"
 
 
-def _digest_there(docker: DockerClient, reference: str) -> str:
+def _remote_digest(docker: DockerClient, reference: str) -> str:
     """Return the digest of a tag in the registry, or "" if the tag is missing or the query fails.
 
     The tag contains a content hash, so an image with the same tag is the same image.

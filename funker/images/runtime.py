@@ -41,8 +41,8 @@ def runtime_paths() -> dict[str, Path]:
     replica = directory()
     paths = {f"funker/{name}": package / name for name in ("__init__.py", "aio.py")}
     for name in SHARED_PACKAGES:
-        paths |= code(package / name, f"funker/{name}")
-    return paths | code(replica, "funker_runtime")
+        paths |= code_files(package / name, f"funker/{name}")
+    return paths | code_files(replica, "funker_runtime")
 
 
 def directory() -> Path:
@@ -55,7 +55,7 @@ def directory() -> Path:
     return Path(spec.origin).parent
 
 
-def code(package: Path, prefix: str) -> dict[str, Path]:
+def code_files(package: Path, prefix: str) -> dict[str, Path]:
     """Return the files that a package needs to run, by path under `prefix`."""
     files = sorted(path for path in package.rglob("*") if path.suffix in _SUFFIXES)
     return {f"{prefix}/{path.relative_to(package).as_posix()}": path for path in files}
@@ -69,7 +69,9 @@ def runtime_version(files: Mapping[str, bytes]) -> str:
 @cache
 def program_version() -> str:
     """Return a hash of all of Funker's code, including what isn't part of the runtime."""
-    paths = code(Path(funker.__file__).parent, "funker") | code(directory(), "funker_runtime")
+    paths = code_files(Path(funker.__file__).parent, "funker") | code_files(
+        directory(), "funker_runtime"
+    )
     return runtime_version({name: path.read_bytes() for name, path in paths.items()})
 
 
@@ -86,10 +88,11 @@ def version_in_image(image: Mapping[str, Any]) -> str:
 
 def is_outdated(replicas: Iterable[ReplicaStatus], image_version: str = "") -> bool:
     """Whether a function's image or any replica has a different runtime than this installation."""
-    return _is_another(image_version) or any(
-        replica.protocol < PROTOCOL or _is_another(replica.version) for replica in replicas
+    return _differs_from_current(image_version) or any(
+        replica.protocol < PROTOCOL or _differs_from_current(replica.version)
+        for replica in replicas
     )
 
 
-def _is_another(version: str) -> bool:
+def _differs_from_current(version: str) -> bool:
     return version not in ("", current_version())

@@ -37,16 +37,16 @@ def renew(reference: str, *, name: str, docker: DockerClient) -> Image | None:
     Raises `BaseImageError` if the image is missing, or `BuildError`.
     """
     with engine_errors(f"can't renew the image of {name}"):
-        attrs = _present(docker, reference, name)
+        attrs = _inspect_or_pull(docker, reference, name)
         files = runtime_files()
         if version_in_image(attrs) == runtime_version(files):
             return None
         if (attrs["Config"].get("Entrypoint") or [""])[0].startswith(f"{RELOCATABLE_DIR}/"):
             return web_image.renew(attrs, name, docker=docker)
-        plan = plan_renewed(name, _origin(docker, name, attrs), files)
+        plan = plan_renewed(name, _original_image(docker, name, attrs), files)
         context_files = {f"runtime/{path}": data for path, data in files.items()}
         detail = f": {name} with the current runtime"
-        image = ensure_planned(docker, plan, why=detail, extra=context_files)
+        image = ensure_planned(docker, plan, detail=detail, extra=context_files)
     return Image(image, plan.tag, name, platform_of(attrs))
 
 
@@ -90,7 +90,7 @@ def _tag(name: str, labels: Mapping[str, str]) -> str:
     return f"{repository(name)}:renewed-{labels.get(LABEL_RUNTIME, '')[:TAG_DIGITS]}"
 
 
-def _origin(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mapping[str, Any]:
+def _original_image(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the original of an upgraded image if the engine still has it, else the image itself.
 
     Compares tags, because a user's image built on top of an upgraded one inherits its labels.
@@ -100,7 +100,7 @@ def _origin(docker: DockerClient, name: str, image: Mapping[str, Any]) -> Mappin
     return inspect_image(docker, _labels(image)[LABEL_BASE]) or image
 
 
-def _present(docker: DockerClient, reference: str, name: str) -> Mapping[str, Any]:
+def _inspect_or_pull(docker: DockerClient, reference: str, name: str) -> Mapping[str, Any]:
     attrs = inspect_image(docker, reference)
     reason = "another node may have it"
     if attrs is None and "@" in reference:

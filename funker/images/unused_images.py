@@ -28,7 +28,7 @@ from funker.util import process_log
 
 log = logging.getLogger(__name__)
 
-Listed = Mapping[str, Any]
+ImageSummary = Mapping[str, Any]
 
 #: Unused images per function that are kept for the full retention period. Older ones expire sooner.
 MAX_UNUSED_IMAGES = 10
@@ -43,11 +43,11 @@ def hashes(text: str) -> set[str]:
     return set(_HASH.findall(text))
 
 
-def superfluous(
-    images: Iterable[Listed], needed: Set[str], *, keep: float, now: float
-) -> list[Listed]:
+def removable_images(
+    images: Iterable[ImageSummary], needed: Set[str], *, keep: float, now: float
+) -> list[ImageSummary]:
     """Return the images to remove. `keep` is the retention in seconds, and `now` a Unix time."""
-    unneeded: dict[str, list[Listed]] = defaultdict(list)
+    unneeded: dict[str, list[ImageSummary]] = defaultdict(list)
     for image in sorted(images, key=lambda image: -float(image["Created"])):
         names = _names(image)
         is_needed = hashes(" ".join([str(image["Id"]), *names])) & needed
@@ -66,7 +66,7 @@ def prune(engine: DockerClient, needed: Set[str], *, keep: float) -> int:
     """Remove unused images from an engine, and return how many."""
     images = engine.api.images(filters={"label": LABEL_BASE})
     removed = 0
-    for image in superfluous(images, needed, keep=keep, now=time.time()):
+    for image in removable_images(images, needed, keep=keep, now=time.time()):
         # The engine refuses to remove an image that has containers or child images.
         with contextlib.suppress(APIError):
             for name in _names(image):
@@ -76,13 +76,13 @@ def prune(engine: DockerClient, needed: Set[str], *, keep: float) -> int:
     return removed
 
 
-def keep_of(environ: Mapping[str, str]) -> float:
+def retention_s(environ: Mapping[str, str]) -> float:
     """Return the retention period of unused images in seconds. Raises `SpecError`."""
     variable = "FUNKER_IMAGES_KEEP"
     return parse_duration(environ.get(variable) or "7d", field=variable)
 
 
-def _names(image: Listed) -> list[str]:
+def _names(image: ImageSummary) -> list[str]:
     names = [*(image.get("RepoTags") or []), *(image.get("RepoDigests") or [])]
     return [name for name in names if not name.startswith("<none>")] or [str(image["Id"])]
 
@@ -95,7 +95,9 @@ def main() -> None:
     process_log.start("funker-prune")
     needed = set(Path(os.environ["FUNKER_NEEDED"]).read_text().split())
     with contextlib.closing(from_env()) as engine:
-        log.info("removed %d images of functions", prune(engine, needed, keep=keep_of(os.environ)))
+        log.info(
+            "removed %d images of functions", prune(engine, needed, keep=retention_s(os.environ))
+        )
 
 
 if __name__ == "__main__":

@@ -76,7 +76,7 @@ def server_lines(config: Mapping[str, Any], port: int | None) -> list[str]:
     return port_lines(port) or ([f"ENV FUNKER_SERVER_PORT={WATCHDOG_PORT}"] if is_watchdog else [])
 
 
-def options(config: Mapping[str, Any], port: int | None) -> tuple[str, ...]:
+def startup_options(config: Mapping[str, Any], port: int | None) -> tuple[str, ...]:
     """Return the options to suggest if the image's replicas fail to start."""
     if has_runtime(config):
         return ()
@@ -116,7 +116,7 @@ def build(
         )
     image = {**image, "Config": config}
     built = _with_runtime(image, name, lines, docker=docker, base=base)
-    return replace(built, remedies=options(config, port))
+    return replace(built, startup_hints=startup_options(config, port))
 
 
 def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
@@ -166,7 +166,7 @@ def _with_runtime(
         if not (find_planned(docker, plan) or find_planned(docker, directory)):
             ensure_runtime(docker, runtime, files, base)
             detail = ", the runtime for web server images"
-            ensure_planned(docker, directory, why=detail, extra=scripts)
+            ensure_planned(docker, directory, detail=detail, extra=scripts)
         image_id = ensure_planned(docker, plan)
     return Image(image_id, plan.tag, name, platform_of(image))
 

@@ -26,16 +26,16 @@ from functools import partial
 from pathlib import Path
 
 from funker.client.caller_settings import max_body
-from funker.client.jobs import in_json
+from funker.client.jobs import max_json_size
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs import retention
 from funker.jobs.api import jobs_function
 from funker.jobs.api.async_function import AsyncFunctions
-from funker.jobs.api.context import Jobs
+from funker.jobs.api.context import JobsContext
 from funker.jobs.dashboard import dashboard_function
 from funker.jobs.dashboard.baselines import Baselines
 from funker.jobs.dashboard.context import DashboardContext
-from funker.jobs.dashboard.overview import FunctionStates
+from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
@@ -51,7 +51,7 @@ from funker.jobs.queue.store import Store
 from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.jobs.volume import FILE
-from funker.jobs.watchdog import StoppedWork, StoreErrors
+from funker.jobs.watchdog import StoreErrors, Watchdog
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
 from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
@@ -83,12 +83,12 @@ async def serve(environ: Mapping[str, str]) -> None:
         keys = router_keys(environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE).as_client
     retention_policy = retention.Retention.read(environ)
     router = LoopTransport(address, keys=keys)
-    watchdog = StoppedWork(router)
+    watchdog = Watchdog(router)
     reporting = asyncio.create_task(watchdog.report())
     try:
         store = await _open_store(_store_location(environ), stopping, watchdog.store_errors)
     except FunkerError as error:
-        await watchdog.report_no_start(error)
+        await watchdog.report_startup_failure(error)
         raise
     if store is None:
         return
@@ -110,13 +110,13 @@ async def serve(environ: Mapping[str, str]) -> None:
     tasks = [reporting, *(asyncio.create_task(coroutine) for coroutine in coroutines)]
     # If the router is reached over TCP, the attached networks are the controller's.
     controller_networks = () if address.startswith("ipc:") else connected_networks()
-    hosts = AllowedHosts.read(environ.get(ALLOWLIST_VARIABLE, ""), controller_networks)
-    jobs = Jobs(store_thread, runner, triggers, history, hosts)
-    overview = FunctionStates(store_thread, Baselines(rollup_store), router, watchdog.store_works)
+    hosts = AllowedHosts.parse(environ.get(ALLOWLIST_VARIABLE, ""), controller_networks)
+    jobs = JobsContext(store_thread, runner, triggers, history, hosts)
+    overview = Overview(store_thread, Baselines(rollup_store), router, watchdog.is_store_healthy)
     dashboard = DashboardContext(overview, rollup_store, history, store_thread, router)
     limit = max_body()
     served: list[tuple[str, Handler, int, int]] = [
-        (JOBS, partial(jobs_function.handle, jobs), SLOTS, in_json(limit)),
+        (JOBS, partial(jobs_function.handle, jobs), SLOTS, max_json_size(limit)),
         (ASYNC, AsyncFunctions(jobs), SLOTS, limit),
         (CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit),
         (DASHBOARD_FUNCTION, partial(dashboard_function.handle, dashboard), DASHBOARD_SLOTS, limit),

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.queue.runner import MAX_CALLS, Runner
-from funker.jobs.queue.store import Due, Store
+from funker.jobs.queue.store import DueJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import CallError, FunkerError
@@ -43,7 +43,7 @@ class StoreErrors:
         last = self._last
         self._last = (error.message, last[1] if last else now, now)
 
-    def worked(self) -> None:
+    def record_success(self) -> None:
         """Record a successful check, which clears errors older than `CHECK_INTERVAL_S`.
 
         Newer errors are kept, because some writes can succeed while others fail, as on a full disk.
@@ -63,27 +63,27 @@ class DueJobs:
 
     def __init__(self) -> None:
         # By function: the ID of the job at the head of the queue, and when it was first seen there.
-        self._next: Mapping[str, tuple[str, float]] = {}
+        self._heads: Mapping[str, tuple[str, float]] = {}
 
-    def see(self, due: Iterable[Due], running: int, now: float) -> list[HealthReport]:
+    def observe(self, due: Iterable[DueJob], running: int, now: float) -> list[HealthReport]:
         """Return a report for each function with due jobs.
 
         `due` lists the jobs that could start, in queue order. `running` is the number in flight.
         """
         heads = {job.function: job.id for job in reversed([*due])}
-        previous = self._next
-        self._next = {
+        previous = self._heads
+        self._heads = {
             name: previous[name] if name in previous and previous[name][0] == id else (id, now)
             for name, id in heads.items()
         }
         reason = f"{running} others run or wait" if running else ""
         return [
             HealthReport("due", name, reason, now - since)
-            for name, (_, since) in self._next.items()
+            for name, (_, since) in self._heads.items()
         ]
 
 
-class StoppedWork:
+class Watchdog:
     """Checks the job service's health and reports it to the router. Bound to one event loop."""
 
     def __init__(self, router: LoopTransport) -> None:
@@ -91,7 +91,7 @@ class StoppedWork:
         self._router = router
         self._due = DueJobs()
         #: The time and the findings of the last check.
-        self._found: tuple[float, list[HealthReport]] = (0.0, [])
+        self._last_check: tuple[float, list[HealthReport]] = (0.0, [])
         #: When the check in progress started, or None between checks.
         self._check_started_at: float | None = None
 
@@ -101,13 +101,13 @@ class StoppedWork:
                 await self._router.report_facts(self._health_reports())
             await asyncio.sleep(REPORT_INTERVAL_S)
 
-    async def report_no_start(self, error: FunkerError) -> None:
+    async def report_startup_failure(self, error: FunkerError) -> None:
         """Report a startup failure. The next process will fail in the same way."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(FINAL_REPORT_TIMEOUT_S):
                 await self._router.report_facts([HealthReport("start", why=error.message)])
 
-    def store_works(self) -> bool:
+    def is_store_healthy(self) -> bool:
         return not any(report.kind == "store" for report in self._health_reports())
 
     def _health_reports(self) -> list[HealthReport]:
@@ -117,25 +117,27 @@ class StoppedWork:
         elapsed_s = time.monotonic() - (self._check_started_at or time.monotonic())
         if elapsed_s > CHECK_INTERVAL_S:
             return [HealthReport("store", why="the job store is not responding", age_s=elapsed_s)]
-        checked_at, reports = self._found
-        return [report.older(time.monotonic() - checked_at) for report in reports]
+        checked_at, reports = self._last_check
+        return [report.aged_by(time.monotonic() - checked_at) for report in reports]
 
     async def run_checks(
         self, store_thread: StoreThread, runner: Runner, triggers: TriggeredJobs
     ) -> None:
         """Periodically probe the store, and check for overdue jobs and scheduled runs."""
 
-        def find(store: Store) -> tuple[list[Due], list[HealthReport]]:
+        def find(store: Store) -> tuple[list[DueJob], list[HealthReport]]:
             now = time.time()
             store.set_metadata("looked", str(round(now)))  # only a write detects a full disk
-            return store.due(now, limit=MAX_CALLS, busy=runner.busy), triggers.missed(store, now)
+            return store.due(
+                now, limit=MAX_CALLS, saturated=runner.saturated_functions
+            ), triggers.missed(store, now)
 
         while True:
             self._check_started_at = time.monotonic()
             with contextlib.suppress(FunkerError):  # already recorded in `store_errors`
                 due, missed = await store_thread.run(find)
-                self.store_errors.worked()
+                self.store_errors.record_success()
                 now = time.monotonic()
-                self._found = now, [*self._due.see(due, runner.running, now), *missed]
+                self._last_check = now, [*self._due.observe(due, runner.running, now), *missed]
             self._check_started_at = None
             await asyncio.sleep(CHECK_INTERVAL_S)

@@ -119,7 +119,7 @@ def check_version(message: Message, headers: Mapping[bytes, bytes]) -> None:
             raise Refused(_HEADER_MISMATCH, f"the header {name} isn't {value!r}", 400)
 
 
-def about(message: Message) -> dict[str, Any]:
+def lifecycle_result(message: Message) -> dict[str, Any]:
     """Return the result of `initialize`, `server/discover` or `ping`. Raises `Refused`."""
     common: dict[str, Any] = {"capabilities": {"tools": {}}}
     if message.method == "initialize":

@@ -50,7 +50,7 @@ def tool_name(function: str) -> str:
     return f"{function[: MAX_NAME_LENGTH - 7]}_{sha256(function.encode()).hexdigest()[:6]}"
 
 
-def described(function: str, signature: Signature, *, is_idempotent: bool) -> dict[str, Any]:
+def tool_definition(function: str, signature: Signature, *, is_idempotent: bool) -> dict[str, Any]:
     """Return a function's entry in the result of `tools/list`."""
     hints = {"readOnlyHint": signature.tool == "reads", "idempotentHint": is_idempotent}
     return {
@@ -105,10 +105,10 @@ def _docs(doc: str, names: list[str]) -> dict[str, str]:
     return descriptions
 
 
-def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
+def validation_errors(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
     """Yield a message for each way in which `value` violates `schema`. `path` names the value."""
     if options := schema.get("anyOf"):
-        errors_by_option = [[*mistakes(value, option, path)] for option in options]
+        errors_by_option = [[*validation_errors(value, option, path)] for option in options]
         if all(errors_by_option):
             yield "; or ".join(errors[0] for errors in errors_by_option)
     elif "enum" in schema and value not in schema["enum"]:
@@ -116,17 +116,17 @@ def mistakes(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
     elif type(value) not in _TYPES.get(schema.get("type", ""), (type(value),)):
         yield f"{path} has to be of the type {schema['type']}, not {json.dumps(value)[:100]}"
     elif isinstance(value, dict):
-        yield from _of_object(value, schema, f"{path}.".lstrip("."))
+        yield from _object_errors(value, schema, f"{path}.".lstrip("."))
     elif isinstance(value, list):
         for index, item in enumerate(value):
-            yield from mistakes(item, schema.get("items", {}), f"{path}[{index}]")
+            yield from validation_errors(item, schema.get("items", {}), f"{path}[{index}]")
     elif type(value) in (int, float):
         for name, (is_within, comparison) in _LIMITS.items():
             if isinstance(limit := schema.get(name), int | float) and not is_within(value, limit):
                 yield f"{path} has to be {comparison} {limit}"
 
 
-def _of_object(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
+def _object_errors(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
     properties = schema.get("properties", {})
     required = schema.get("required", ())
     yield from (f"{prefix}{name} is missing" for name in required if name not in value)
@@ -135,4 +135,4 @@ def _of_object(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterato
             allowed = ", ".join(properties) or "a call without any"
             yield f"there is no {prefix}{name}, only {allowed}"
         elif item_schema is not True and (item is not None or name in required):
-            yield from mistakes(item, item_schema, prefix + name)
+            yield from validation_errors(item, item_schema, prefix + name)

@@ -53,7 +53,7 @@ class Environments:
 
     def __init__(self, environments: Iterable[Environment] = ()) -> None:
         self._all = tuple(environments)
-        self._of = {
+        self._by_function = {
             function: environment for environment in self._all for function in environment.functions
         }
         # The name in funker.yaml and the environment, by full function name, deployed or not.
@@ -68,7 +68,9 @@ class Environments:
 
     def of(self, *functions: str) -> Environment | None:
         """Return the environment of the first of `functions` that has one. None for production."""
-        return next((self._of[name] for name in functions if name in self._of), None)
+        return next(
+            (self._by_function[name] for name in functions if name in self._by_function), None
+        )
 
     def full_name(self, name: str, *callers: str) -> str:
         """Resolve `name` in the caller's environment. Names that it lacks are returned unchanged.
@@ -93,7 +95,7 @@ class Environments:
             if name in (environment.name, environment.qualified_name)
         ]
 
-    def reached_from(self, *callers: str) -> list[Environment]:
+    def event_targets(self, *callers: str) -> list[Environment]:
         """Return the environments that receive the caller's events. Empty for production.
 
         Events reach the caller's environment, and other projects' environments of the same name.
@@ -113,7 +115,7 @@ class Environments:
         A production function also receives the events of environments that have no copy of it. It
         never receives those of previews: a test order there must not send a real email.
         """
-        if (function_environment := self._of.get(function)) is not None:
+        if (function_environment := self._by_function.get(function)) is not None:
             return function_environment in environments
         return not any(
             environment.is_preview or function in environment.names for environment in environments

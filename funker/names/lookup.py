@@ -24,34 +24,40 @@ class FunctionNames:
 
     def __init__(self, functions: Mapping[str, Collection[str]]) -> None:
         # The stack prefix (`shop_`) of each function. Empty for a function outside of a stack.
-        self._full = {name: _stack(name, short) for name, short in functions.items()}
-        self._stacks = {*self._full.values()} - {""}
-        self._short: dict[str, list[str]] = {}
+        self._stack_prefixes = {
+            name: _stack_prefix(name, short) for name, short in functions.items()
+        }
+        self._stacks = {*self._stack_prefixes.values()} - {""}
+        self._by_short_name: dict[str, list[str]] = {}
         for function, names in functions.items():
             for name in {*names} - {function}:
                 if is_reserved(name):
                     continue  # reserved for a built-in function
-                self._short.setdefault(name, []).append(function)
+                self._by_short_name.setdefault(name, []).append(function)
         # Cached, because programs repeat the same wrong name, and each search scans all names.
         self._nearest: dict[str, str] = {}
 
     def __contains__(self, function: object) -> bool:
-        return function in self._full
+        return function in self._stack_prefixes
 
-    def meant_by(self, name: str, service: str = "") -> list[str]:
+    def candidates(self, name: str, service: str = "") -> list[str]:
         """Return the full names of the functions that `name` can refer to.
 
         `service` is the caller's service, or empty if the caller isn't a service.
         """
         if in_stack := self.in_stack(name, service):
             return in_stack
-        return [name] if name in self._full else sorted(self._short.get(name, ()))
+        return [name] if name in self._stack_prefixes else sorted(self._by_short_name.get(name, ()))
 
     def in_stack(self, name: str, service: str) -> list[str]:
         """Return the functions with this short name in the service's stack."""
-        if not (candidates := self._short.get(name)) or not (stack := self._stack_of(service)):
+        if not (candidates := self._by_short_name.get(name)) or not (
+            stack := self._stack_of(service)
+        ):
             return []
-        matches = sorted(function for function in candidates if self._full[function] == stack)
+        matches = sorted(
+            function for function in candidates if self._stack_prefixes[function] == stack
+        )
         # The service name within the stack takes precedence over aliases.
         return [stack + name] if stack + name in matches else matches
 
@@ -60,7 +66,7 @@ class FunctionNames:
 
         For a service that isn't a function, this is the longest known prefix that its name has.
         """
-        if (prefix := self._full.get(service)) is not None:
+        if (prefix := self._stack_prefixes.get(service)) is not None:
             return prefix
         end = len(service[:MAX_COMPARED_CHARS])
         while (end := service.rfind("_", 0, end)) > 0:
@@ -77,17 +83,17 @@ class FunctionNames:
         return self._nearest[name]
 
     def _find_nearest(self, name: str) -> str:
-        for names in (self._full, self._short):
+        for names in (self._stack_prefixes, self._by_short_name):
             if close := difflib.get_close_matches(name, names, n=1):
-                return self.meant_by(close[0])[0]
+                return self.candidates(close[0])[0]
         return ""
 
-    def choose(self, name: str) -> str:
+    def resolve(self, name: str) -> str:
         """Resolve a name to the full name of exactly one function.
 
         Raises `FunctionNotFound` with a suggestion, or `AmbiguousFunction` with the candidates.
         """
-        candidates = self.meant_by(name)
+        candidates = self.candidates(name)
         if len(candidates) == 1:
             return candidates[0]
         if candidates:
@@ -96,7 +102,7 @@ class FunctionNames:
                 hint="Use the full name.",
                 function=name,
             )
-        if not self._full:
+        if not self._stack_prefixes:
             hint = "There are no functions yet: `funker deploy PATH`."
         elif suggestion := self.nearest(name):
             hint = f"Did you mean {suggestion}?"
@@ -105,7 +111,7 @@ class FunctionNames:
         raise FunctionNotFound(f'no function "{name}"', hint=hint, function=name)
 
 
-def _stack(function: str, names: Collection[str]) -> str:
+def _stack_prefix(function: str, names: Collection[str]) -> str:
     """Return the stack prefix of a function's full name.
 
     Strips the longest short name, because the service name may itself end in one of the aliases.
@@ -118,7 +124,7 @@ def short(name: str, stack: str) -> str:
     return name.removeprefix(f"{stack}_") if stack else name
 
 
-def choose(name: str, stacks: Mapping[str, str]) -> str:
+def resolve_name(name: str, stacks: Mapping[str, str]) -> str:
     """Like `FunctionNames.resolve`. `stacks` maps full names to stack names, or to "" if none."""
     functions = {full: [short(full, stack)] for full, stack in stacks.items()}
-    return FunctionNames(functions).choose(name)
+    return FunctionNames(functions).resolve(name)

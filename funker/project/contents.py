@@ -19,11 +19,11 @@ F = TypeVar("F", Secret, Config)
 _KEYS = ("file", "environment", "external")
 
 
-class Keep(Protocol):
+class StoreContent(Protocol):
     """See `Backend.store_content`."""
 
     def __call__(
-        self, kind: Kind, of: str, content: bytes, *, make: bool = True
+        self, kind: Kind, base_name: str, content: bytes, *, create: bool = True
     ) -> tuple[str, bool]: ...
 
 
@@ -45,7 +45,7 @@ class Content(NamedTuple):
             if variable not in self.environ:
                 error_path = (*self.path, "environment")
                 hint = "Set the variable, or use a `file`."
-                raise self.document.mistake(error_path, f"{variable} isn't set", hint=hint)
+                raise self.document.error_at(error_path, f"{variable} isn't set", hint=hint)
             content = self.environ[variable].encode()
         else:
             file = self._file()
@@ -54,12 +54,12 @@ class Content(NamedTuple):
                     content = opened.read(limit + 1)
             except OSError as error:
                 error_path = (*self.path, "file")
-                raise self.document.mistake(
+                raise self.document.error_at(
                     error_path, f"can't read {file}: {error.strerror}"
                 ) from None
         if len(content) > limit:
             problem = f"the content is larger than the {limit} bytes of a {self.kind}"
-            raise self.document.mistake(self.path, problem)
+            raise self.document.error_at(self.path, problem)
         return content
 
     def require_outside(self, source: Iterable[Path]) -> None:
@@ -70,7 +70,7 @@ class Content(NamedTuple):
         if any(file == path.resolve() for path in source if path.name == file.name):
             problem = "the file is part of the function's source, and would be in the image"
             hint = "Move the file, or add it to the `.dockerignore` of the source."
-            raise self.document.mistake((*self.path, "file"), problem, hint=hint)
+            raise self.document.error_at((*self.path, "file"), problem, hint=hint)
 
     def _file(self) -> Path:
         return self.document.path.parent / str(self.origin["file"])
@@ -82,8 +82,8 @@ class ContentCache:
     Thread-safe.
     """
 
-    def __init__(self, keep: Keep) -> None:
-        self._keep = keep
+    def __init__(self, store: StoreContent) -> None:
+        self._store = store
         self._lock = threading.Lock()
         #: The results of `store`, by kind and the project's name for the content.
         self._results: dict[tuple[Kind, str], tuple[str, bool]] = {}
@@ -91,33 +91,37 @@ class ContentCache:
         self._planned: dict[tuple[Kind, str], tuple[str, bytes]] = {}
         self._stored: dict[tuple[Kind, str], str] = {}
 
-    def keep(self, kind: Kind, of: str, content: bytes, *, make: bool = True) -> tuple[str, bool]:
+    def store(
+        self, kind: Kind, base_name: str, content: bytes, *, create: bool = True
+    ) -> tuple[str, bool]:
         """See `Backend.store_content`. Without `create`, `commit` can store the content later."""
         with self._lock:
-            if (kind, of) not in self._results:
-                name, is_new = self._results[kind, of] = self._keep(kind, of, content, make=make)
-                if is_new and not make:
-                    self._planned[kind, name] = (of, content)
-            return self._results[kind, of]
+            if (kind, base_name) not in self._results:
+                name, is_new = self._results[kind, base_name] = self._store(
+                    kind, base_name, content, make=create
+                )
+                if is_new and not create:
+                    self._planned[kind, name] = (base_name, content)
+            return self._results[kind, base_name]
 
-    def stored(self, kind: Kind, file: F) -> F:
+    def commit(self, kind: Kind, file: F) -> F:
         """Store the file's content if it is only planned. Return the file with its final name."""
         key = (kind, file.source)
         with self._lock:
             if key not in self._planned:
                 return file
             if key not in self._stored:
-                self._stored[key], _ = self._keep(kind, *self._planned[key])
+                self._stored[key], _ = self._store(kind, *self._planned[key])
             return file.model_copy(update={"source": self._stored[key]})
 
 
 def with_contents(
     config: FunctionConfig,
     contents: Mapping[tuple[str, str], Content],
-    keep: Keep,
+    store: StoreContent,
     source: Source | None,
     *,
-    make: bool = True,
+    create: bool = True,
 ) -> tuple[FunctionConfig, set[str]]:
     """Return the config with the backend's names for the contents, and the names that are new.
 
@@ -133,8 +137,8 @@ def with_contents(
         if source is not None:
             content.require_outside(source_file.location for source_file in source.files)
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
-        name, is_new = keep(kind, base_name, content.read(), make=make)
-        if is_new and not make:
+        name, is_new = store(kind, base_name, content.read(), make=create)
+        if is_new and not create:
             new_names.add(name)
         return file.model_copy(update={"source": name})
 
@@ -154,12 +158,12 @@ def contents_of(
     section = f"{kind}s"
     entries = (document.content or {}).get(section) or {}
     if not isinstance(entries, dict):
-        raise document.mistake((section,), "expected names, like `token: {file: ./token}`")
+        raise document.error_at((section,), "expected names, like `token: {file: ./token}`")
     for name, origin in entries.items():
         path = (section, name)
         if not isinstance(origin, dict) or len(origin) != 1 or not {*origin} <= {*_KEYS}:
             hint = f"Write `{name}: {{file: ./{name}}}`, or `external: true` for an existing one."
-            raise document.mistake(path, "expected one of file, environment, external", hint=hint)
+            raise document.error_at(path, "expected one of file, environment, external", hint=hint)
         if "external" not in origin:
             contents[kind, name] = Content(owner, document, path, kind, origin, environ)
     return contents

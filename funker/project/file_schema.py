@@ -37,14 +37,14 @@ _STRING_COMPATIBLE_TYPES = ("integer", "number", "boolean")
 def schema() -> dict[str, Any]:
     function = FunctionConfig.model_json_schema()
     definitions = {
-        name: _loose(definition, f"{field}.")
+        name: _relax(definition, f"{field}.")
         for name, definition in function.pop("$defs").items()
         for field in [{"ScalePolicy": "scale", "CallPolicy": "calls"}.get(name, name.lower())]
     }
-    function_schema = _loose(function, "")
+    function_schema = _relax(function, "")
     function_schema["properties"].pop("name")
     for name, field_schema in _ALTERNATIVE_FORMS.items():
-        function_schema["properties"][name] = dict(field_schema) | _described(name)
+        function_schema["properties"][name] = dict(field_schema) | _description(name)
     function_schema["type"] = ["object", "null"]
     functions = {"type": "object", "additionalProperties": {"$ref": "#/$defs/Function"}}
     settings = {"$ref": "#/$defs/Function"}
@@ -101,10 +101,10 @@ def schema() -> dict[str, Any]:
     }
 
 
-def _loose(object_schema: dict[str, Any], path_prefix: str) -> dict[str, Any]:
+def _relax(object_schema: dict[str, Any], path_prefix: str) -> dict[str, Any]:
     """Return an object's schema, relaxed to accept the forms that users write."""
     properties = {
-        name: _spelled(value) | _described(f"{path_prefix}{name}")
+        name: _allow_strings(value) | _description(f"{path_prefix}{name}")
         for name, value in object_schema.get("properties", {}).items()
     }
     keywords = {
@@ -113,16 +113,18 @@ def _loose(object_schema: dict[str, Any], path_prefix: str) -> dict[str, Any]:
     return {**keywords, "properties": properties}
 
 
-def _spelled(node: Any) -> Any:
+def _allow_strings(node: Any) -> Any:
     if isinstance(node, list):
-        return [_spelled(item) for item in node]
+        return [_allow_strings(item) for item in node]
     if not isinstance(node, dict):
         return node
     if "$ref" in node and node["$ref"].rpartition("/")[2] in _ATTACHMENTS:
         return {"anyOf": [node, {"type": "string"}]}
     if node.get("type") in _STRING_COMPATIBLE_TYPES:
         return {"type": [node["type"], "string"]}
-    return {name: _spelled(value) for name, value in node.items() if name not in _OMITTED_KEYWORDS}
+    return {
+        name: _allow_strings(value) for name, value in node.items() if name not in _OMITTED_KEYWORDS
+    }
 
 
 _HELP = {setting.field: setting.help for setting in SETTINGS.values()}
@@ -130,5 +132,5 @@ _ATTACHMENTS = ("Secret", "Config", "Mount", "Network")
 _OMITTED_KEYWORDS = ("title", "default")
 
 
-def _described(field: str) -> dict[str, str]:
+def _description(field: str) -> dict[str, str]:
     return {"description": _HELP[field]} if field in _HELP else {}

@@ -46,7 +46,7 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
     return settings | ({"labels": user_labels} if user_labels and settings else {})
 
 
-def lost(before: Fields, current: Fields) -> list[str]:
+def dropped_options(before: Fields, current: Fields) -> list[str]:
     """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`."""
     options: list[str] = []
     for path, old, new in differences(before, current):
@@ -63,16 +63,16 @@ def lost(before: Fields, current: Fields) -> list[str]:
     return options
 
 
-def together(before: Fields, current: Fields) -> dict[str, Any]:
+def merge_with_previous(before: Fields, current: Fields) -> dict[str, Any]:
     """Return the current settings, plus earlier ones that don't conflict. Lists are joined."""
     result = merged(before, current)
     for name, value in current.items():
         if isinstance(value, list) and isinstance(before.get(name), list):
-            result[name] = list(_once([*before[name], *value]))
+            result[name] = list(_unique([*before[name], *value]))
     return result
 
 
-def _once(values: list[Any]) -> Iterator[Any]:
+def _unique(values: list[Any]) -> Iterator[Any]:
     for index, value in enumerate(values):
         if value not in values[:index]:
             yield value

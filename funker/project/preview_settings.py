@@ -8,7 +8,7 @@ from typing import Any
 
 from funker.project.merge import Fields
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, JOBS, covers
-from funker.spec.export import settled
+from funker.spec.export import with_implied_defaults
 from funker.spec.parse.values import parse_patterns
 
 #: Default replica limit of a function in a preview. Many previews share production's nodes.
@@ -26,7 +26,7 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     max_replicas = str(production.get("replicas") or scale.get("max"))
     inherited_scale = {name: value for name, value in scale.items() if name != "idle"}
     allowed = parse_patterns(
-        settled(production).get("may_call", DEFAULT_CALL_GRANTS), field="may-call"
+        with_implied_defaults(production).get("may_call", DEFAULT_CALL_GRANTS), field="may-call"
     )
     return {name: value for name, value in production.items() if name != "replicas"} | {
         "scale": inherited_scale

@@ -45,11 +45,11 @@ from funker.spec import (
     parse_env_file,
     previews,
 )
-from funker.spec.attachments import Config, Mount, Network, Secret, Value, nearest
-from funker.spec.environments import EnvironmentLabel, is_in
-from funker.spec.export import settled
+from funker.spec.attachments import Config, Mount, Network, Secret, Value, suggest_setting
+from funker.spec.environments import EnvironmentLabel, is_in_environment
+from funker.spec.export import with_implied_defaults
 from funker.spec.parse.dotenv import parse_dotenv
-from funker.spec.parse.interpolation import substituted
+from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import MAX_TTL_S, check_name, parse_duration
 from funker.spec.route import Address
@@ -74,7 +74,7 @@ _SECTIONS: dict[str, type[Value]] = {
 }
 
 
-def _life(text: str) -> float:
+def _parse_ttl(text: str) -> float:
     return 0.0 if text == "never" else parse_duration(text, field="expires", max_s=MAX_TTL_S)
 
 
@@ -88,7 +88,7 @@ class _Environment(Value):
     #: Functions that have no copy in this environment. Calls to them go to production.
     shared: tuple[str, ...] = ()
     #: Seconds from the last deploy to the removal. 0 means never, None the default.
-    expires: Annotated[float | None, BeforeValidator(_life)] = None
+    expires: Annotated[float | None, BeforeValidator(_parse_ttl)] = None
     #: The function to call before the removal. It is deployed only in environments that name it.
     cleanup: str = ""
     defaults: dict[str, Any] | None = None
@@ -106,7 +106,7 @@ class _File(Value):
     configs: dict[str, Any] | None = None
 
 
-class Wanted(NamedTuple):
+class DesiredFunction(NamedTuple):
     """A function to deploy."""
 
     #: The name in the file, without the environment's suffix.
@@ -137,7 +137,7 @@ class Project(NamedTuple):
     suffix: str
     #: Functions of the file that this environment uses from production.
     shared: tuple[str, ...]
-    functions: tuple[Wanted, ...]
+    functions: tuple[DesiredFunction, ...]
     #: Problems that aren't errors, such as variables that aren't set.
     warnings: tuple[str, ...]
     #: The content of the functions' environment label. None if the environment has no suffix.
@@ -147,16 +147,16 @@ class Project(NamedTuple):
     def is_preview(self) -> bool:
         return bool(self.environment and self.environment.branch)
 
-    def has_deployed(self, function: FunctionSpec) -> bool:
+    def owns(self, function: FunctionSpec) -> bool:
         """Whether the function belongs to the project, in this environment.
 
         An unnamed project owns the functions that its file lists.
         """
         names = {declared.key for declared in self.functions} | {*self.shared}
         if self.label:
-            return is_in(function.name, function.labels, self.label, self.suffix, names)
+            return is_in_environment(function.name, function.labels, self.label, self.suffix, names)
         return any(
-            is_in(function.name, function.labels, label, self.suffix, names)
+            is_in_environment(function.name, function.labels, label, self.suffix, names)
             for declared in self.functions
             if declared.name == function.name
             for label in (declared.project, "")  # earlier releases wrote no label
@@ -185,14 +185,16 @@ class Project(NamedTuple):
         resolved = [names.get(word) or names_by_source.get(Path(word).resolve()) for word in words]
         return None if None in resolved else tuple(filter(None, resolved))
 
-    def chosen(self, names: tuple[str, ...]) -> tuple[Wanted, ...]:
+    def select(self, names: tuple[str, ...]) -> tuple[DesiredFunction, ...]:
         """Return the functions with these names, or all if there are none. Raises `FileError`."""
         by_name = {
             name: function for function in self.functions for name in (function.key, function.name)
         }
         for name in names:
             if name not in by_name:
-                raise FileError(f"{self.path} has no function {name}", hint=_near(name, by_name))
+                raise FileError(
+                    f"{self.path} has no function {name}", hint=_did_you_mean(name, by_name)
+                )
         keys = {by_name[name].key for name in names}
         return tuple(function for function in self.functions if not names or function.key in keys)
 
@@ -215,7 +217,7 @@ def read_function_settings(
     document, variables = _open(file, environ)
     layer = _Layer(document, ())
     settings = merged(layer.settings(variables))
-    _checked("function", {"source": "."} | settings, [layer])  # the caller adds the name
+    _validated_config("function", {"source": "."} | settings, [layer])  # the caller adds the name
     for warning in _warnings(document, variables):
         warn(warning)
     return settings
@@ -236,7 +238,7 @@ def read_project(
     document, variables = _open(path, {**environ, "FUNKER_PREVIEW": slug})
     file = _model(document, _File, ())
     if file.name:
-        _named(document, ("name",), file.name)
+        _check_name_at(document, ("name",), file.name)
     elif branch:
         raise FileError(f"{path}: previews need the project's name", hint="Add one: `name: shop`.")
     environment_path: Path_ = ()
@@ -257,7 +259,7 @@ def read_project(
         if getattr(env_config, name) and not env_config.suffix:
             problem = "without a `suffix` the environment's functions are production's"
             hint = f"Remove `{name}`, or add a `suffix`."
-            raise document.mistake((*environment_path, name), problem, hint=hint)
+            raise document.error_at((*environment_path, name), problem, hint=hint)
     # Production must never have the function that drops a database.
     cleanups = [
         definition.get("cleanup")
@@ -272,7 +274,7 @@ def read_project(
         names=tuple(sorted(file.functions.keys() - left_out)),
         shared=tuple(sorted(env_config.shared)),
         branch=branch,
-        expires=previews.end_of(env_config.expires or 0, time.time()),
+        expires=previews.expiry_time(env_config.expires or 0, time.time()),
         cleanup=env_config.cleanup,
     )
     label = "/".join(filter(None, (file.name, environment))) if file.name else ""
@@ -311,16 +313,18 @@ def read_project(
             first_override = len(settings) - (2 if environment_path else 0)
             production = merged(*settings[:first_override])
             preview_overrides = [*settings[first_override:], flags or {}]
-            warnings += _of_production(key, production, preview_overrides, layers[:first_override])
-            _checked(key, merged(production, *preview_overrides), layers)
+            warnings += _check_inherited_settings(
+                key, production, preview_overrides, layers[:first_override]
+            )
+            _validated_config(key, merged(production, *preview_overrides), layers)
             base = preview_settings.in_preview(production, (*names.names, *names.shared))
             fields = merged(base, *preview_overrides)
             fields |= previews.host_setting(
                 key + env_config.suffix, fields, preview_overrides, hosts
             )
-        _named(document, ("functions", key), key)
-        _named(document, (*environment_path, "suffix"), key + env_config.suffix)
-        config = _checked(key + env_config.suffix, fields, layers)
+        _check_name_at(document, ("functions", key), key)
+        _check_name_at(document, (*environment_path, "suffix"), key + env_config.suffix)
+        config = _validated_config(key + env_config.suffix, fields, layers)
         address = config.address
         if address and (other := addresses.setdefault(address, key)) != key:
             hint = "Give each function another `--http-host` or `--http-path`."
@@ -329,7 +333,7 @@ def read_project(
         if env_config.suffix:
             config = config.changed(labels=config.labels | names.label())
         functions.append(
-            Wanted(key, config, fields, owner_label, contents, partial(_located, layers))
+            DesiredFunction(key, config, fields, owner_label, contents, partial(_located, layers))
         )
     return Project(
         path,
@@ -351,7 +355,7 @@ def full_environment_name(environment: str, path: Path | None) -> str:
     `FileError`.
     """
     first = environment.partition("/")[0]
-    content = _top_of(path)
+    content = _top_level(path)
     entries = content.get("environments") or ()
     if first == environment or environment in entries:
         return ""
@@ -368,7 +372,7 @@ def environment_like(word: str, path: Path, *, fuzzy: bool) -> str:
 
     With `fuzzy`, misspelled and abbreviated names count, too.
     """
-    content = _top_of(path)
+    content = _top_level(path)
     declared = content.get("environments")
     entries = [*declared] if isinstance(declared, dict) else []
     name = word.removeprefix(f"{content.get('name')}/")
@@ -382,7 +386,7 @@ def environment_like(word: str, path: Path, *, fuzzy: bool) -> str:
     return similar[0] if name and similar else ""
 
 
-def _top_of(path: Path | None) -> dict[str, Any]:
+def _top_level(path: Path | None) -> dict[str, Any]:
     """Return the top-level mapping of a project file, or an empty one if it can't be read."""
     try:
         content = _open(path, os.environ)[0].content if path else None
@@ -393,7 +397,7 @@ def _top_of(path: Path | None) -> dict[str, Any]:
 
 def _entry_and_branch(environment: str, path: Path) -> tuple[str, str]:
     """Split `preview/42`, unless the file has an environment with exactly this name."""
-    if "/" not in environment or environment in (_top_of(path).get("environments") or ()):
+    if "/" not in environment or environment in (_top_level(path).get("environments") or ()):
         return environment, ""
     entry, _, branch = environment.partition("/")
     return entry, branch if branch.strip() else ""
@@ -402,29 +406,29 @@ def _entry_and_branch(environment: str, path: Path) -> tuple[str, str]:
 def _environment(document: Document, file: _File, entry: str) -> _Environment:
     """Return the settings of an environment. Raises `FileError`."""
     if entry not in file.environments:
-        hint = _near(entry, file.environments)
+        hint = _did_you_mean(entry, file.environments)
         raise FileError(f"{document.path} has no environment {entry}", hint=hint)
     environment_path = ("environments", entry)
     env_config = _model(document, _Environment, environment_path)
     for key in env_config.functions:
         if key not in file.functions:
             error_path = (*environment_path, "functions", key)
-            hint = _near(key, file.functions)
-            raise document.mistake(error_path, "the project has no such function", hint=hint)
+            hint = _did_you_mean(key, file.functions)
+            raise document.error_at(error_path, "the project has no such function", hint=hint)
     for name, key in [
         *(("shared", key) for key in env_config.shared),
         ("cleanup", env_config.cleanup),
     ]:
         if key and key not in file.functions:
-            hint = _near(key, file.functions)
-            raise document.mistake(
+            hint = _did_you_mean(key, file.functions)
+            raise document.error_at(
                 (*environment_path, name), f"the project has no function {key}", hint=hint
             )
     _check_suffix(document, (*environment_path, "suffix"), env_config.suffix)
     return env_config
 
 
-def _of_production(
+def _check_inherited_settings(
     key: str, production: Fields, overrides: Sequence[Fields], layers: list[_Layer]
 ) -> list[str]:
     """Return a warning if a preview inherits sensitive variables from production.
@@ -454,7 +458,7 @@ def _check_suffix(document: Document, path: Path_, suffix: str) -> None:
     template = document.templates.get(path, "")
     if template and not suffix[-1:].isalnum() and not _HAS_DEFAULT.search(template):
         problem = f'"{template}" is "{suffix}" here, because a variable is empty'
-        raise document.mistake(path, problem, hint="Set the variable.")
+        raise document.error_at(path, problem, hint="Set the variable.")
 
 
 class _Layer(NamedTuple):
@@ -471,21 +475,21 @@ class _Layer(NamedTuple):
         if content is None:
             return {}
         if not isinstance(content, dict):
-            raise self.document.mistake(self.path, "expected settings, like `timeout: 30s`")
+            raise self.document.error_at(self.path, "expected settings, like `timeout: 30s`")
         settings: dict[str, Any] = {}
         for name, value in content.items():
             if name not in (*FunctionConfig.model_fields, "env_file") or name == "name":
                 if self.path or not name.startswith("x-"):
-                    hint = _instead(name)
+                    hint = _unknown_setting_hint(name)
                     error_path = (*self.path, name)
-                    raise self.document.mistake(
-                        error_path, "no such setting", hint=hint, of_key=True
+                    raise self.document.error_at(
+                        error_path, "no such setting", hint=hint, at_key=True
                     )
                 continue
             settings[name] = self._pairs(name, value) if isinstance(value, list) else value
         if {"replicas", "scale"} <= {name for name in settings if settings[name] is not None}:
             hint = "`scale` enables autoscaling. Remove one of them."
-            raise self.document.mistake(
+            raise self.document.error_at(
                 (*self.path, "replicas"), "`replicas` and `scale` exclude each other", hint=hint
             )
         if isinstance(settings.get("command"), list):
@@ -518,7 +522,7 @@ class _Layer(NamedTuple):
                 hint = "Write the path relative to the file."
                 if "\\" in text:
                     hint = "Separate directories with `/`."
-                raise self.document.mistake(error_path, f"{path} doesn't exist", hint=hint)
+                raise self.document.error_at(error_path, f"{path} doesn't exist", hint=hint)
             return path
         return text
 
@@ -537,7 +541,7 @@ class _Layer(NamedTuple):
                 raise _error_at(error, [self], ("env_file",)) from None
         inline_variables = settings.get("env") or {}
         if not isinstance(inline_variables, dict):
-            raise self.document.mistake((*self.path, "env"), "expected variables, like `A: text`")
+            raise self.document.error_at((*self.path, "env"), "expected variables, like `A: text`")
         for name, value in inline_variables.items():
             if value is not None:
                 variables[name] = value
@@ -551,7 +555,7 @@ class _Layer(NamedTuple):
         return variables
 
 
-def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
+def _validated_config(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
     """Validate the settings and return the config. Raises `FileError` with the error's position."""
     for section, kind in _SECTIONS.items():
         if section in fields:
@@ -571,9 +575,9 @@ def _checked(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
     if "source" not in fields and "image" not in fields:
         problem = "a function needs a `source` or an `image`"
         hint = "Name the directory with the handler: `source: functions/thumb`."
-        raise layers[-1].document.mistake(_entry(layers), problem, hint=hint)
+        raise layers[-1].document.error_at(_entry(layers), problem, hint=hint)
     try:
-        return FunctionConfig(name=name, **settled(fields))
+        return FunctionConfig(name=name, **with_implied_defaults(fields))
     except SpecError as error:
         raise _located(layers, error) from None
 
@@ -591,8 +595,8 @@ def _error_at(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
     ]
     hint = re.sub(r"--([a-z-]+)", _path_of_flag, error.hint)
     if not defining_layers:
-        return layers[-1].document.mistake(_entry(layers), error.message, hint=hint)
-    return defining_layers[-1].document.mistake(
+        return layers[-1].document.error_at(_entry(layers), error.message, hint=hint)
+    return defining_layers[-1].document.error_at(
         (*defining_layers[-1].path, *path), error.problem, hint=hint
     )
 
@@ -611,17 +615,17 @@ def _path_of_flag(match: re.Match[str]) -> str:
     return field_of(match[1].replace("-", "_"))
 
 
-def _instead(name: str) -> str:
+def _unknown_setting_hint(name: str) -> str:
     """Return a hint for an unknown setting."""
     plain = name.replace("-", "_")
     fields = {option: setting.field for option, setting in SETTINGS.items()}
     fields |= {
-        setting.elsewhere: setting.field for setting in SETTINGS.values() if setting.elsewhere
+        setting.foreign_name: setting.field for setting in SETTINGS.values() if setting.foreign_name
     }
     fields["build"] = "source"  # in Docker's files
     if (field := fields.get(plain, plain)) != plain:
         return f"It is called `{field}` here."
-    return nearest(plain, FunctionConfig.model_fields, fields)
+    return suggest_setting(plain, FunctionConfig.model_fields, fields)
 
 
 def _model(document: Document, kind: type[V], path: Path_) -> V:
@@ -629,24 +633,24 @@ def _model(document: Document, kind: type[V], path: Path_) -> V:
     for key in path:
         content = content[key]
     if not isinstance(content, dict):
-        raise document.mistake(path, f"expected {', '.join(kind.model_fields)}")
+        raise document.error_at(path, f"expected {', '.join(kind.model_fields)}")
     content = {key: value for key, value in content.items() if not key.startswith("x-")}
     for key in content:
         if key not in kind.model_fields:
-            hint = nearest(key, kind.model_fields)
-            raise document.mistake((*path, key), "no such setting", hint=hint, of_key=True)
+            hint = suggest_setting(key, kind.model_fields)
+            raise document.error_at((*path, key), "no such setting", hint=hint, at_key=True)
     try:
         return kind(**content)
     except SpecError as error:
         field_path = tuple(error.field.split("."))
-        raise document.mistake((*path, *field_path), error.problem, hint=error.hint) from None
+        raise document.error_at((*path, *field_path), error.problem, hint=error.hint) from None
 
 
-def _named(document: Document, path: Path_, name: str) -> None:
+def _check_name_at(document: Document, path: Path_, name: str) -> None:
     try:
         check_name(name)
     except SpecError as error:
-        raise document.mistake(path, error.problem, hint=error.hint) from None
+        raise document.error_at(path, error.problem, hint=error.hint) from None
 
 
 def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, str]]:
@@ -659,7 +663,7 @@ def _open(path: Path, environ: Mapping[str, str]) -> tuple[Document, dict[str, s
     text = read_text(dotenv_path, limit=MAX_SETTINGS_BYTES) if dotenv_path.is_file() else ""
     dotenv_variables = parse_dotenv(text, environ, where=dotenv_path, missing=missing.append)
     variables = dotenv_variables | dict(environ)
-    document = Document(path, change=partial(substituted, variables=variables))
+    document = Document(path, transform=partial(interpolate_variables, variables=variables))
     document.warnings += [_missing(dotenv_path, name) for name in missing]
     return document, variables
 
@@ -671,7 +675,7 @@ def _warnings(
     missing: list[str] = []
     for path, template in document.templates.items():
         if path[:1] != ("environments",) or path[:2] == environment_path:
-            substituted(template, variables, missing=missing.append)
+            interpolate_variables(template, variables, missing=missing.append)
     return [*(_missing(document.path, name) for name in missing), *document.warnings]
 
 
@@ -689,6 +693,6 @@ def _is_project(file: Path) -> bool:
     return re.search(r"^(['\"]?)functions\1\s*:", text, re.M) is not None
 
 
-def _near(name: str, candidates: Mapping[str, Any]) -> str:
+def _did_you_mean(name: str, candidates: Mapping[str, Any]) -> str:
     close = difflib.get_close_matches(name, candidates, n=1)
     return f"Did you mean {close[0]}?" if close else f"There are {', '.join(candidates) or 'none'}."

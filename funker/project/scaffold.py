@@ -12,7 +12,7 @@ from funker.images.source.reader import name_of
 from funker.spec import FunctionSpec, SpecError, check_name
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
-from funker.spec.export import written
+from funker.spec.export import export_settings
 
 #: File names that identify a function's directory.
 _HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
@@ -22,7 +22,7 @@ _MAX_SEARCH_DEPTH = 3
 _SKIPPED_DIRECTORIES = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
 
 
-def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str, Any]:
+def scaffold_project(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str, Any]:
     """Return the file's content: the functions by name, with the settings of the deployed ones.
 
     Functions of other projects and canaries are left out.
@@ -40,7 +40,9 @@ def first_file(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str
             spec = running[name]
             if name not in sources:
                 fields["image"] = spec.image_name or spec.image
-            fields |= {name: value for name, value in written(spec).items() if name != "image"}
+            fields |= {
+                name: value for name, value in export_settings(spec).items() if name != "image"
+            }
         functions[name] = fields
     name = _name_of(directory.resolve()) or "functions"
     return {"name": name, "functions": functions}

@@ -59,7 +59,7 @@ class _Scanner(Scanner):
 class Document:
     """A parsed file. `content` consists of mappings, lists, strings and None."""
 
-    def __init__(self, path: Path, *, change: Callable[[str], str] = str) -> None:
+    def __init__(self, path: Path, *, transform: Callable[[str], str] = str) -> None:
         """`transform` is applied to each string. Raises `FileError`, `TextError`."""
         self.path = path
         #: The original text of the values that contain variables.
@@ -67,9 +67,9 @@ class Document:
         #: Problems that aren't errors.
         self.warnings: list[str] = []
         self._value_positions: dict[Path_, Position] = {}
-        self._keys: dict[Path_, Position] = {}
-        self._change = change
-        self._left = MAX_VALUES
+        self._key_positions: dict[Path_, Position] = {}
+        self._transform = transform
+        self._remaining_values = MAX_VALUES
         text = read_text(path, limit=MAX_SETTINGS_BYTES)
         yaml = YAML(typ="safe", pure=True)
         yaml.Scanner = _Scanner
@@ -85,7 +85,7 @@ class Document:
                 hint = "Quote values that contain a colon and a space."
             if "'{'" in problem:
                 hint = "Within braces, quote values like `${NAME}`."
-            if mark and _has_unquoted_sign(text.splitlines()[mark.line : mark.line + 1]):
+            if mark and _has_unquoted_indicator(text.splitlines()[mark.line : mark.line + 1]):
                 hint = 'Quote values that begin with a symbol, like "*/5 * * * *" or "@daily".'
             if _NO_BREAK_SPACE in text:
                 line = text.partition(_NO_BREAK_SPACE)[0].count("\n") + 1
@@ -99,17 +99,21 @@ class Document:
         except RecursionError:
             raise FileError(f"{path}: nested too deeply") from None
 
-    def mistake(
-        self, path: Path_, problem: str, *, hint: str = "", of_key: bool = False
+    def error_at(
+        self, path: Path_, problem: str, *, hint: str = "", at_key: bool = False
     ) -> FileError:
-        return FileError(self.with_position(path, problem, of_key=of_key), hint=hint)
+        return FileError(self.with_position(path, problem, at_key=at_key), hint=hint)
 
-    def with_position(self, path: Path_, problem: str, *, of_key: bool = False) -> str:
+    def with_position(self, path: Path_, problem: str, *, at_key: bool = False) -> str:
         """Prefix `problem` with the position of the value, its key, or its nearest ancestor."""
         nearest_path = path
         while nearest_path and nearest_path not in self._value_positions:
             nearest_path = nearest_path[:-1]
-        positions = self._keys if of_key and nearest_path in self._keys else self._value_positions
+        positions = (
+            self._key_positions
+            if at_key and nearest_path in self._key_positions
+            else self._value_positions
+        )
         position = positions.get(nearest_path, Position(1, 1))
         dotted_path = ".".join(map(str, path))
         prefix = f"{dotted_path}: " if dotted_path else ""
@@ -119,17 +123,17 @@ class Document:
         return path in self._value_positions
 
     def _read(self, node: Node, path: Path_) -> Any:
-        self._left -= 1
-        if self._left < 0:
+        self._remaining_values -= 1
+        if self._remaining_values < 0:
             raise FileError(f"{self.path}: more than {MAX_VALUES} values")
         self._value_positions[path] = _position(node)
         if isinstance(node, ScalarNode):
             if node.tag == _NULL and node.style is None:
                 return None
             try:
-                text = self._change(node.value)
+                text = self._transform(node.value)
             except SpecError as error:
-                raise self.mistake(path, error.message, hint=error.hint) from None
+                raise self.error_at(path, error.message, hint=error.hint) from None
             if text != node.value:
                 self.templates[path] = node.value
             return text
@@ -142,14 +146,14 @@ class Document:
                 merged = self._merged(value, path) | merged
                 continue
             if not isinstance(key, ScalarNode):
-                raise self.mistake(path, "keys must be strings")
+                raise self.error_at(path, "keys must be strings")
             name = key.value
             child_path = (*path, key.value)
-            self._keys[child_path] = _position(key)
+            self._key_positions[child_path] = _position(key)
             if name in fields:
                 problem = "given twice"
                 hint = "Leave one out."
-                raise self.mistake(child_path, problem, hint=hint, of_key=True)
+                raise self.error_at(child_path, problem, hint=hint, at_key=True)
             fields[name] = self._read(value, child_path)
             if fields[name] is None or isinstance(value, MappingNode):
                 self._value_positions[child_path] = _position(key)
@@ -170,6 +174,6 @@ def _position(node: Node) -> Position:
     return Position(node.start_mark.line + 1, node.start_mark.column + 1)
 
 
-def _has_unquoted_sign(lines: list[str]) -> bool:
+def _has_unquoted_indicator(lines: list[str]) -> bool:
     """Whether a value begins with a YAML indicator character, such as `*` or `@`."""
     return any(re.search(r"(?:: |- |\[|, ) *[*@`%]", line) for line in lines)

@@ -28,10 +28,10 @@ def from_form(form: str, largest: int | None = None) -> dict[str, Any]:
     except UnicodeDecodeError as error:
         escaped = "".join(f"%{byte:02X}" for byte in error.object[error.start : error.end])
         raise ValueError(f"{escaped} in a form or query isn't UTF-8") from None
-    return by_name((name, value(text, largest)) for name, text in fields)
+    return group_by_name((name, value(text, largest)) for name, text in fields)
 
 
-def by_name(fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+def group_by_name(fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     """Group values by name. A repeated name maps to the list of its values."""
     grouped: dict[str, list[Any]] = {}
     for name, field_value in fields:
@@ -53,11 +53,11 @@ def parse_json(text: str, largest: int | None = None) -> Any:
 
     text = text.removeprefix("\ufeff")
     return json.loads(
-        text, parse_int=parse_int, parse_float=_finite, parse_constant=_refuse_constant
+        text, parse_int=parse_int, parse_float=_parse_finite_float, parse_constant=_refuse_constant
     )
 
 
-def _finite(digits: str) -> float:
+def _parse_finite_float(digits: str) -> float:
     number = float(digits)
     underflows = not number and digits.lower().partition("e")[0].strip("-0.")
     if math.isinf(number) or underflows:

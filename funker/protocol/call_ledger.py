@@ -85,14 +85,14 @@ class Verdict(Enum):
 class CallLedger:
     """`max_body` is in bytes. `history_size` is the number of finished calls to remember."""
 
-    def __init__(self, identity: Identity, *, max_body: int, remembered: int) -> None:
+    def __init__(self, identity: Identity, *, max_body: int, history_size: int) -> None:
         self.identity = identity
         self._max_body = max_body
-        self._remembered = remembered
+        self._history_size = history_size
         # Last attempt number of each call whose outcome has been discarded, oldest first.
-        self._over: OrderedDict[str, int] = OrderedDict()
+        self._finished: OrderedDict[str, int] = OrderedDict()
 
-    def judge(
+    def check_admission(
         self,
         call: Call,
         *,
@@ -107,10 +107,10 @@ class CallLedger:
         draining. `failure` is the error if the handler failed to load.
         """
         identity = self.identity
-        if call.attempt <= self._over.get(call.id, 0):
+        if call.attempt <= self._finished.get(call.id, 0):
             # Another router received the outcome. BUSY would imply that the call never ran.
             message = "the call ran, but its outcome is no longer kept"
-            return self.signed(Error(id=call.id, code="replica_lost", message=message))
+            return self.with_identity(Error(id=call.id, code="replica_lost", message=message))
         if call.session != identity.session:
             # The call is meant for the previous owner of this address, so no other check applies.
             return self.busy(call)
@@ -118,7 +118,7 @@ class CallLedger:
             message = f"this replica serves {identity.function}, not {call.function}"
             return self.refusal(call, "function_not_found", message)
         if failure is not None:
-            return self.signed(failure.replace(id=call.id, retry_safe=True))
+            return self.with_identity(failure.replace(id=call.id, retry_safe=True))
         if call.link not in (0, link) and not is_closed:
             return Verdict.IGNORE
         if not is_free or (call.resend and call.body is None):
@@ -132,7 +132,7 @@ class CallLedger:
             return self.refusal(call, "payload_too_large", message)
         return Verdict.ACCEPT
 
-    def too_large(self, call: Call, size: int) -> Error | None:
+    def check_result_size(self, call: Call, size: int) -> Error | None:
         limit = min(self._max_body, call.max_answer or self._max_body)
         if size <= limit:
             return None
@@ -141,13 +141,13 @@ class CallLedger:
         if call.http is not None:  # the gateway accepts streamed results
             hint = "stream the response: yield chunks, or set `-e FUNKER_STREAM=1` for a program"
         error = Error(id=call.id, code="payload_too_large", message=message, hint=hint)
-        return self.signed(error)
+        return self.with_identity(error)
 
-    def is_over(self, call: Call) -> None:
+    def mark_finished(self, call: Call) -> None:
         """Remember a call whose outcome was acknowledged or has expired."""
-        self._over[call.id] = call.attempt
-        if len(self._over) > self._remembered:
-            self._over.popitem(last=False)
+        self._finished[call.id] = call.attempt
+        if len(self._finished) > self._history_size:
+            self._finished.popitem(last=False)
 
     # Messages that carry the replica's identity
 
@@ -156,8 +156,8 @@ class CallLedger:
         return Busy(id=call.id, session=self.identity.session)
 
     def refusal(self, call: Call, code: str, message: str) -> Error:
-        return self.signed(Error(id=call.id, code=code, message=message, retry_safe=True))
+        return self.with_identity(Error(id=call.id, code=code, message=message, retry_safe=True))
 
-    def signed(self, error: Error) -> Error:
+    def with_identity(self, error: Error) -> Error:
         function = error.function or self.identity.function
         return error.replace(function=function, replica=self.identity.replica)

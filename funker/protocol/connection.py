@@ -16,8 +16,14 @@ from typing import Protocol
 import zmq
 
 from funker.protocol.errors import FunkerError, ProtocolError
-from funker.protocol.heartbeat import Connected, ConnectionChange, Disconnected, HungUp, Refused
-from funker.protocol.key_files import ROUTER_NAME, Keys, secure
+from funker.protocol.heartbeat import (
+    Connected,
+    ConnectionChange,
+    Disconnected,
+    HandshakeAborted,
+    Refused,
+)
+from funker.protocol.key_files import ROUTER_NAME, Keys, enable_curve
 from funker.protocol.messages import Message, decode, encode
 
 #: How far a message may exceed the body limit. Leaves space for the header, and lets slightly
@@ -118,12 +124,12 @@ class Connection:
         self._is_up = False
         # Whether the endpoint was selected among several routers, the addresses seen so far, and
         # when the current connection attempt began.
-        self._is_chosen = False
+        self._is_selected = False
         self._routers: list[str] = []
         self._dialled_at = 0.0
         self._watcher: Watcher | None = None
         #: Number of consecutive aborted handshakes.
-        self.hang_ups = 0
+        self.aborted_handshakes = 0
         #: Number of consecutive rejections of the key.
         self.refusals = 0
         #: When to call `redial` after a rejection. `RouterSession` uses its own schedule instead.
@@ -155,7 +161,7 @@ class Connection:
                 continue
             self._is_up = event == zmq.EVENT_HANDSHAKE_SUCCEEDED
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self.hang_ups = 0
+                self.aborted_handshakes = 0
                 self.refusals = 0
                 self.refusal = ""
                 changes.append(Connected())
@@ -169,9 +175,9 @@ class Connection:
                 )
                 changes.append(Refused(self.refusal))
             else:
-                self.hang_ups += 1
-                changes.append(HungUp())
-                if self.hang_ups == MAX_ABORTED_HANDSHAKES:
+                self.aborted_handshakes += 1
+                changes.append(HandshakeAborted())
+                if self.aborted_handshakes == MAX_ABORTED_HANDSHAKES:
                     self.refusal = HANDSHAKE_ABORTED_REASON
                     self.redial()
         return changes
@@ -202,14 +208,14 @@ class Connection:
 
         Raises `zmq.ZMQError` if out of file descriptors.
         """
-        self._hang_up(linger=0)
+        self._close_sockets(linger=0)
         self._dial()
         if self._watcher is not None:
             self.watch(self._watcher)
 
     def close(self, *, linger: int) -> None:
         if not self.dealer.closed:  # closed if connecting failed
-            self._hang_up(linger=linger)
+            self._close_sockets(linger=linger)
         self._context.term()
 
     def _dial(self) -> None:
@@ -217,7 +223,7 @@ class Connection:
         self.dial_at = float("inf")
         endpoint = self._endpoint()
         self._dialled_at = time.monotonic()
-        backing_off = self.hang_ups >= MAX_ABORTED_HANDSHAKES
+        backing_off = self.aborted_handshakes >= MAX_ABORTED_HANDSHAKES
         self.dealer = dealer = self._context.socket(zmq.DEALER)
         try:
             dealer.setsockopt(zmq.ROUTING_ID, self._name)
@@ -231,9 +237,9 @@ class Connection:
                 ABORTED_HANDSHAKE_BACKOFF_MS if backing_off else self._reconnect_max_ms,
             )
             dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_TIMEOUT_MS)
-            notice_silence(dealer)
-            secure(dealer, self._keys)
-            watched = MONITORED_EVENTS | (zmq.EVENT_CONNECT_RETRIED if self._is_chosen else 0)
+            enable_heartbeats(dealer)
+            enable_curve(dealer, self._keys)
+            watched = MONITORED_EVENTS | (zmq.EVENT_CONNECT_RETRIED if self._is_selected else 0)
             self.monitor = dealer.get_monitor_socket(watched)
         except BaseException:  # out of file descriptors, for example
             dealer.close(linger=0)
@@ -241,7 +247,7 @@ class Connection:
         try:
             dealer.connect(endpoint)
         except zmq.ZMQError as error:
-            hang_up(dealer, self.monitor, linger=0)
+            close_sockets(dealer, self.monitor, linger=0)
             raise FunkerError(
                 f"{self.address} isn't the address of a router: {error}",
                 hint="Write HOST:PORT, or an endpoint such as ipc:///run/funker/router.",
@@ -253,17 +259,17 @@ class Connection:
         host, _, port = self.address.rpartition(":")
         router = ""
         if host == ROUTER_NAME and port.isdecimal():  # only this name may have several routers
-            from funker.protocol.router_discovery import chosen
+            from funker.protocol.router_discovery import select_router
 
-            router = chosen(host, int(port), self._routers)
-        self._is_chosen = bool(router)
+            router = select_router(host, int(port), self._routers)
+        self._is_selected = bool(router)
         return f"tcp://{router or host}:{port}"
 
-    def _hang_up(self, *, linger: int) -> None:
+    def _close_sockets(self, *, linger: int) -> None:
         if self._watcher is not None:
             for sock in (self.dealer, self.monitor):
                 self._watcher.unregister(sock)
-        hang_up(self.dealer, self.monitor, linger=linger)
+        close_sockets(self.dealer, self.monitor, linger=linger)
 
 
 # Helpers for all of the protocol's ZeroMQ sockets
@@ -294,13 +300,13 @@ def send(
     send_frame(frames[-1], _NOBLOCK, len(frames[-1]) < zero_copy_threshold)
 
 
-def guard(sock: zmq.Socket[bytes], max_body: int) -> None:
+def set_socket_limits(sock: zmq.Socket[bytes], max_body: int) -> None:
     """Limit incoming bodies to `max_body` bytes, and enable heartbeats."""
     sock.setsockopt(zmq.MAXMSGSIZE, max_body + MESSAGE_OVERHEAD_BYTES)
-    notice_silence(sock)
+    enable_heartbeats(sock)
 
 
-def notice_silence(sock: zmq.Socket[bytes]) -> None:
+def enable_heartbeats(sock: zmq.Socket[bytes]) -> None:
     """Enable ZMTP heartbeats, to detect peers that vanish without closing the connection."""
     sock.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_INTERVAL_MS)
     sock.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
@@ -331,7 +337,7 @@ def incoming(dealer: zmq.Socket[bytes]) -> Iterator[Message]:
             yield decode(frames)
 
 
-def hang_up(dealer: zmq.Socket[bytes], monitor: zmq.Socket[bytes], *, linger: int) -> None:
+def close_sockets(dealer: zmq.Socket[bytes], monitor: zmq.Socket[bytes], *, linger: int) -> None:
     dealer.disable_monitor()
     monitor.close(linger=0)
     dealer.close(linger=linger)

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from funker.protocol.messages import Message, short
+from funker.protocol.messages import Message, short_repr
 
 #: The environment variable that sets the log level.
 LOG_LEVEL_VARIABLE = "FUNKER_LOG_LEVEL"
@@ -42,7 +42,7 @@ def log_step(step: Any) -> None:
     if message is not None:
         fields = {name: value for name, value in fields.items() if value is not message}
         fields |= _fields(message)
-    words = [f"{name}={short(fields[name])}" for name in _LOGGED_FIELDS if fields.get(name)]
+    words = [f"{name}={short_repr(fields[name])}" for name in _LOGGED_FIELDS if fields.get(name)]
     kind = [message.kind] if message is not None else []
     call = [fields["id"]] if "id" in fields else []
     logging.getLogger("funker.steps").debug(

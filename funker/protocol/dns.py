@@ -38,7 +38,9 @@ def container_name() -> str:
     Empty if Docker's DNS is unavailable, as on the default bridge network or outside a container.
     """
     try:
-        return name_of(socket.gethostbyname(socket.gethostname())) if _is_in_use() else ""
+        return (
+            reverse_lookup(socket.gethostbyname(socket.gethostname())) if _uses_docker_dns() else ""
+        )
     except (OSError, UnicodeError):  # UnicodeError if the hostname isn't a valid DNS name
         return ""
 
@@ -46,7 +48,7 @@ def container_name() -> str:
 def wait_for_container_name() -> str:
     """Return `container_name()`, waiting for a newly started container to be registered."""
     deadline = time.monotonic() + REGISTRATION_TIMEOUT_S
-    while not (name := container_name()) and _is_in_use() and time.monotonic() < deadline:
+    while not (name := container_name()) and _uses_docker_dns() and time.monotonic() < deadline:
         time.sleep(REGISTRATION_POLL_INTERVAL_S)
     return name
 
@@ -66,7 +68,7 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
     """Return the IPv4 addresses of `name`, or None if the lookup fails or times out."""
     try:
         labels = name.encode("ascii").split(b".")
-        if not _is_in_use() or not all(0 < len(label) < 64 for label in labels):
+        if not _uses_docker_dns() or not all(0 < len(label) < 64 for label in labels):
             return []
         response, offset = _query(labels, _A, LOOKUP_TIMEOUT_S, server, port)
         return [
@@ -80,7 +82,7 @@ def look_up(name: str, *, server: str = SERVER, port: int = 53) -> list[str] | N
         return None
 
 
-def _is_in_use() -> bool:
+def _uses_docker_dns() -> bool:
     try:
         with open("/etc/resolv.conf", encoding="utf-8") as file:
             return SERVER in file.read()
@@ -88,7 +90,7 @@ def _is_in_use() -> bool:
         return False
 
 
-def name_of(address: str, *, server: str = SERVER, port: int = 53) -> str:
+def reverse_lookup(address: str, *, server: str = SERVER, port: int = 53) -> str:
     """Return the name of an IPv4 address, or "". Raises `OSError`, including on timeout."""
     labels = [label.encode() for label in (*reversed(address.split(".")), "in-addr", "arpa")]
     response, offset = _query(labels, _PTR, REVERSE_LOOKUP_TIMEOUT_S, server, port)
@@ -124,12 +126,12 @@ def _first_name(response: bytes, offset: int) -> str:
     """Return the name in the first record, or an empty string unless that is a PTR record."""
     try:
         kind, begin, _ = next(_records(response, offset), (0, 0, 0))
-        return _name(response, begin) if kind == _PTR else ""
+        return _read_name(response, begin) if kind == _PTR else ""
     except _PARSE_ERRORS:
         return ""
 
 
-def _name(response: bytes, offset: int) -> str:
+def _read_name(response: bytes, offset: int) -> str:
     labels: list[str] = []
     for _ in range(64):  # more than any real name needs; guards against pointer loops
         length = response[offset]

@@ -17,7 +17,7 @@ from funker.protocol.messages import Part
 WINDOW_BYTES = 1024 * 1024
 
 
-class Outflow:
+class FlowSender:
     """The sending side of a stream. `first` supplies the header fields of the first PART."""
 
     def __init__(self, first: Part, window_end: int) -> None:
@@ -26,7 +26,7 @@ class Outflow:
         #: Total bytes sent.
         self.sent = 0
         self._next = first
-        self._kept: deque[Part] = deque()
+        self._unacknowledged: deque[Part] = deque()
 
     @property
     def is_full(self) -> bool:
@@ -35,27 +35,29 @@ class Outflow:
 
     def add(self, data: bytes, *, last: bool = False) -> Part:
         part = self._next.replace(at=self.sent, last=last, body=data)
-        self._kept.append(part)
+        self._unacknowledged.append(part)
         self.sent += len(data)
         self._next = Part(id=part.id)
         return part
 
-    def more(self, seen: int, window_end: int) -> bool:
+    def update_window(self, seen: int, window_end: int) -> bool:
         """Process a MORE, which acknowledges `seen` bytes. Return whether the window grew."""
-        while self._kept and not (first := self._kept[0]).last:  # the last one may be empty
+        while (
+            self._unacknowledged and not (first := self._unacknowledged[0]).last
+        ):  # the last one may be empty
             if first.at + len(first.body or b"") > seen:
                 break
-            self._kept.popleft()
+            self._unacknowledged.popleft()
         has_grown = window_end > self.window_end
         self.window_end = max(window_end, self.window_end)
         return has_grown
 
-    def again(self) -> list[Part]:
+    def unacknowledged(self) -> list[Part]:
         """Return the unacknowledged PART messages, for retransmission."""
-        return [*self._kept]
+        return [*self._unacknowledged]
 
 
-class Inflow:
+class FlowReceiver:
     """The receiving side of a stream."""
 
     def __init__(self) -> None:
@@ -71,7 +73,7 @@ class Inflow:
         self._gap_at = self.seen
         return is_new
 
-    def take(self, part: Part) -> bytes | None:
+    def receive(self, part: Part) -> bytes | None:
         """Return the bytes of a PART that aren't duplicates, or None if a gap precedes it."""
         overlap = self.seen - part.at
         body = part.body or b""

@@ -20,41 +20,41 @@ class ChunkReader:
     """Incrementally splits a framed stream into chunks."""
 
     def __init__(self) -> None:
-        self._head = b""
+        self._partial_prefix = b""
         # The bytes still missing from the current chunk, and its fragments so far.
-        self._left = 0
-        self._pieces: list[bytes] = []
+        self._remaining = 0
+        self._fragments: list[bytes] = []
 
-    def pieces(self, data: bytes) -> list[tuple[bytes, bool]]:
+    def fragments(self, data: bytes) -> list[tuple[bytes, bool]]:
         """Split `data` at chunk boundaries. Return each fragment and whether it ends its chunk."""
         fragments: list[tuple[bytes, bool]] = []
-        data = self._head + data
-        self._head = b""
+        data = self._partial_prefix + data
+        self._partial_prefix = b""
         offset = 0
         size = len(data)
         while offset < size:
-            if not self._left:
+            if not self._remaining:
                 if size - offset < _LENGTH.size:
-                    self._head = data[offset:]
+                    self._partial_prefix = data[offset:]
                     break
-                (self._left,) = _LENGTH.unpack_from(data, offset)
+                (self._remaining,) = _LENGTH.unpack_from(data, offset)
                 offset += _LENGTH.size
-                if not self._left:
+                if not self._remaining:
                     fragments.append((b"", True))
                     continue
-            fragment = data[offset : offset + self._left]
+            fragment = data[offset : offset + self._remaining]
             offset += len(fragment)
-            self._left -= len(fragment)
+            self._remaining -= len(fragment)
             if fragment:
-                fragments.append((fragment, not self._left))
+                fragments.append((fragment, not self._remaining))
         return fragments
 
     def chunks(self, data: bytes) -> list[bytes]:
         """Return the chunks that `data` completes."""
         chunks = []
-        for fragment, is_last in self.pieces(data):
-            self._pieces.append(fragment)
+        for fragment, is_last in self.fragments(data):
+            self._fragments.append(fragment)
             if is_last:
-                chunks.append(b"".join(self._pieces))
-                self._pieces.clear()
+                chunks.append(b"".join(self._fragments))
+                self._fragments.clear()
         return chunks

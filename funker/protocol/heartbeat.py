@@ -40,14 +40,14 @@ class Refused(Record):
     why: str
 
 
-class HungUp(Record):
+class HandshakeAborted(Record):
     """The peer aborted the handshake. ZeroMQ reconnects automatically.
 
     Either the router's key differs from the expected one, or the router is exiting.
     """
 
 
-ConnectionChange = Connected | Disconnected | Refused | HungUp
+ConnectionChange = Connected | Disconnected | Refused | HandshakeAborted
 
 
 class SilenceTimeout:
@@ -66,7 +66,7 @@ class SilenceTimeout:
         self.seconds = max(_TIMEOUT_DECAY * self.seconds, SILENCE_TIMEOUT_S)
 
 
-class RouterPresence:
+class RouterHeartbeat:
     """A replica's view of its router. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
@@ -75,7 +75,7 @@ class RouterPresence:
         #: Sequence number of the current connection. Messages for an earlier one are stale.
         self.link = 0
         #: Whether the replica is registered: a router received READY, and hasn't acknowledged BYE.
-        self.has_ready = False
+        self.is_registered = False
         # The router's id, which changes on every start.
         self._epoch = ""
         self._stamp = 0
@@ -97,22 +97,22 @@ class RouterPresence:
         """Record a failed send or a dropped connection."""
         self.is_up = False
 
-    def gave_up(self) -> None:
+    def timed_out(self) -> None:
         """Record that the replica dropped the connection because the router `is_silent`."""
         self._silence_timeout.record_timeout()
         self.is_up = False
 
     @property
-    def is_new(self) -> bool:
+    def in_resend_window(self) -> bool:
         """Whether callers may still resend a previous router's calls to this router.
 
         If this router also dies during that period, callers resend them to the next one.
         """
         return self._last_seen < self._resend_window_end
 
-    def relies(self, now: float) -> bool:
+    def depends_on_replica(self, now: float) -> bool:
         """Return whether a router may still depend on this replica for a call."""
-        return self.has_ready and not self.is_gone(now)
+        return self.is_registered and not self.is_gone(now)
 
     def is_gone(self, now: float) -> bool:
         """Return whether routers have been silent for too long to keep waiting for one."""
@@ -128,7 +128,7 @@ class RouterPresence:
         """
         self._silence_timeout.record_pong()
         if epoch_changed := self._epoch not in ("", pong.epoch):
-            self.has_ready = True
+            self.is_registered = True
             self._resend_window_end = now + RESEND_WINDOW_S
         elif self._resend_window_end == NEVER:
             self._resend_window_end = 0.0

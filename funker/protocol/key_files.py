@@ -75,14 +75,18 @@ class KeyFile(NamedTuple):
     """A client key file and its modification time in nanoseconds, for detecting changes."""
 
     path: str
-    written: int
+    mtime_ns: int
 
 
 def find_client_file(environ: Mapping[str, str]) -> KeyFile | None:
     """Return the key file of a caller or replica, or None. Makes at most two `stat` calls."""
     if path := environ.get("FUNKER_KEY_FILE"):
-        return _existing(path)
-    return _existing(CLIENT_FILE) or ((path := _local_file(environ)) and _existing(path)) or None
+        return _stat_key_file(path)
+    return (
+        _stat_key_file(CLIENT_FILE)
+        or ((path := _local_file(environ)) and _stat_key_file(path))
+        or None
+    )
 
 
 def _local_file(environ: Mapping[str, str]) -> str:
@@ -94,7 +98,7 @@ def _local_file(environ: Mapping[str, str]) -> str:
     return f"{home}/.local/state/funker/{LOCAL_FILE}" if home else ""
 
 
-def _existing(path: str) -> KeyFile | None:
+def _stat_key_file(path: str) -> KeyFile | None:
     try:
         return KeyFile(path, os.stat(path).st_mtime_ns)  # noqa: PTH116 - pathlib costs 5 ms
     except OSError:  # missing, or in another user's directory
@@ -107,16 +111,16 @@ def client_keys(environ: Mapping[str, str]) -> Keys | None:
     Raises `Unauthorized` for an invalid file.
     """
     file = find_client_file(environ)
-    return None if file is None else keys_in(file.path)
+    return None if file is None else read_client_keys(file.path)
 
 
-def keys_in(path: str) -> Keys:
+def read_client_keys(path: str) -> Keys:
     """Read a client key file. Raises `Unauthorized` if the file is invalid."""
     fields = read(path, *CLIENT_FIELDS)
     return Keys(*(fields[name].encode() for name in CLIENT_FIELDS))
 
 
-def takes_direct_calls(environ: Mapping[str, str]) -> bool:
+def accepts_direct_calls(environ: Mapping[str, str]) -> bool:
     """Return whether a replica accepts calls that bypass its router.
 
     A function with its own key refuses them, because only the router can check permissions.
@@ -185,7 +189,7 @@ def make_keys(*, address: str = "", router: RouterKeys | None = None) -> tuple[s
         "ROUTER_SECRET": secret.decode(),
         "CLIENT_PUBLIC": parse(client)["CLIENT_PUBLIC"],
     }
-    return _text(router_fields), client
+    return _format_key_file(router_fields), client
 
 
 def make_client_key(router: str, *, address: str = "", serves: bool = False) -> str:
@@ -206,15 +210,15 @@ def make_client_key(router: str, *, address: str = "", serves: bool = False) -> 
         fields["ROUTER_ADDRESS"] = address
     if serves:
         fields["DIRECT_CALLS"] = "no"
-    return _text(fields)
+    return _format_key_file(fields)
 
 
-def _text(fields: Mapping[str, str]) -> str:
+def _format_key_file(fields: Mapping[str, str]) -> str:
     lines = {"VERSION": VERSION, **fields}
     return "".join(f"{name}={value}\n" for name, value in lines.items())
 
 
-def secure(sock: Socket[bytes], keys: Keys | None) -> None:
+def enable_curve(sock: Socket[bytes], keys: Keys | None) -> None:
     """Enable CURVE encryption and mutual authentication on a client socket, if there are keys."""
     if keys is not None:
         import zmq  # lazy, because replicas read their settings before importing ZeroMQ

@@ -141,28 +141,28 @@ class Message:
 
     kind: ClassVar[str]
     _carries_body: ClassVar[bool]
-    _checks: ClassVar[dict[str, Callable[[object], bool]]]
-    _names: ClassVar[frozenset[str]]
+    _validators: ClassVar[dict[str, Callable[[object], bool]]]
+    _field_names: ClassVar[frozenset[str]]
     _defaults: ClassVar[dict[str, Any]]
     #: Header fields with their defaults. `encode` omits a field that has its default value.
-    _sent: ClassVar[dict[str, Any]]
+    _header_defaults: ClassVar[dict[str, Any]]
 
     def __init_subclass__(cls, kind: str) -> None:
         fields: dict[str, str] = dict(cls.__annotations__)
         cls.kind = kind
-        cls._names = frozenset(fields)
+        cls._field_names = frozenset(fields)
         cls._carries_body = fields.pop("body", None) is not None
-        cls._checks = {name: _VALIDATORS[annotation] for name, annotation in fields.items()}
+        cls._validators = {name: _VALIDATORS[annotation] for name, annotation in fields.items()}
         cls._defaults = {name: cls.__dict__[name] for name in fields if name in cls.__dict__}
-        cls._sent = {name: cls._defaults.get(name, _NO_DEFAULT) for name in fields}
+        cls._header_defaults = {name: cls._defaults.get(name, _NO_DEFAULT) for name in fields}
         if cls._carries_body:
             cls._defaults["body"] = None
         KINDS[kind.encode()] = cls
 
     def __init__(self, **values: Any) -> None:
         merged = self._defaults | values
-        if len(merged) != len(self._names) or merged.keys() != self._names:
-            expected = sorted(self._names)
+        if len(merged) != len(self._field_names) or merged.keys() != self._field_names:
+            expected = sorted(self._field_names)
             got = sorted(values)
             raise TypeError(f"{type(self).__name__} takes {expected}, got {got}")
         self.__dict__.update(merged)
@@ -177,13 +177,13 @@ class Message:
 
     def __repr__(self) -> str:
         fields = {k: v for k, v in self.__dict__.items() if v != self._defaults.get(k)}
-        return f"{self.kind}({', '.join(f'{k}={short(v)}' for k, v in fields.items())})"
+        return f"{self.kind}({', '.join(f'{k}={short_repr(v)}' for k, v in fields.items())})"
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with some fields changed."""
         copy = type(self).__new__(type(self))
         copy.__dict__.update(self.__dict__, **changes)
-        if len(copy.__dict__) != len(self._names):
+        if len(copy.__dict__) != len(self._field_names):
             return type(self)(**copy.__dict__)  # raises a TypeError that names the unknown field
         return copy
 
@@ -552,9 +552,9 @@ def encode(message: Message) -> list[bytes]:
     list.
     """
     fields = message.__dict__
-    header = dumps({k: v for k, d in message._sent.items() if (v := fields[k]) != d})
+    header = dumps({k: v for k, d in message._header_defaults.items() if (v := fields[k]) != d})
     if len(header) > MAX_HEADER_BYTES:
-        header = dumps(_clipped(json.loads(header)))
+        header = dumps(_truncate_fields(json.loads(header)))
     if len(header) > MAX_HEADER_BYTES:
         raise PayloadTooLarge(
             f"{message.kind} header of {len(header)} bytes exceeds {MAX_HEADER_BYTES}"
@@ -565,16 +565,16 @@ def encode(message: Message) -> list[bytes]:
     return frames
 
 
-def _not_json(constant: str) -> NoReturn:
+def _reject_constant(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not valid JSON")
 
 
 # Stricter than `json.loads`, which accepts UTF-16 and NaN, unlike parsers in other languages.
-_parser = json.JSONDecoder(parse_constant=_not_json)
+_parser = json.JSONDecoder(parse_constant=_reject_constant)
 _scan: Callable[[str, int], tuple[object, int]] = _parser.scan_once  # type: ignore[attr-defined]
 
 
-def _parsed(text: str) -> object:
+def _parse_json(text: str) -> object:
     """Parse `text` as a single JSON value. Raises `ValueError` or `RecursionError`."""
     try:
         value, end = _scan(text, 0)
@@ -584,7 +584,7 @@ def _parsed(text: str) -> object:
     return value if end == len(text) else _parser.decode(text)
 
 
-def _clipped(header: dict[str, Any]) -> dict[str, Any]:
+def _truncate_fields(header: dict[str, Any]) -> dict[str, Any]:
     return {
         k: clip(v, _TRUNCATION_LIMITS[k]) if k in _TRUNCATION_LIMITS else v
         for k, v in header.items()
@@ -598,35 +598,35 @@ def decode(frames: Sequence[bytes]) -> Message:
     cls = KINDS.get(frames[0])
     if cls is None:
         raise ProtocolError(f"unknown kind {frames[0][:16]!r}")
-    values = cls._defaults | _header(cls, frames[1])
+    values = cls._defaults | _decode_header(cls, frames[1])
     if len(frames) == 3:
         if not cls._carries_body:
             raise ProtocolError(f"{cls.kind} carries no body")
         values["body"] = frames[2]
-    if len(values) < len(cls._names):
-        missing = [name for name in cls._checks if name not in values]
+    if len(values) < len(cls._field_names):
+        missing = [name for name in cls._validators if name not in values]
         raise ProtocolError(f"{cls.kind} lacks {', '.join(missing)}")
     message = cls.__new__(cls)
     message.__dict__.update(values)  # already validated, so skip `__init__`
     return message
 
 
-def _header(cls: type[Message], frame: bytes) -> dict[str, Any]:
+def _decode_header(cls: type[Message], frame: bytes) -> dict[str, Any]:
     if len(frame) > MAX_HEADER_BYTES:
         raise ProtocolError(f"{cls.kind} header of {len(frame)} bytes exceeds {MAX_HEADER_BYTES}")
     try:
-        header = _parsed(str(frame, "utf-8"))
+        header = _parse_json(str(frame, "utf-8"))
     except (ValueError, RecursionError) as error:
         raise ProtocolError(f"{cls.kind} header isn't JSON: {type(error).__name__}") from None
     if type(header) is not dict:
         raise ProtocolError(f"{cls.kind} header isn't a JSON object")
-    checks = cls._checks
+    checks = cls._validators
     values: dict[str, Any] = {}
     for name, value in header.items():
         if (check := checks.get(name)) is None:
             continue
         if not check(value):
-            raise ProtocolError(f"{cls.kind} header: bad {name} {short(value)}")
+            raise ProtocolError(f"{cls.kind} header: bad {name} {short_repr(value)}")
         values[name] = tuple(value) if type(value) is list else value
     return values
 
@@ -664,12 +664,12 @@ def strip_partial_utf8(data: bytes) -> bytes:
     return data
 
 
-def text_of_end(data: bytes) -> str:
+def decode_tail(data: bytes) -> str:
     """Decode the tail of some output, which may start in the middle of a UTF-8 sequence."""
     return data.lstrip(_CONTINUATION_BYTES).decode(errors="replace")
 
 
-def short(value: object) -> str:
+def short_repr(value: object) -> str:
     """Return `repr(value)`, truncated to 60 characters for logs and error messages."""
     text = repr(value)
     return text if len(text) <= 60 else text[:57] + "..."

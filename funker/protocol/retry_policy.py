@@ -44,7 +44,7 @@ class CallPolicy(NamedTuple):
     #: Whether to store samples of inputs and results (`funker.telemetry.payload_samples`).
     record: bool = False
 
-    def next_try(
+    def retry_delay(
         self, error: Error, *, id: str, attempt: int, idempotent: bool = False
     ) -> float | None:
         """Return the retry delay in seconds after `attempt` failed, or None if the error is final.
@@ -62,7 +62,7 @@ class CallPolicy(NamedTuple):
             if attempt == 1:
                 return 0.0
             max_attempts = max(max_attempts, REPLICA_LOST_MAX_ATTEMPTS)
-        return delay(id, attempt, self.backoff) if attempt < max_attempts else None
+        return backoff_delay(id, attempt, self.backoff) if attempt < max_attempts else None
 
     @classmethod
     def from_json(cls, fields: object) -> CallPolicy:
@@ -94,7 +94,7 @@ class CallPolicy(NamedTuple):
         }
 
 
-def delay(id: str, attempt: int, backoff: float) -> float:
+def backoff_delay(id: str, attempt: int, backoff: float) -> float:
     """Return the delay in seconds after an attempt: exponential backoff with full jitter.
 
     The delay is min(backoff·2^(attempt-1), `BACKOFF_MAX_S`)·u, with u in [0, 1) and attempts

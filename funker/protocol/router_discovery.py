@@ -22,7 +22,7 @@ _PROBE_TIMEOUT_S = 0.2
 _MAX_REMEMBERED_ADDRESSES = 8
 
 
-def chosen(host: str, port: int, seen: list[str]) -> str:
+def select_router(host: str, port: int, seen: list[str]) -> str:
     """Return the address of the router to connect to.
 
     Prefers the active router, then one that accepts connections, then a random one. Returns an
@@ -47,11 +47,11 @@ def chosen(host: str, port: int, seen: list[str]) -> str:
 
 def first_listening(addresses: Iterable[str], port: int) -> str:
     """Return the first address that accepts a connection in time, or an empty string."""
-    with contextlib.closing(replies(addresses, port, _PROBE_TIMEOUT_S)) as probes:
+    with contextlib.closing(probe_ports(addresses, port, _PROBE_TIMEOUT_S)) as probes:
         return next((probe.address for probe in probes if probe.is_open), "")
 
 
-class NodeReply(NamedTuple):
+class PortProbe(NamedTuple):
     """The result of a TCP connection attempt that was accepted or refused."""
 
     address: str
@@ -60,7 +60,7 @@ class NodeReply(NamedTuple):
     local_address: str
 
 
-def replies(addresses: Iterable[str], port: int, timeout_s: float) -> Generator[NodeReply]:
+def probe_ports(addresses: Iterable[str], port: int, timeout_s: float) -> Generator[PortProbe]:
     """Connect to all addresses concurrently, and yield the results until `timeout_s` has passed."""
     import selectors  # lazy: most callers have a single router, and start faster without it
 
@@ -80,6 +80,6 @@ def replies(addresses: Iterable[str], port: int, timeout_s: float) -> Generator[
                 selector.unregister(sock)
                 error = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
                 if error in (0, errno.ECONNREFUSED):  # otherwise the address is unreachable
-                    yield NodeReply(str(key.data), error == 0, sock.getsockname()[0])
+                    yield PortProbe(str(key.data), error == 0, sock.getsockname()[0])
             if is_late and not ready:
                 return

@@ -254,7 +254,7 @@ class HealthReport(NamedTuple):
     def to_json(self) -> dict[str, Any]:
         return self._asdict()
 
-    def older(self, seconds: float) -> Self:
+    def aged_by(self, seconds: float) -> Self:
         return self._replace(age_s=round(self.age_s + seconds, 1))
 
 
@@ -280,7 +280,7 @@ class RouterStatus:
     functions: dict[str, FunctionStatus] = field(default_factory=dict)
 
     @property
-    def has_list(self) -> bool:
+    def has_catalogue(self) -> bool:
         """Whether the router has a function catalogue. A new router may still be waiting for it."""
         has_reports = any(status.wanted is not None for status in self.functions.values())
         return self.snapshot_age_s is not None or has_reports

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
-class Revive:
+class RepairReplicas:
     """Start missing replicas or stop surplus ones, where the engine has failed to do so."""
 
     name: str
@@ -45,22 +45,28 @@ class RevertDeploy:
 
 
 @dataclass(frozen=True, slots=True)
-class ReleaseCanary:
+class PromoteCanary:
     """Promote the canary to be the function's only version."""
 
     name: str
     #: A summary of the canary's results.
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
-class WithdrawCanary:
+class AbortCanary:
     """Abort the canary and keep the function's current version."""
 
     name: str
-    why: str
+    reason: str
 
 
 Command = (
-    RollBack | RevertDeploy | ReleaseCanary | Revive | SetReplicas | LogMessage | WithdrawCanary
+    RollBack
+    | RevertDeploy
+    | PromoteCanary
+    | RepairReplicas
+    | SetReplicas
+    | LogMessage
+    | AbortCanary
 )

@@ -29,7 +29,7 @@ class Expiry:
         #: names.
         self._retry_at: dict[frozenset[str], float] = {}
 
-    def see(self, functions: Sequence[DeployedFunction]) -> None:
+    def observe(self, functions: Sequence[DeployedFunction]) -> None:
         """Start removing one expired environment, unless a removal is running."""
         if self._thread.is_alive():
             return

@@ -30,14 +30,14 @@ from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
+    AbortCanary,
     Command,
     LogMessage,
-    ReleaseCanary,
+    PromoteCanary,
+    RepairReplicas,
     RevertDeploy,
-    Revive,
     RollBack,
     SetReplicas,
-    WithdrawCanary,
 )
 from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
@@ -74,13 +74,13 @@ T = TypeVar("T")
 JOB_SERVICE_REPORT_TIMEOUT_S = 6.0
 
 #: Promotes or aborts a canary. Returns False to request a retry.
-EndCanary = Callable[[ReleaseCanary | WithdrawCanary], bool]
+EndCanary = Callable[[PromoteCanary | AbortCanary], bool]
 #: Rolls back a deployed version. Returns False to request a retry.
 Revert = Callable[[RevertDeploy], bool]
 #: Returns why the job service can't run, or None.
 JobsProblem = Callable[[], FunkerError | None]
 #: Returns the functions that are being deployed, which may not be in the fleet yet.
-BeingDeployed = Callable[[], Sequence[DeployedFunction]]
+PendingFunctions = Callable[[], Sequence[DeployedFunction]]
 
 
 class Reconciler:
@@ -91,7 +91,7 @@ class Reconciler:
         fleet: Fleet,
         link: Link,
         end_canary: EndCanary,
-        coming: BeingDeployed = lambda: (),
+        pending_functions: PendingFunctions = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
         on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
         revert: Revert = lambda _: True,
@@ -101,11 +101,11 @@ class Reconciler:
         self._fleet = fleet
         self._jobs_problem = jobs_problem
         self._end_canary = end_canary
-        self._coming = coming
+        self._pending_functions = pending_functions
         self._link = link
         self._planner = Planner()
-        self._engine = _Contact("the engine")
-        self._router = _Contact("the router")
+        self._engine = _Reachability("the engine")
+        self._router = _Reachability("the router")
         # A fleet isn't thread-safe, so one thread uses it. A second one only waits for changes.
         self._fleet_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-fleet")
         self._watch_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-watch")
@@ -120,7 +120,7 @@ class Reconciler:
         #: Unprocessed metrics of functions with queued calls.
         self._demand: dict[str, dict[str, Any]] = {}
         #: Wakes `_reconcile_loop` when either of the above changes.
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         #: Set after each attempt to observe the fleet.
         self._observed = asyncio.Event()
 
@@ -128,7 +128,7 @@ class Reconciler:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch())
             tasks.create_task(self._listen())
-            tasks.create_task(self._work())
+            tasks.create_task(self._reconcile_loop())
 
     async def _watch(self) -> None:
         """Wake the loop when the fleet changes, and every `POLL_INTERVAL_S` seconds."""
@@ -139,7 +139,7 @@ class Reconciler:
                 await asyncio.sleep(RETRY_DELAY_S)
             self._observed.clear()
             self._changed = True
-            self._news.set()
+            self._wakeup.set()
             await self._observed.wait()
 
     async def _listen(self) -> None:
@@ -149,9 +149,9 @@ class Reconciler:
             # Not `|= await`: that would load the dict before the await, during which
             # `_reconcile_loop` may replace it.
             self._demand |= demand
-            self._news.set()
+            self._wakeup.set()
 
-    async def _work(self) -> None:
+    async def _reconcile_loop(self) -> None:
         retry_at = 0.0
         sync_at = math.inf
         earliest_observe_at = 0.0
@@ -161,7 +161,7 @@ class Reconciler:
             if self._demand:
                 demand = self._demand
                 self._demand = {}
-                if await self._carry_out(self._planner.on_demand(demand, now)):
+                if await self._execute(self._planner.on_demand(demand, now)):
                     sync_at = 0.0
             elif now >= earliest_observe_at and (self._changed or now >= retry_at):
                 self._changed = False
@@ -171,50 +171,52 @@ class Reconciler:
                     retry_at = math.inf
                     delay = RETRY_DELAY_S
                 except BackendError as error:
-                    self._engine.lost(error)
+                    self._engine.record_failure(error)
                     retry_at = time.monotonic() + delay
                     delay = min(delay * 2, MAX_RETRY_DELAY_S)
-                sync_at = time.monotonic() + self._pause()
+                sync_at = time.monotonic() + self._snapshot_interval()
                 self._observed.set()
             elif now >= sync_at:
                 await self._sync_with_router()
-                sync_at = time.monotonic() + self._pause()
+                sync_at = time.monotonic() + self._snapshot_interval()
             else:
                 observe_at = earliest_observe_at if self._changed else retry_at
-                await self._until(min(max(observe_at, earliest_observe_at), sync_at))
+                await self._sleep_until(min(max(observe_at, earliest_observe_at), sync_at))
 
-    def _pause(self) -> float:
+    def _snapshot_interval(self) -> float:
         """Return the seconds until the next snapshot, if nothing changes."""
-        is_urgent = self._router.is_lost or self._planner.is_urgent
+        is_urgent = self._router.is_unreachable or self._planner.is_urgent
         return URGENT_SNAPSHOT_INTERVAL_S if is_urgent else SNAPSHOT_INTERVAL_S
 
-    async def _until(self, deadline: float) -> None:
+    async def _sleep_until(self, deadline: float) -> None:
         """Sleep until the loop is woken, or until `deadline` on the monotonic clock."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(
                 asyncio.get_running_loop().time() + deadline - time.monotonic()
             ):
-                await self._news.wait()
-        self._news.clear()
+                await self._wakeup.wait()
+        self._wakeup.clear()
 
     async def _observe(self) -> None:
         """Observe all functions and act on the result. Raises `BackendError`."""
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
-        self._planner.lose_nodes(self._fleet.lost_nodes(), time.monotonic())
+        self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
         self._engine.record_success()
         self._on_observed(observed)
-        await self._sync_with_router(self._planner.see(observed, time.monotonic()))
+        await self._sync_with_router(self._planner.observe(observed, time.monotonic()))
 
     async def _sync_with_router(self, commands: Sequence[Command] = ()) -> None:
         """Send the latest snapshot to the router, and execute the commands that follow."""
-        status = await self._report()
-        has_jobs_update = status is not None and await self._explain_jobs(status.get("jobs_age_s"))
+        status = await self._send_snapshot()
+        has_jobs_update = status is not None and await self._diagnose_job_service(
+            status.get("jobs_age_s")
+        )
         commands = [*commands, *self._planner.on_status(status, time.monotonic(), time.time())]
-        if await self._carry_out(commands) or has_jobs_update:
-            await self._report()
+        if await self._execute(commands) or has_jobs_update:
+            await self._send_snapshot()
 
-    async def _explain_jobs(self, age_s: float | None) -> bool:
+    async def _diagnose_job_service(self, age_s: float | None) -> bool:
         """Diagnose a job service that stopped reporting. Return whether the diagnosis changed."""
         previous = self._planner.jobs_problem
         problem = None
@@ -224,18 +226,20 @@ class Reconciler:
         self._planner.jobs_problem = problem
         return str(problem) != str(previous)
 
-    async def _report(self) -> dict[str, Any] | None:
+    async def _send_snapshot(self) -> dict[str, Any] | None:
         try:
             now = time.monotonic()
             unix = time.time()
-            status = await self._link.report(self._planner.snapshot(now, unix, self._coming()))
+            status = await self._link.report(
+                self._planner.snapshot(now, unix, self._pending_functions())
+            )
         except RouterSilent as error:
-            self._router.lost(error)
+            self._router.record_failure(error)
             return None
         self._router.record_success()
         return status
 
-    async def _carry_out(self, commands: Sequence[Command]) -> bool:
+    async def _execute(self, commands: Sequence[Command]) -> bool:
         """Execute the commands. Return whether any replica count has changed."""
         replica_counts = {
             command.name: command.replicas
@@ -250,11 +254,11 @@ class Reconciler:
                     log.debug(
                         "%s: %d replicas: %s", name, replicas, reason, extra={"function": name}
                     )
-                case Revive(name):
-                    await self._revive(name)
+                case RepairReplicas(name):
+                    await self._repair_replicas(name)
                 case RollBack(name, version):
-                    await self._put_back(name, version)
-                case ReleaseCanary() | WithdrawCanary():
+                    await self._roll_back(name, version)
+                case PromoteCanary() | AbortCanary():
                     self._in_background(self._end_canary_in_thread(command))
                 case RevertDeploy():
                     self._in_background(self._revert_in_thread(command))
@@ -263,19 +267,19 @@ class Reconciler:
         errors = await self._run_in(self._fleet_thread, self._fleet.scale, replica_counts)
         for name, replicas in replica_counts.items():
             if name in errors:
-                self._planner.on_not_scaled(name, errors[name].message, time.monotonic())
+                self._planner.on_scale_failed(name, errors[name].message, time.monotonic())
             else:
                 self._planner.on_scaled(name, replicas, time.monotonic())
         return len(errors) < len(replica_counts)
 
-    async def _revive(self, name: str) -> None:
+    async def _repair_replicas(self, name: str) -> None:
         try:
             revived = await self._run_in(self._fleet_thread, self._fleet.revive, name)
-            commands = self._planner.on_revived(name) if revived else []
+            commands = self._planner.on_repaired(name) if revived else []
         except BackendError as error:
             # Report it for this function only. The next observation logs any engine outage.
-            commands = self._planner.on_not_revived(name, error.message)
-        await self._carry_out(commands)
+            commands = self._planner.on_repair_failed(name, error.message)
+        await self._execute(commands)
 
     def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -286,15 +290,15 @@ class Reconciler:
         if not await self._run_in(self._revert_threads, self._revert, command):
             self._planner.retry_revert(command.name, time.time() + REVERT_RETRY_S)
 
-    async def _end_canary_in_thread(self, command: ReleaseCanary | WithdrawCanary) -> None:
+    async def _end_canary_in_thread(self, command: PromoteCanary | AbortCanary) -> None:
         if not await self._run_in(self._canary_thread, self._end_canary, command):
             await asyncio.sleep(MAX_RETRY_DELAY_S)
             self._planner.retry_canary(command.name)
 
-    async def _put_back(self, name: str, version: str) -> None:
+    async def _roll_back(self, name: str, version: str) -> None:
         try:
             was_restored = await self._run_in(
-                self._fleet_thread, self._fleet.put_back, name, version
+                self._fleet_thread, self._fleet.restore_version, name, version
             )
         except BackendError as error:
             log.warning("%s can't be rolled back to its previous version: %s", name, error.message)
@@ -308,41 +312,41 @@ class Reconciler:
         return await asyncio.get_running_loop().run_in_executor(thread, function, *arguments)
 
 
-class _Contact:
+class _Reachability:
     """Logs once when the engine or the router becomes unreachable, and once when it recovers."""
 
     def __init__(self, peer: str) -> None:
-        self._who = peer
+        self._peer = peer
         self._last_error = ""
 
     @property
-    def is_lost(self) -> bool:
+    def is_unreachable(self) -> bool:
         return bool(self._last_error)
 
-    def lost(self, error: FunkerError) -> None:
+    def record_failure(self, error: FunkerError) -> None:
         if error.message != self._last_error:
             log.warning(error)
         self._last_error = error.message
 
     def record_success(self) -> None:
         if self._last_error:
-            log.info("%s is reachable again", self._who)
+            log.info("%s is reachable again", self._peer)
         self._last_error = ""
 
 
 async def _serve() -> None:
     try:
         fleet, backend = open_fleet(os.environ)
-        end_canary = partial(canary_release.carry_out, backend)
+        end_canary = partial(canary_release.execute, backend)
         api_handler = fleet_function.open_fleet_function(os.environ, backend)
         reconciler = Reconciler(
             fleet,
             open_link(os.environ),
             end_canary,
-            api_handler.context.deploys.coming,
+            api_handler.context.deploys.pending_functions,
             backend.jobs_problem,
-            Expiry(backend).see,
-            partial(deploy_revert.carry_out, backend),
+            Expiry(backend).observe,
+            partial(deploy_revert.execute, backend),
         )
         services = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:

@@ -27,8 +27,8 @@ from funker.protocol.status import (
     functions_from_json,
 )
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
-from funker.reconciler.commands import Command, LogMessage, Revive, RollBack
-from funker.reconciler.key_grace_period import FormerKeys
+from funker.reconciler.commands import Command, LogMessage, RepairReplicas, RollBack
+from funker.reconciler.key_grace_period import KeyGracePeriod
 from funker.reconciler.rollout.auto_rollback import AutoRollback
 from funker.reconciler.rollout.canary_decision import Canaries
 from funker.reconciler.rollout.deploy_watch import DeployWatch, rollback_note
@@ -36,7 +36,7 @@ from funker.reconciler.rollout.regression import Regression
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import weight_of
 from funker.spec.environments import environments, with_environment_names
-from funker.spec.versions import number_in
+from funker.spec.versions import version_number_of
 
 #: Seconds for which a function must have no problems before they count as resolved.
 RESOLVED_AFTER_S = 10.0
@@ -61,23 +61,23 @@ class Planner:
         self.keys: Sequence[Key] = ()
         #: Why the job service can't run. None if it can.
         self.jobs_problem: FunkerError | None = None
-        self._former_keys = FormerKeys()
+        self._key_grace_period = KeyGracePeriod()
         #: The nodes that are down, each with the time at which that was first observed.
         self._lost_nodes: dict[str, float] = {}
 
     @property
     def is_urgent(self) -> bool:
         """Whether calls are queued or a canary is being evaluated, which needs frequent metrics."""
-        return self._autoscaler.is_short or self._canaries.is_trying
+        return self._autoscaler.has_queued_calls or self._canaries.is_evaluating
 
-    def see(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
+    def observe(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
         """Process an observation of all functions. `now` is monotonic time."""
         commands: list[Command] = []
         observed = with_owners(observed)
         states = self._functions
         names = {function.name for function in observed}
         if not self._started:
-            commands.append(LogMessage(f"found {_listed(sorted(names))}"))
+            commands.append(LogMessage(f"found {_describe_names(sorted(names))}"))
         for name in sorted(states.keys() - names):
             del states[name]
             self._autoscaler.forget(name)
@@ -87,19 +87,21 @@ class Planner:
                 state = states[function.name] = _FunctionState(function)
                 if self._started:
                     commands.append(
-                        LogMessage(f"{function.name} is new: {_replicas(function)}", function.name)
+                        LogMessage(
+                            f"{function.name} is new: {_describe_replicas(function)}", function.name
+                        )
                     )
-            expected_before = self._autoscaler.expects(function.name)
-            commands += self._autoscaler.see(function, now)
-            expected_after = self._autoscaler.expects(function.name)
+            expected_before = self._autoscaler.expected_replicas(function.name)
+            commands += self._autoscaler.observe(function, now)
+            expected_after = self._autoscaler.expected_replicas(function.name)
             # The autoscaler logs the counts that it sets or restores, so don't log them twice.
             silently = expected_before == function.wanted or expected_after not in (
                 None,
                 function.wanted,
             )
-            commands += state.changed(function, silently=silently)
-            if state.revival.is_due(function, now):
-                commands.append(Revive(function.name))
+            commands += state.observe(function, skip_replicas=silently)
+            if state.repair.is_due(function, now):
+                commands.append(RepairReplicas(function.name))
         self._started = True
         return commands
 
@@ -111,17 +113,17 @@ class Planner:
         `now` is monotonic time, and `unix` is wall-clock time.
         """
         router = RouterStatus.from_json(status or {})
-        commands = self._router(router.epoch, now)
+        commands = self._check_router_epoch(router.epoch, now)
         for name, state in self._functions.items():
             function_status = router.functions.get(name, FunctionStatus())
             commands += state.log_problems(function_status, self._autoscaler.problem(name), now)
             if status:
                 commands += state.check_versions(function_status, now)
-                if revert := state.watch.observe(state.seen, function_status, unix):
+                if revert := state.watch.observe(state.function, function_status, unix):
                     commands.append(revert)
         if not status:
             return commands
-        labels = {name: state.seen.labels for name, state in self._functions.items()}
+        labels = {name: state.function.labels for name, state in self._functions.items()}
         canary_labels = {
             name: values[CANARY_LABEL] for name, values in labels.items() if weight_of(values)
         }
@@ -130,7 +132,7 @@ class Planner:
 
     def retry_canary(self, name: str) -> None:
         """Reevaluate a canary whose promotion or abort has failed."""
-        self._canaries.decide_again(name)
+        self._canaries.reevaluate(name)
 
     def retry_revert(self, name: str, unix: float) -> None:
         """Reevaluate a rollback that couldn't start, at the given Unix time."""
@@ -144,11 +146,11 @@ class Planner:
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         self._autoscaler.on_scaled(name, replicas, now)
 
-    def on_not_scaled(self, name: str, reason: str, now: float) -> None:
+    def on_scale_failed(self, name: str, reason: str, now: float) -> None:
         """Record a failed scaling operation. It is logged later, if the function still exists."""
-        self._autoscaler.on_not_scaled(name, reason, now)
+        self._autoscaler.on_scale_failed(name, reason, now)
 
-    def lose_nodes(self, names: Iterable[str], now: float) -> None:
+    def record_lost_nodes(self, names: Iterable[str], now: float) -> None:
         """Record which nodes are down, and since when."""
         self._lost_nodes = {name: self._lost_nodes.get(name, now) for name in names}
 
@@ -158,24 +160,26 @@ class Planner:
         `pending` functions are being deployed. Their calls queue until the first replica is ready.
         """
         pending_entries = {
-            function.name: {**_described(function), "wanted": function.wanted}
+            function.name: {**_snapshot_entry(function), "wanted": function.wanted}
             for function in pending
         }
         functions = pending_entries | {
             name: {
-                **_described(state.seen),
-                "wanted": self._autoscaler.number(name),
+                **_snapshot_entry(state.function),
+                "wanted": self._autoscaler.desired_replicas(name),
                 "problem": state.problem or self._autoscaler.problem(name),
-                "warned": state.is_warned,
-                "hint": state.versions.refused or state.regressed or self._autoscaler.hint(name),
-                "rolled_back": rollback_note(state.seen.labels),
+                "warned": state.has_only_warnings,
+                "hint": state.auto_rollback.rollback_reason
+                or state.regression_hint
+                or self._autoscaler.hint(name),
+                "rolled_back": rollback_note(state.function.labels),
                 "scaling": self._autoscaler.report(name, now, unix),
             }
             for name, state in self._functions.items()
         }
-        labels = {name: state.seen.labels for name, state in self._functions.items()}
+        labels = {name: state.function.labels for name, state in self._functions.items()}
         all_environments = environments(labels)
-        keys = self._former_keys.added_to(self.keys, now)
+        keys = self._key_grace_period.with_retained_keys(self.keys, now)
         valid_keys = (key for key in keys if not key.is_expired(unix))
         problem = self.jobs_problem
         return json.dumps(
@@ -197,12 +201,12 @@ class Planner:
         for name, since in self._lost_nodes.items():
             yield HealthReport("node", why=name, age_s=round(now - since, 1))
 
-    def on_revived(self, name: str) -> list[Command]:
+    def on_repaired(self, name: str) -> list[Command]:
         """Record that the backend started missing replicas. Logged once per function."""
         state = self._functions[name]
-        if state.was_revived:
+        if state.was_repaired:
             return []
-        state.was_revived = True
+        state.was_repaired = True
         return [
             LogMessage(
                 f"{name}: started replicas that had exited for good; its restart policy should be "
@@ -211,7 +215,7 @@ class Planner:
             )
         ]
 
-    def on_not_revived(self, name: str, reason: str) -> list[Command]:
+    def on_repair_failed(self, name: str, reason: str) -> list[Command]:
         text = f"its replicas can't be started: {reason}"
         logged = self._functions[name].logged_problems
         if text in logged:
@@ -219,27 +223,27 @@ class Planner:
         logged.add(text)
         return [LogMessage(f"{name}: {text}", name)]
 
-    def _router(self, epoch: str, now: float) -> list[Command]:
+    def _check_router_epoch(self, epoch: str, now: float) -> list[Command]:
         previous_epoch = self._epoch
         self._epoch = epoch or self._epoch
         if previous_epoch and epoch and epoch != previous_epoch:
             self._autoscaler.on_new_router(now)
-            self._former_keys.on_new_router(now)
+            self._key_grace_period.on_new_router(now)
             return [LogMessage(f"the router has restarted (epoch {epoch})")]
         return []
 
 
 @dataclass(slots=True)
-class _Revival:
+class _RepairBackoff:
     """Schedules the repair attempts for one function, with exponential backoff."""
 
     #: Since when the replica count has been wrong. None if it is correct.
-    _wrong_since: float | None = None
+    _drift_since: float | None = None
     _too_many: bool = False
     #: The time of the last attempt.
-    _last_try: float | None = None
+    _last_attempt_at: float | None = None
     #: How many replicas were missing or surplus at the last attempt.
-    _wrong_then: int = 0
+    _last_drift: int = 0
     #: Seconds between the last attempt and the next.
     _delay: float = REPAIR_DELAY_S
 
@@ -249,22 +253,22 @@ class _Revival:
         too_many = function.running > function.wanted
         # During a rolling update, old and new replicas run at the same time.
         if not drift or (too_many and function.updating):
-            self._wrong_since = self._last_try = None
+            self._drift_since = self._last_attempt_at = None
             return False
-        if self._wrong_since is None or too_many != self._too_many:
-            self._wrong_since = now
-            self._last_try = None
+        if self._drift_since is None or too_many != self._too_many:
+            self._drift_since = now
+            self._last_attempt_at = None
             self._too_many = too_many
-        if now - self._wrong_since < REPAIR_GRACE_S:
+        if now - self._drift_since < REPAIR_GRACE_S:
             return False
-        helped = self._last_try is None or drift < self._wrong_then
-        if self._last_try is not None and now < self._last_try + (
+        helped = self._last_attempt_at is None or drift < self._last_drift
+        if self._last_attempt_at is not None and now < self._last_attempt_at + (
             REPAIR_DELAY_S if helped else self._delay
         ):
             return False
         self._delay = REPAIR_DELAY_S if helped else min(self._delay * 2, MAX_REPAIR_DELAY_S)
-        self._last_try = now
-        self._wrong_then = drift
+        self._last_attempt_at = now
+        self._last_drift = drift
         return True
 
 
@@ -272,37 +276,37 @@ class _Revival:
 class _FunctionState:
     """The planner's state for one function."""
 
-    seen: DeployedFunction
-    revival: _Revival = field(default_factory=_Revival)
-    was_revived: bool = False
+    function: DeployedFunction
+    repair: _RepairBackoff = field(default_factory=_RepairBackoff)
+    was_repaired: bool = False
     #: The problems that have already been logged.
     logged_problems: set[str] = field(default_factory=set)
     #: When the function last had a problem.
     last_problem_at: float = 0.0
     #: Why no replica could start. Cleared once a replica runs.
-    no_start: str = ""
-    versions: AutoRollback = field(default_factory=AutoRollback)
+    start_error: str = ""
+    auto_rollback: AutoRollback = field(default_factory=AutoRollback)
     watch: DeployWatch = field(default_factory=DeployWatch)
     regression: Regression = field(default_factory=Regression)
     #: The total of successful calls in the router's last status.
     successful_calls: int = 0
 
-    def changed(self, function: DeployedFunction, *, silently: bool) -> list[Command]:
+    def observe(self, function: DeployedFunction, *, skip_replicas: bool) -> list[Command]:
         """Record an observation and log the changes. `skip_replicas` omits the replica count."""
-        previous = self.seen
-        self.seen = function
+        previous = self.function
+        self.function = function
         if function.running or function.image != previous.image:
-            self.no_start = ""
+            self.start_error = ""
         elif function.wanted:
-            self.no_start = "" if function.has_only_warnings else function.problem
+            self.start_error = "" if function.has_only_warnings else function.problem
         changes = []
         spec = function.spec
         if (spec.scale, function.pinned) != (previous.spec.scale, previous.pinned):
-            changes.append(_scaled(function))
+            changes.append(_describe_scaling(function))
         if spec.calls != previous.spec.calls:
             changes.append(str(spec.calls))
-        if function.wanted != previous.wanted and not silently:
-            changes.append(f"{_replicas(function)} (were {previous.wanted})")
+        if function.wanted != previous.wanted and not skip_replicas:
+            changes.append(f"{_describe_replicas(function)} (were {previous.wanted})")
         if function.image != previous.image:
             changes.append(f"its image is {function.image}")
         if function.routed and not previous.routed:
@@ -313,7 +317,7 @@ class _FunctionState:
         self, status: FunctionStatus, scaling_problem: str, now: float
     ) -> list[Command]:
         """Log new problems, and log once when all problems are resolved."""
-        function = self.seen
+        function = self.function
         problems = [problem for problem in (function.problem, scaling_problem) if problem]
         if not function.routed:
             problems.append("its replicas can't join the router: they lack its key or its network")
@@ -334,54 +338,57 @@ class _FunctionState:
 
     def check_versions(self, status: FunctionStatus, now: float) -> list[Command]:
         """Track the version's error rate, and roll back a stack function that is broken."""
-        name = self.seen.name
+        name = self.function.name
         successes = status.calls - status.errors
         self.regression.update(
-            f"{self.seen.image} {self.seen.version}", status.calls, status.faults
+            f"{self.function.image} {self.function.version}", status.calls, status.faults
         )
         # A single one-shot replica is rarely observed as ready, so successful calls count too.
         is_serving = status.free or status.busy or successes > self.successful_calls
         self.successful_calls = successes
-        if not (watch_s := self.seen.spec.watch):
-            self.versions = AutoRollback()
+        if not (watch_s := self.function.spec.watch):
+            self.auto_rollback = AutoRollback()
             return []
-        target = self.versions.observe(
-            self.seen.version,
+        target = self.auto_rollback.observe(
+            self.function.version,
             now,
             failing=status.failing or "",
-            serves=bool(is_serving) and not self.seen.updating,
+            is_serving=bool(is_serving) and not self.function.updating,
         )
-        if not target and status.crash_loop and not self.seen.updating:
-            target = self.versions.on_crash_loop(status.crash_loop, now, watch_s=watch_s)
+        if not target and status.crash_loop and not self.function.updating:
+            target = self.auto_rollback.on_crash_loop(status.crash_loop, now, watch_s=watch_s)
         if not target:
             return []
-        return [LogMessage(f"{name}: {self.versions.refused}", name), RollBack(name, target)]
+        return [
+            LogMessage(f"{name}: {self.auto_rollback.rollback_reason}", name),
+            RollBack(name, target),
+        ]
 
     @property
     def problem(self) -> str:
         """The function's problem, if any. A start failure persists after scaling to zero."""
-        if self.no_start and not self.seen.wanted:
-            return f"{START_FAILURE_PREFIX}: {self.no_start}"
-        return self.seen.problem
+        if self.start_error and not self.function.wanted:
+            return f"{START_FAILURE_PREFIX}: {self.start_error}"
+        return self.function.problem
 
     @property
-    def is_warned(self) -> bool:
+    def has_only_warnings(self) -> bool:
         """Whether `problem` consists only of warnings."""
-        is_seen = self.problem == self.seen.problem
-        return bool(self.seen.warnings) and is_seen and self.seen.has_only_warnings
+        is_seen = self.problem == self.function.problem
+        return bool(self.function.warnings) and is_seen and self.function.has_only_warnings
 
     @property
-    def regressed(self) -> str:
+    def regression_hint(self) -> str:
         """Describe a regression of the new version, if any."""
         if not (problem := self.regression.problem):
             return ""
-        stack = self.seen.stack
-        name = self.seen.name
+        stack = self.function.stack
+        name = self.function.name
         remedy = f"deploy the stack {stack} as it was" if stack else f"`funker rollback {name}`"
         return f"{problem}. To roll back: {remedy}"
 
 
-def _described(function: DeployedFunction) -> dict[str, Any]:
+def _snapshot_entry(function: DeployedFunction) -> dict[str, Any]:
     limit = function.spec.max_body
     weight = weight_of(function.labels)
     scale = function.spec.scale
@@ -391,7 +398,7 @@ def _described(function: DeployedFunction) -> dict[str, Any]:
         "image": function.image,
         "digest": function.digest,
         "created": function.created,
-        "version": number_in(function.labels),
+        "version": version_number_of(function.labels),
         "updating": function.updating,
         "routed": function.routed,
         "problem": function.problem,
@@ -399,13 +406,13 @@ def _described(function: DeployedFunction) -> dict[str, Any]:
         "http": function.http,
         "triggers": function.spec.triggers.model_dump(mode="json", exclude_defaults=True),
         "calls": function.spec.calls.model_dump(exclude={"record"})
-        | ({"record": True} if function.records else {})
+        | ({"record": True} if function.records_payloads else {})
         | ({"max_body": limit} if limit else {})
         | ({"share": weight} if weight else {}),
     }
 
 
-def _scaled(function: DeployedFunction) -> str:
+def _describe_scaling(function: DeployedFunction) -> str:
     policy = function.spec.scale
     if policy is None:
         return "it has a fixed number of replicas"
@@ -418,11 +425,11 @@ def _scaled(function: DeployedFunction) -> str:
     )
 
 
-def _replicas(function: DeployedFunction) -> str:
+def _describe_replicas(function: DeployedFunction) -> str:
     return f"{function.wanted} replica{'' if function.wanted == 1 else 's'} wanted"
 
 
-def _listed(names: Sequence[str]) -> str:
+def _describe_names(names: Sequence[str]) -> str:
     if not names:
         return "no functions"
     number = f"{len(names)} function{'' if len(names) == 1 else 's'}"

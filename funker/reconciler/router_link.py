@@ -41,15 +41,15 @@ class Link:
         name = b"S" + os.urandom(16)
         self._connection = Connection(address, name=name, keys=keys)
         self._connection.watch(LoopWatcher(self._read))
-        self._numbers = itertools.count(1)
+        self._sequence = itertools.count(1)
         #: The sequence number of the outstanding snapshot, and the future for its reply.
         self._pending: tuple[int, asyncio.Future[dict[str, Any]]] | None = None
         self._demand: dict[str, dict[str, Any]] = {}
-        self._demanded = asyncio.Event()
+        self._has_demand = asyncio.Event()
 
     async def report(self, body: bytes) -> dict[str, Any]:
         """Send a snapshot and return the router's status. Raises `RouterSilent`. Not reentrant."""
-        number = next(self._numbers)
+        number = next(self._sequence)
         reply: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
         self._pending = (number, reply)
         self._connection.send(Snapshot(number=number, body=body))
@@ -69,8 +69,8 @@ class Link:
 
     async def demand(self) -> dict[str, dict[str, Any]]:
         """Wait until the router reports functions that need replicas, and return their status."""
-        await self._demanded.wait()
-        self._demanded.clear()
+        await self._has_demand.wait()
+        self._has_demand.clear()
         demand = self._demand
         self._demand = {}
         return demand
@@ -85,7 +85,7 @@ class Link:
             try:
                 self._handle_message(message)
             except (ValueError, KeyError, TypeError) as error:
-                self._refused(f"the router's reply can't be read: {error}")
+                self._fail_pending(f"the router's reply can't be read: {error}")
 
     def _handle_message(self, message: Message) -> None:
         """Raises `ValueError`, `KeyError` or `TypeError` for a bad status."""
@@ -97,14 +97,14 @@ class Link:
                 if isinstance(status, dict):
                     self._pending[1].set_result(status)
                 else:
-                    self._refused("the router's reply isn't a status")
+                    self._fail_pending("the router's reply isn't a status")
             case Demand(body=body):
                 self._demand |= json.loads(body or b"{}")["functions"]
-                self._demanded.set()
+                self._has_demand.set()
             case Error(message=reason):
-                self._refused(f"the router refuses: {reason}")
+                self._fail_pending(f"the router refuses: {reason}")
 
-    def _refused(self, reason: str) -> None:
+    def _fail_pending(self, reason: str) -> None:
         if self._pending is not None and not self._pending[1].done():
             self._pending[1].set_exception(RouterSilent(reason))
 

@@ -19,7 +19,7 @@ from funker.protocol.errors import FunkerError, ProtocolError
 from funker.protocol.key_files import RouterKeys, client_keys
 from funker.protocol.messages import Query, Reply, decode, encode
 from funker.router.auth import PUBLIC_DOMAIN, Authenticator
-from funker.router.failover.dispatch_log_file import written
+from funker.router.failover.dispatch_log_file import read_log
 from funker.router.failover.dispatch_log_remote import CLOCK, DISPATCH_LOG_QUERY
 from funker.router.sockets import Listener
 from funker.util import process_log
@@ -53,7 +53,7 @@ def _handle_query(message: object, directory: Path) -> Reply:
     if not isinstance(message, Query) or message.what != DISPATCH_LOG_QUERY:
         raise ProtocolError("an anchor only accepts queries for dispatch logs")
     clock = CLOCK.pack(time.monotonic())  # must be read before the log
-    entries = written(directory, message.id)
+    entries = read_log(directory, message.id)
     return Reply(number=message.number, body=entries and clock + entries)
 
 

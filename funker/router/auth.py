@@ -20,7 +20,7 @@ PUBLIC_DOMAIN = b"funker"
 CONTROL_DOMAIN = b"funker-control"
 
 #: Returns whether a Z85-encoded public key may connect, or None if that isn't known yet.
-Judge = Callable[[str], bool | None]
+KeyCheck = Callable[[str], bool | None]
 
 
 class Authenticator:
@@ -31,9 +31,9 @@ class Authenticator:
     """
 
     def __init__(
-        self, context: zmq.Context[zmq.Socket[bytes]], key_checks: Mapping[bytes, Judge]
+        self, context: zmq.Context[zmq.Socket[bytes]], key_checks: Mapping[bytes, KeyCheck]
     ) -> None:
-        self._judges = key_checks
+        self._key_checks = key_checks
         self._waiting: list[list[bytes]] = []
         #: Number of connections that were rejected because of their key.
         self.refused = 0
@@ -50,7 +50,7 @@ class Authenticator:
             request
         )
         public = z85.encode(credentials[0]).decode() if mechanism == b"CURVE" else ""
-        is_allowed = bool(public) and self._judges[domain](public)
+        is_allowed = bool(public) and self._key_checks[domain](public)
         if is_allowed is None:
             return False
         if is_allowed:

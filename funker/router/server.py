@@ -58,9 +58,9 @@ from funker.router.core.events import (
     read_event,
 )
 from funker.router.core.functions.access import FINGERPRINT_BYTES, Access, fingerprint
-from funker.router.core.functions.catalogue import Catalogue, Reports
+from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
 from funker.router.core.router import Router
-from funker.router.core.state.dispatch_log import Unrecorded
+from funker.router.core.state.dispatch_log import NullDispatchLog
 from funker.router.core.state.liveness import MAX_SEND_DELAY_S
 from funker.router.core.state.open_calls import Phase
 from funker.router.core.stats.call_log import CallLog
@@ -101,7 +101,7 @@ class RouterServer:
     def __init__(self, settings: RouterSettings) -> None:
         self.epoch = secrets.token_hex(16)
         self._started_at = time.monotonic()
-        self._reports = Reports()
+        self._reports = ReconcilerReports()
         # The peer that sent the last snapshot, and the earliest time of the next DEMAND.
         self._reconciler: bytes | None = None
         self._demand_at = self._started_at
@@ -111,7 +111,7 @@ class RouterServer:
         self._job_service_health = JobServiceHealth()
         # Pending dispatch log entries and messages, and when the first of them was decided.
         self._pending_dispatches: list[LogDispatch] = []
-        self._outbox: list[Send] = []
+        self._pending_sends: list[Send] = []
         self._decided_at = self._started_at
         self._stopping = False
         self._context = zmq.Context()
@@ -141,20 +141,20 @@ class RouterServer:
         )
         # Open the dispatch log last, so that a router that fails to start doesn't delete older
         # logs.
-        self._ring = _open_ring(settings, self.epoch)
+        self._dispatch_log = _open_dispatch_log(settings, self.epoch)
         self._core = Router(
             epoch=self.epoch,
             now=self._started_at,
             access=access,
             limits=settings.limits,
-            dispatch_log=self._ring or Unrecorded(),
+            dispatch_log=self._dispatch_log or NullDispatchLog(),
         )
         self._log = CallLog(first=self._core.stamp)
         self._settle_at = self._started_at
         self._directory = Path(settings.dispatch_log_dir) if settings.dispatch_log_dir else None
-        if self._directory and (body := catalogue_cache.kept(self._directory)) is not None:
+        if self._directory and (body := catalogue_cache.load(self._directory)) is not None:
             with contextlib.suppress(ProtocolError):  # written by an incompatible release
-                self._on_catalogue(self._reports.recall(body), self._started_at)
+                self._on_catalogue(self._reports.load_cached(body), self._started_at)
 
     def run(self) -> None:
         poller = zmq.Poller()
@@ -165,11 +165,11 @@ class RouterServer:
         while not self._stopping:
             self._serve(poller)
         now = time.monotonic()
-        self._do(self._core.close(now), now)
+        self._apply_actions(self._core.close(now), now)
         self._flush()
         self._log.end_minute(time.time(), is_last=True)
-        for outbox in self._log.handovers.values():
-            outbox.is_ending = True
+        for outbox in self._log.outboxes.values():
+            outbox.is_closing = True
         while time.monotonic() < now + SHUTDOWN_GRACE_S:
             self._serve(poller)
         self._context.destroy(linger=LINGER_MS)
@@ -192,10 +192,10 @@ class RouterServer:
         if now >= self._settle_at or self._stopping:
             self._settle_at = now + SETTLE_INTERVAL_S
             self._log.end_minute(time.time())
-            for outbox in self._log.handovers.values():
+            for outbox in self._log.outboxes.values():
                 for peer, query, _ in outbox.pop_ready(now):
                     self._public.send(peer, encode(self._outbox_reply(query)))
-        if self._core.is_demanding:
+        if self._core.has_demand:
             self._send_demand(time.monotonic())
 
     def stop(self) -> None:
@@ -203,12 +203,12 @@ class RouterServer:
 
     def standing(self) -> tuple[str, float | None]:
         """Return the router's epoch, and the age of its catalogue in seconds (None if none)."""
-        at = self._reports.at
+        at = self._reports.received_at
         return self.epoch, None if at is None else time.monotonic() - at
 
     def _wakeup(self) -> float:
         wakeup = min(self._core.wakeup(), self._core.long_polls.due_at)
-        return min(wakeup, self._demand_at) if self._core.is_demanding else wakeup
+        return min(wakeup, self._demand_at) if self._core.has_demand else wakeup
 
     def _reply_to_long_polls(self, now: float) -> None:
         for (peer, query, _), version in self._core.long_polls.pop_ready(now):
@@ -220,7 +220,7 @@ class RouterServer:
         if now < self._demand_at:
             return
         self._demand_at = now + MIN_DEMAND_INTERVAL_S
-        functions = self._core.demanding(now)
+        functions = self._core.take_demand(now)
         if self._reconciler is None or not functions:
             return
         self._log.add_to(functions, time.time())
@@ -266,10 +266,10 @@ class RouterServer:
             match event.message:
                 case Query() as query if self._core.long_polls.hold(peer, query, now):
                     return
-                case Query(what=what) as query if what in self._log.handovers:
+                case Query(what=what) as query if what in self._log.outboxes:
                     if not self._core.access.may_serve(peer, JOBS):
                         raise Unauthorized(f"only the job service may query {what}")
-                    if not self._log.handovers[what].hold(peer, query, now):
+                    if not self._log.outboxes[what].hold(peer, query, now):
                         self._public.send(peer, encode(self._outbox_reply(query)))
                     return
                 case (Query() | Snapshot()) as request:
@@ -287,25 +287,29 @@ class RouterServer:
         self._gateways = frozenset(
             fingerprint(key.public) for key in catalogue.keys if key.for_others
         )
-        self._log.learn(self._reports.functions)
+        self._log.update(self._reports.functions)
         self._on_event(catalogue, now)
 
     def _on_event(self, event: Event, now: float) -> None:
-        self._do(self._core.on(event, now), now)
+        self._apply_actions(self._core.on(event, now), now)
 
-    def _do(self, actions: Sequence[Action], now: float) -> None:
-        if not self._outbox:
+    def _apply_actions(self, actions: Sequence[Action], now: float) -> None:
+        if not self._pending_sends:
             self._decided_at = now
         for action in actions:
             # Most frequent action first, because this loop runs for every message.
             if type(action) is Send:
-                self._outbox.append(action)
+                self._pending_sends.append(action)
             elif type(action) is LogDispatch:
                 self._pending_dispatches.append(action)
             elif type(action) is LogCall:
                 record, header, downstream_ms, sample = action
                 self._log.add(
-                    record, at=time.time(), header=header, others=downstream_ms, contents=sample
+                    record,
+                    at=time.time(),
+                    header=header,
+                    downstream_ms=downstream_ms,
+                    sample=sample,
                 )
                 self._core.long_polls.changed("calls", record.function)
             elif type(action) is CountCalls:
@@ -314,7 +318,7 @@ class RouterServer:
             elif type(action) is LogOutput:
                 function = self._log.function(action.id)
                 if function and self._core.access.may_serve(action.peer, function):
-                    self._log.printed(action.id, action.text)
+                    self._log.add_output(action.id, action.text)
 
     def _flush(self) -> None:
         """Write the dispatch log, then send the messages. A failed send becomes a new event.
@@ -322,14 +326,14 @@ class RouterServer:
         The clock is checked after the log is written. If this router was suspended before that, the
         next router may have read an incomplete log, so the calls must no longer be sent.
         """
-        while self._outbox or self._pending_dispatches:
-            outbox = self._outbox
-            self._outbox = []
+        while self._pending_sends or self._pending_dispatches:
+            outbox = self._pending_sends
+            self._pending_sends = []
             dispatches = self._pending_dispatches
             self._pending_dispatches = []
-            if self._ring is not None:
+            if self._dispatch_log is not None:
                 for id, peer, completed in dispatches:
-                    self._ring.append(id, peer, self._core.stamp, completed=completed)
+                    self._dispatch_log.append(id, peer, self._core.stamp, completed=completed)
             late = time.monotonic() > self._decided_at + MAX_SEND_DELAY_S
             failures = [
                 Unreachable(peer, call)
@@ -354,14 +358,14 @@ class RouterServer:
         match message:
             case Snapshot(number=number, body=body) if listener is self._control:
                 now = time.monotonic()
-                self._on_catalogue(self._reports.learn(body or b"", now), now)
-                self._keep_catalogue(body or b"")
+                self._on_catalogue(self._reports.update(body or b"", now), now)
+                self._cache_catalogue(body or b"")
                 return _json_reply(number, self._status(for_reconciler=True).to_json())
             case Query(number=number, what=takeover.STANDING_QUERY) if listener is self._control:
                 epoch, catalogue_age_s = self.standing()
                 return _json_reply(number, {"epoch": epoch, "told_s": catalogue_age_s})
             case Query(number=number, what=takeover.CATALOGUE_QUERY) if listener is self._control:
-                cached = catalogue_cache.kept(self._directory) if self._directory else None
+                cached = catalogue_cache.load(self._directory) if self._directory else None
                 return Reply(number=number, body=cached or b"")
             case Query(number=number):
                 return _json_reply(number, self._run_query(peer, message))
@@ -373,11 +377,11 @@ class RouterServer:
             case _:
                 raise ProtocolError(f"{message.kind} isn't accepted on the control socket")
 
-    def _keep_catalogue(self, catalogue: bytes) -> None:
+    def _cache_catalogue(self, catalogue: bytes) -> None:
         if self._directory is None:
             return
         try:
-            catalogue_cache.keep(self._directory, catalogue)
+            catalogue_cache.save(self._directory, catalogue)
         except OSError as error:  # not fatal: the next router then waits for the reconciler
             log.error("can't cache the catalogue in %s: %s", self._directory, error)
 
@@ -389,7 +393,7 @@ class RouterServer:
                 if query.facts:
                     if not self._core.access.may_serve(peer, JOBS):
                         raise Unauthorized("only the job service may send health reports")
-                    self._job_service_health.learn(peer, query.facts, time.monotonic())
+                    self._job_service_health.update(peer, query.facts, time.monotonic())
                 status = self._status(has_functions=what == "status")
                 if self._core.access.may_serve(peer, JOBS):
                     status.environments = self._reports.environments
@@ -427,7 +431,7 @@ class RouterServer:
             case "function":
                 now = time.monotonic()
                 service = query.id
-                resolved = self._core.meant_by(
+                resolved = self._core.resolve(
                     query.function, peer, query.credential, now, service=service
                 )
                 if isinstance(resolved, Error):
@@ -443,11 +447,11 @@ class RouterServer:
                 return self._core.access.may_connect(query.id)
             case what:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
-                supported = ", ".join(sorted({*names, "status", *self._log.handovers}))
+                supported = ", ".join(sorted({*names, "status", *self._log.outboxes}))
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
 
     def _outbox_reply(self, query: Query) -> Reply:
-        body, last = self._log.handovers[query.what].next_batch(at_once=not query.wait_ms)
+        body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)
         reply = _json_reply(query.number, {"epoch": self.epoch, **body})
         return reply.replace(version=last)
 
@@ -459,11 +463,11 @@ class RouterServer:
         now = time.monotonic()
         functions: dict[str, FunctionStatus] = {}
         if has_functions:
-            functions = self._core.status(now, each_replica=not for_reconciler)
+            functions = self._core.status(now, include_replicas=not for_reconciler)
             if not for_reconciler:
                 self._reports.add_to(functions)
             self._log.add_to(functions, time.time())
-        reported_at = self._reports.at
+        reported_at = self._reports.received_at
         gateway_seen_at = self._gateway_at
         auth = self._authenticator
         return RouterStatus(
@@ -497,7 +501,7 @@ def _static_keys(keys: RouterKeys) -> list[Key]:
     ]
 
 
-def _open_ring(settings: RouterSettings, epoch: str) -> DispatchLogFile | None:
+def _open_dispatch_log(settings: RouterSettings, epoch: str) -> DispatchLogFile | None:
     if not settings.dispatch_log_dir:
         return None
     remote = RemoteLogFetcher(settings.anchors, settings.keys) if settings.anchors else None
@@ -547,10 +551,10 @@ def main() -> None:
     if stop_requested.is_set():
         return
     if config.routers > 1:
-        standby.watch_for_rivals(others, server.standing, server.stop)
+        standby.watch_for_split_brain(others, server.standing, server.stop)
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
-    malloc_trim.give_back()
+    malloc_trim.start_trimming()
     endpoints = f"{config.listen}, the reconciler on {config.control}"
     log.info("serving %s, epoch %s", endpoints, server.epoch)
     server.run()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import zmq
 
-from funker.protocol.connection import guard, receive, send
+from funker.protocol.connection import receive, send, set_socket_limits
 from funker.protocol.key_files import RouterKeys
 from funker.router.core.functions.access import FINGERPRINT_BYTES, NO_KEY
 
@@ -36,7 +36,7 @@ class Listener:
         sock.setsockopt(zmq.RCVHWM, 0)
         # Peers keep their routing ids when they reconnect, and the new connection replaces the old.
         sock.setsockopt(zmq.ROUTER_HANDOVER, 1)
-        guard(sock, max_body)
+        set_socket_limits(sock, max_body)
         sock.setsockopt(zmq.BACKLOG, BACKLOG)
         if keys is not None:
             sock.setsockopt(zmq.CURVE_SERVER, 1)

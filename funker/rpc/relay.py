@@ -83,20 +83,20 @@ class Unpacker:
     """Incrementally splits a byte stream into messages."""
 
     def __init__(self) -> None:
-        self._chunks = bytearray()
+        self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[list[bytes]]:
         """Return the frames of each message that `data` completes. Raises `ProtocolError`."""
-        self._chunks += data
+        self._buffer += data
         messages: list[list[bytes]] = []
         while (parsed := self._next()) is not None:
             frames, size = parsed
             messages.append(frames)
-            del self._chunks[:size]
+            del self._buffer[:size]
         return messages
 
     def _next(self) -> tuple[list[bytes], int] | None:
-        data = self._chunks
+        data = self._buffer
         if len(data) < _COUNT.size:
             return None
         (count,) = _COUNT.unpack_from(data)
@@ -126,18 +126,18 @@ class Relay:
     def __init__(self, stdin: int, stdout: int) -> None:
         self._stdin = stdin
         self._stdout = stdout
-        self._writing = threading.Lock()
+        self._write_lock = threading.Lock()
         self._direct = Direct(max_body=max_body())
         # Opened lazily, so that an invalid key fails the call rather than the relay.
         self._transport: RoutedOrDirect | Direct | None = None
-        self._opening = threading.Lock()
+        self._open_lock = threading.Lock()
         self._cancels: dict[str, threading.Event] = {}
         # Streamed results by call id, and the end of the caller's flow control window for each.
         self._readers: dict[str, StreamReader] = {}
         self._window_ends: dict[str, int] = {}
         self._window_changed = threading.Condition()
         # Upload queues by call id.
-        self._bodies: dict[str, _UploadQueue] = {}
+        self._uploads: dict[str, _UploadQueue] = {}
         self._threads: set[threading.Thread] = set()
 
     def run(self) -> None:
@@ -166,12 +166,12 @@ class Relay:
             case Call():
                 self._cancels[message.id] = threading.Event()
                 if message.upload:
-                    self._bodies[message.id] = queue.SimpleQueue()
+                    self._uploads[message.id] = queue.SimpleQueue()
                 self._spawn(self._call, message)
             case Cancel(id=id):
                 self._cancel(id)
             case Part(id=id, last=last):
-                if (chunks := self._bodies.get(id)) is not None:  # otherwise the call has finished
+                if (chunks := self._uploads.get(id)) is not None:  # otherwise the call has finished
                     chunks.put(None if last else message.body or b"")
             case More(id=id, room=window_end):
                 with self._window_changed:
@@ -200,7 +200,7 @@ class Relay:
         if (cancel := self._cancels.get(id)) is None:
             return
         cancel.set()
-        if (chunks := self._bodies.get(id)) is not None:
+        if (chunks := self._uploads.get(id)) is not None:
             chunks.put(Cancelled("cancelled by the caller"))
         if (reader := self._readers.get(id)) is not None:
             reader.close()
@@ -210,10 +210,12 @@ class Relay:
     def _call(self, call: Call) -> None:
         outcome: Result | Error
         try:
-            body = self._body(call.id, self._bodies[call.id]) if call.upload else None
+            body = self._upload_chunks(call.id, self._uploads[call.id]) if call.upload else None
             response = self._open().begin(call, body=body, cancel=self._cancels[call.id])
             outcome = (
-                self._pass_on(response, call) if isinstance(response, StreamReader) else response
+                self._forward_stream(response, call)
+                if isinstance(response, StreamReader)
+                else response
             )
         except CallError as error:
             outcome = Error(**(error.fields() | {"id": call.id}))
@@ -222,11 +224,11 @@ class Relay:
         except (OSError, zmq.ZMQError) as error:  # too many open files, for example
             outcome = _unavailable(call, f"the relay failed during the call: {error}")
         del self._cancels[call.id]
-        if (chunks := self._bodies.pop(call.id, None)) is not None:
+        if (chunks := self._uploads.pop(call.id, None)) is not None:
             chunks.put(None)  # unblocks `_upload_chunks`
         self._write(outcome)
 
-    def _body(self, id: str, chunks: _UploadQueue) -> Iterator[bytes]:
+    def _upload_chunks(self, id: str, chunks: _UploadQueue) -> Iterator[bytes]:
         """Yield the chunks of an upload, extending the caller's window as they are consumed."""
         consumed = 0
         window_end = 0
@@ -242,7 +244,7 @@ class Relay:
             consumed += len(data)
             yield data
 
-    def _pass_on(self, reader: StreamReader, call: Call) -> Result | Error:
+    def _forward_stream(self, reader: StreamReader, call: Call) -> Result | Error:
         id = call.id
         offset = 0
         head = reader.head
@@ -268,7 +270,7 @@ class Relay:
         return reader.result
 
     def _open(self) -> RoutedOrDirect | Direct:
-        with self._opening:
+        with self._open_lock:
             if self._transport is None:
                 self._transport = open_transport(os.environ)
             return self._transport
@@ -293,7 +295,7 @@ class Relay:
     def _write(self, message: Message) -> None:
         view = memoryview(pack(encode(message)))
         # A broken pipe can be ignored: the peer has gone, so EOF on stdin follows.
-        with self._writing, contextlib.suppress(BrokenPipeError):
+        with self._write_lock, contextlib.suppress(BrokenPipeError):
             while view:
                 view = view[os.write(self._stdout, view) :]
 

@@ -79,7 +79,7 @@ class BuiltinFunction:
 
     async def close(self, timeout_s: float) -> None:
         """Drain: accept no new calls, and wait up to `timeout_s` for the running ones to finish."""
-        self._do(self._session.close(self._loop.time()))
+        self._process(self._session.close(self._loop.time()))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._done.wait()
@@ -92,24 +92,24 @@ class BuiltinFunction:
 
     def _read(self, sock: zmq.Socket[bytes]) -> None:
         changes = self._connection.changes() if sock is self._connection.monitor else []
-        self._complain(self._connection.refusal)
+        self._warn_once(self._connection.refusal)
         # Handle messages from the previous connection first.
-        self._do([])
+        self._process([])
         if Connected() in changes:
-            self._do(self._session.connected(self._loop.time()))
+            self._process(self._session.connected(self._loop.time()))
 
-    def _do(self, actions: Iterable[Action]) -> None:
+    def _process(self, actions: Iterable[Action]) -> None:
         """Execute actions, handle pending messages, and schedule the timer.
 
         Messages are polled here because ZeroMQ's edge-triggered descriptor doesn't signal those
         that arrive during a send.
         """
-        self._carry_out(actions)
+        self._execute(actions)
         while self._connection.is_readable():
             for message in self._connection.messages():
                 if isinstance(message, Error):
-                    self._complain(message.message)
-                self._carry_out(self._session.on_message(message, self._loop.time()))
+                    self._warn_once(message.message)
+                self._execute(self._session.on_message(message, self._loop.time()))
         if self._session.is_done:
             self._done.set()
         # An earlier timer can stay: firing too early is harmless.
@@ -119,12 +119,12 @@ class BuiltinFunction:
                 self._timer.cancel()
             self._timer = self._loop.call_at(due, self._on_time)
 
-    def _carry_out(self, actions: Iterable[Action]) -> None:
+    def _execute(self, actions: Iterable[Action]) -> None:
         for action in actions:
             match action:
                 case StartHandler(call):
                     task = self._tasks[call.id] = self._loop.create_task(self._outcome(call))
-                    task.add_done_callback(functools.partial(self._on_ended, call.id))
+                    task.add_done_callback(functools.partial(self._on_task_done, call.id))
                 case CancelHandler(id):
                     self._tasks[id].cancel()
                 case Redial():
@@ -138,15 +138,15 @@ class BuiltinFunction:
         now = self._loop.time()
         if now >= self._connection.dial_at:
             self._connection.redial()
-        self._do(self._session.on_time(now))
+        self._process(self._session.on_time(now))
 
-    def _on_ended(self, id: str, task: asyncio.Task[Result | Error]) -> None:
+    def _on_task_done(self, id: str, task: asyncio.Task[Result | Error]) -> None:
         del self._tasks[id]
         if self._closed:
             return
         cancelled = Error(id=id, code="cancelled", message="the caller cancelled it")
         outcome = cancelled if task.cancelled() else task.result()
-        self._do(self._session.ended(id, outcome, self._loop.time()))
+        self._process(self._session.on_handler_done(id, outcome, self._loop.time()))
 
     async def _outcome(self, call: Call) -> Result | Error:
         limits = [ms / 1000 for ms in (call.timeout_ms, call.deadline_ms) if ms is not None]
@@ -175,7 +175,7 @@ class BuiltinFunction:
             )
         return Result(id=call.id, content_type=content_type, body=body)
 
-    def _complain(self, reason: str) -> None:
+    def _warn_once(self, reason: str) -> None:
         if reason and reason != self._last_warning:
             log.warning("%s isn't served: %s", self._function, reason)
         self._last_warning = reason or self._last_warning

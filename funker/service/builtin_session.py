@@ -15,7 +15,7 @@ import itertools
 from typing import NamedTuple
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S, CallLedger, Identity, Verdict
-from funker.protocol.heartbeat import ACCEPT_DELAY_S, BYE_ACK_TIMEOUT_S, NEVER, RouterPresence
+from funker.protocol.heartbeat import ACCEPT_DELAY_S, BYE_ACK_TIMEOUT_S, NEVER, RouterHeartbeat
 from funker.protocol.messages import Ack, Call, Cancel, Error, Message, Ping, Pong, Result
 
 #: Call ids remembered after their outcome is discarded. Equals the capacity of the dispatch log.
@@ -52,19 +52,19 @@ class BuiltinFunctionSession:
         self._max_body = max_body
         self._identity = Identity(function, (function,), replica, session)
         self._ledger = CallLedger(
-            self._identity, max_body=max_body, remembered=MAX_REMEMBERED_CALLS
+            self._identity, max_body=max_body, history_size=MAX_REMEMBERED_CALLS
         )
-        self._router = RouterPresence()
+        self._router = RouterHeartbeat()
         self._calls: dict[str, _Call] = {}
         self._running = 0
         # When to send ACCEPT for a call that is still running, by call id, earliest first.
-        self._unsaid: dict[str, float] = {}
+        self._accept_deadlines: dict[str, float] = {}
         # When an unacknowledged outcome expires, by call id, earliest first.
-        self._held: dict[str, float] = {}
+        self._outcome_deadlines: dict[str, float] = {}
         # Whether `close` was called.
         self._closed = False
         # When to stop waiting for the ACK of the BYE.
-        self._bye_until = NEVER
+        self._bye_deadline = NEVER
 
     # The connection
 
@@ -83,15 +83,15 @@ class BuiltinFunctionSession:
             case Call():
                 return [] if (action := self._on_call(message, now)) is None else [action]
             case Ack(id=id) if id == self._identity.session:
-                self._bye_until = NEVER
+                self._bye_deadline = NEVER
             case Ack(id=id, ids=ids):
                 for call_id in (id, *ids):
-                    if call_id in self._held:
+                    if call_id in self._outcome_deadlines:
                         self._forget(call_id)
-            case Cancel(id=id) if id in self._calls and id not in self._held:
+            case Cancel(id=id) if id in self._calls and id not in self._outcome_deadlines:
                 return [CancelHandler(id)]
             case Ping(number=number):
-                return [self._identity.pong(number, "idle" if self._free() else "busy")]
+                return [self._identity.pong(number, "idle" if self._free_slots() else "busy")]
             case Pong() if self._router.record_pong(message, now):
                 return self._register()
             case _:
@@ -101,8 +101,8 @@ class BuiltinFunctionSession:
     def _on_call(self, call: Call, now: float) -> Action | None:
         if (existing := self._calls.get(call.id)) is not None:
             return existing.outcome or self._identity.accept(call.id)
-        verdict = self._ledger.judge(
-            call, link=self._router.link, is_free=self._free() > 0, is_closed=self._closed
+        verdict = self._ledger.check_admission(
+            call, link=self._router.link, is_free=self._free_slots() > 0, is_closed=self._closed
         )
         if not isinstance(verdict, Verdict):
             return verdict
@@ -110,23 +110,25 @@ class BuiltinFunctionSession:
             return None
         self._calls[call.id] = _Call(call.replace(body=None))
         self._running += 1
-        self._unsaid[call.id] = now + ACCEPT_DELAY_S
+        self._accept_deadlines[call.id] = now + ACCEPT_DELAY_S
         return StartHandler(call)
 
     # The handler
 
-    def ended(self, id: str, outcome: Result | Error, now: float) -> list[Action]:
+    def on_handler_done(self, id: str, outcome: Result | Error, now: float) -> list[Action]:
         """Send a call's outcome to the router, and keep it until it is acknowledged."""
         if isinstance(outcome, Error):
-            outcome = self._ledger.signed(outcome)
-        elif error := self._ledger.too_large(self._calls[id].call, len(outcome.body or b"")):
+            outcome = self._ledger.with_identity(outcome)
+        elif error := self._ledger.check_result_size(
+            self._calls[id].call, len(outcome.body or b"")
+        ):
             outcome = error
         else:
             outcome = outcome.replace(replica=self._identity.replica)
         self._calls[id] = self._calls[id]._replace(outcome=outcome)
         self._running -= 1
-        self._unsaid.pop(id, None)
-        self._held[id] = now + OUTCOME_RETENTION_S
+        self._accept_deadlines.pop(id, None)
+        self._outcome_deadlines[id] = now + OUTCOME_RETENTION_S
         return [outcome]
 
     # Shutdown
@@ -134,33 +136,33 @@ class BuiltinFunctionSession:
     def close(self, now: float) -> list[Action]:
         """Stop accepting calls. Running calls continue, and their outcomes are still delivered."""
         self._closed = True
-        self._bye_until = now + BYE_ACK_TIMEOUT_S
+        self._bye_deadline = now + BYE_ACK_TIMEOUT_S
         return [self._identity.bye(self._calls)]
 
     @property
     def is_done(self) -> bool:
         """Whether the process may exit after `close`."""
-        return self._closed and not self._calls and self._bye_until == NEVER
+        return self._closed and not self._calls and self._bye_deadline == NEVER
 
     # Timers
 
     def due(self) -> float:
         """Return the latest time at which `on_time` must be called."""
-        next_accept = next(iter(self._unsaid.values()), NEVER)
-        next_expiry = next(iter(self._held.values()), NEVER)
-        return min(next_accept, next_expiry, self._bye_until, self._router.due())
+        next_accept = next(iter(self._accept_deadlines.values()), NEVER)
+        next_expiry = next(iter(self._outcome_deadlines.values()), NEVER)
+        return min(next_accept, next_expiry, self._bye_deadline, self._router.due())
 
     def on_time(self, now: float) -> list[Action]:
         actions: list[Action] = []
-        for id in _overdue(self._unsaid, now):
-            del self._unsaid[id]
+        for id in _overdue(self._accept_deadlines, now):
+            del self._accept_deadlines[id]
             actions.append(self._identity.accept(id))
-        for id in _overdue(self._held, now):
+        for id in _overdue(self._outcome_deadlines, now):
             self._forget(id)
-        if now >= self._bye_until:
-            self._bye_until = NEVER
+        if now >= self._bye_deadline:
+            self._bye_deadline = NEVER
         if self._router.is_silent(now):
-            self._router.gave_up()
+            self._router.timed_out()
             actions.append(Redial())
         elif self._router.is_ping_due(now):
             actions.append(self._router.ping(now))
@@ -168,14 +170,14 @@ class BuiltinFunctionSession:
 
     # Helpers
 
-    def _free(self) -> int:
+    def _free_slots(self) -> int:
         # Unacknowledged outcomes use memory, so their number is limited too.
         capacity = 2 * self._slots - len(self._calls)
         return 0 if self._closed else max(0, min(self._slots - self._running, capacity))
 
     def _forget(self, id: str) -> None:
-        del self._held[id]
-        self._ledger.is_over(self._calls.pop(id).call)
+        del self._outcome_deadlines[id]
+        self._ledger.mark_finished(self._calls.pop(id).call)
 
     def _register(self) -> list[Action]:
         if not self._router.is_up or (self._closed and not self._calls):
@@ -183,11 +185,11 @@ class BuiltinFunctionSession:
         ready = self._identity.ready(
             link=self._router.link,
             slots=self._slots,
-            free=self._free(),
+            free=self._free_slots(),
             max_body=self._max_body,
             held=tuple(self._calls),
         )
-        self._unsaid.clear()  # READY lists the running calls, so they need no ACCEPT
+        self._accept_deadlines.clear()  # READY lists the running calls, so they need no ACCEPT
         return [ready, self._identity.bye(self._calls)] if self._closed else [ready]
 
 

@@ -43,14 +43,14 @@ class Value(BaseModel):
 
     @model_validator(mode="wrap")
     @classmethod
-    def _mistakes_are_spec_errors(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
+    def _raise_spec_errors(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
         try:
             return handler(data)
         except ValidationError as exc:
             first = exc.errors(include_url=False)[0]
             where = ".".join(str(part) for part in first["loc"]) or cls.__name__.lower()
             if first["type"] == "extra_forbidden":
-                hint = nearest(where, cls.model_fields)
+                hint = suggest_setting(where, cls.model_fields)
                 raise SpecError(where, "no such setting", hint=hint) from exc
             if first["type"] == "missing":
                 raise SpecError(where, "missing") from exc
@@ -58,7 +58,7 @@ class Value(BaseModel):
             raise SpecError(where, f"{_describe_error(first)}, got {got}") from exc
 
 
-def nearest(name: str, fields: Iterable[str], aliases: Mapping[str, str] = {}) -> str:
+def suggest_setting(name: str, fields: Iterable[str], aliases: Mapping[str, str] = {}) -> str:
     """Return a hint with the most similar setting. `aliases` maps alternative names to fields."""
     names = sorted(fields)
     candidates = {**aliases, **{name: name for name in names}}
@@ -95,7 +95,7 @@ class Attachment(Value):
 
     @model_validator(mode="wrap")
     @classmethod
-    def _may_be_text(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
+    def _parse_strings(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
         return cls.parse(data) if isinstance(data, str) else handler(data)
 
     @classmethod
@@ -104,11 +104,11 @@ class Attachment(Value):
         raise NotImplementedError
 
 
-def _size_of(field: str) -> BeforeValidator:
+def _size_validator(field: str) -> BeforeValidator:
     return BeforeValidator(lambda value: None if value is None else parse_size(value, field=field))
 
 
-def _mode_of(field: str) -> BeforeValidator:
+def _mode_validator(field: str) -> BeforeValidator:
     """Return a validator that parses permission bits given as a string as octal."""
     return BeforeValidator(lambda value: _mode(field, value) if isinstance(value, str) else value)
 
@@ -122,11 +122,11 @@ class _File(Attachment):
     uid: str = "0"
     gid: str = "0"
     #: Docker's default mode, which lets the function's user (uid 10001) read the file.
-    mode: Annotated[int, _mode_of("mode")] = Field(default=0o444, ge=0, le=0o7777)
+    mode: Annotated[int, _mode_validator("mode")] = Field(default=0o444, ge=0, le=0o7777)
 
     @model_validator(mode="before")
     @classmethod
-    def _is_called_as_its_source(cls, data: Any) -> Any:
+    def _default_target(cls, data: Any) -> Any:
         if isinstance(data, Mapping) and isinstance(data.get("source"), str):
             return {"target": cls._prefix + data["source"], **data}
         return data
@@ -146,7 +146,7 @@ class _File(Attachment):
                     case "mode":
                         fields["mode"] = _mode(field, value)
                     case _:
-                        raise _unknown(field, key, _FILE_KEYS)
+                        raise _unknown_key_error(field, key, _FILE_KEYS)
         else:
             fields["source"] = text.strip()
         if not fields.get("source"):
@@ -170,9 +170,9 @@ class Mount(Attachment):
     target: str
     read_only: bool = False
     #: Size of a tmpfs in bytes.
-    tmpfs_size: Annotated[int | None, _size_of("tmpfs-size")] = None
+    tmpfs_size: Annotated[int | None, _size_validator("tmpfs-size")] = None
     #: Permission bits of a tmpfs.
-    tmpfs_mode: Annotated[int | None, _mode_of("tmpfs-mode")] = None
+    tmpfs_mode: Annotated[int | None, _mode_validator("tmpfs-mode")] = None
     #: Driver and options of a volume. They only take effect when a node creates the volume.
     volume_driver: str = ""
     volume_options: dict[str, str] = Field(default_factory=dict)
@@ -180,7 +180,7 @@ class Mount(Attachment):
     bind_propagation: str = ""
 
     @model_validator(mode="after")
-    def _fits_its_type(self) -> Mount:
+    def _check_paths(self) -> Mount:
         if not self.target.startswith("/"):
             raise SpecError("mount", f'the target "{self.target}" isn\'t an absolute path')
         if self.type == "bind" and not self.source.startswith("/"):
@@ -219,7 +219,7 @@ class Mount(Attachment):
                 case "consistency":
                     pass  # ignored, as in Docker
                 case _:
-                    raise _unknown("mount", key, _MOUNT_KEYS)
+                    raise _unknown_key_error("mount", key, _MOUNT_KEYS)
         if "target" not in fields:
             raise SpecError("mount", f'"{text}" has no target', hint="Add `target=/path`.")
         return cls(**fields)
@@ -245,7 +245,7 @@ class Network(Attachment):
                 case "alias":
                     aliases.append(value)
                 case _:
-                    raise _unknown("network", key, ("name", "alias"))
+                    raise _unknown_key_error("network", key, ("name", "alias"))
         if not name:
             raise SpecError("network", f'"{text}" has no name', hint="Add `name=NETWORK`.")
         return cls(name=name, aliases=tuple(aliases))
@@ -292,5 +292,5 @@ def _boolean(field: str, key: str, text: str) -> bool:
     )
 
 
-def _unknown(field: str, key: str, valid_keys: Collection[str]) -> SpecError:
+def _unknown_key_error(field: str, key: str, valid_keys: Collection[str]) -> SpecError:
     return SpecError(field, f'unknown key "{key}"', hint=f"The keys are {', '.join(valid_keys)}.")

@@ -16,7 +16,7 @@ from funker.names.canaries import canary_of
 from funker.spec.function import FunctionSpec
 from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
 from funker.spec.policies.triggers import Triggers
-from funker.spec.versions import NO_DEPLOY_INFO, About
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
 #: Number of calls after which a healthy canary is promoted.
 PROMOTION_CALLS = 50
@@ -34,7 +34,7 @@ class Canary(NamedTuple):
     weight: float
     #: The spec that the function gets when the canary is promoted.
     spec: FunctionSpec
-    about: About
+    about: DeployInfo
 
 
 def parse_weight(text: str) -> float:
@@ -51,7 +51,9 @@ def parse_weight(text: str) -> float:
     return weight
 
 
-def as_canary(spec: FunctionSpec, weight: float, about: About = NO_DEPLOY_INFO) -> FunctionSpec:
+def as_canary(
+    spec: FunctionSpec, weight: float, about: DeployInfo = NO_DEPLOY_INFO
+) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
     name = canary_of(spec.name)
     if len(name) > MAX_NAME_CHARS:
@@ -93,7 +95,7 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
     try:
         content = json.loads(labels.get(LABEL, "null"))
         return content and Canary(
-            float(content["share"]), FunctionSpec(**content["spec"]), About(**content["about"])
+            float(content["share"]), FunctionSpec(**content["spec"]), DeployInfo(**content["about"])
         )
     except (ValueError, KeyError, TypeError, SpecError):
         return None

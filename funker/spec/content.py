@@ -54,7 +54,7 @@ def is_digest_of(stored_digest: str, content: bytes) -> bool:
     return hmac.compare_digest(digest(content, salt), stored_digest)
 
 
-def same_or_next(
+def find_or_next_revision(
     stored: Iterable[StoredContent], base_name: str, content: bytes
 ) -> tuple[StoredContent, bool]:
     """Return the stored revision with this content and False, or a new revision and True."""

@@ -45,7 +45,7 @@ class EnvironmentLabel(NamedTuple):
         return f"{self.project}/{self.environment}".lstrip("/")
 
     @property
-    def end(self) -> float:
+    def expiry(self) -> float:
         return self.expires or math.inf
 
     def label(self) -> dict[str, str]:
@@ -61,7 +61,7 @@ class EnvironmentLabel(NamedTuple):
         return {"FUNKER_OWN_NAMES": " ".join((self.suffix, *self.names))}
 
 
-def is_in(
+def is_in_environment(
     function: str, labels: Mapping[str, str], project: str, suffix: str, names: Collection[str]
 ) -> bool:
     """Whether the function belongs to exactly this environment of a project.
@@ -94,18 +94,20 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
     A function removed from funker.yaml still counts as a name of the project, because it may still
     run in production.
     """
-    groups: dict[tuple[str, str, str], _Found] = {}
+    groups: dict[tuple[str, str, str], _EnvironmentGroup] = {}
     project_only: list[tuple[str, str, str]] = []
     for function, labels in functions.items():
         if content := read(labels):
             # Projects without a name are distinguished by their function names.
             owner = content.project or " ".join(content.names)
-            group = groups.setdefault((owner, content.environment, content.suffix), _Found())
+            group = groups.setdefault(
+                (owner, content.environment, content.suffix), _EnvironmentGroup()
+            )
             group.names.update(content.names)
             group.shared.update(content.shared)
             group.functions.add(function)
             group.is_preview = group.is_preview or bool(content.branch)
-            group.end = max(group.end, content.end)
+            group.expiry = max(group.expiry, content.expiry)
         elif project := labels.get(PROJECT_LABEL):
             project_only.append((function, *project.partition("/")[::2]))
     for (owner, name, suffix), group in groups.items():
@@ -127,19 +129,19 @@ def environments(functions: Mapping[str, Mapping[str, str]]) -> list[Environment
             frozenset(group.functions),
             owner,
             is_preview=group.is_preview,
-            expires=0 if group.end == math.inf else int(group.end),
+            expires=0 if group.expiry == math.inf else int(group.expiry),
         )
         for (owner, name, suffix), group in groups.items()
     ]
 
 
 @dataclass
-class _Found:
+class _EnvironmentGroup:
     names: set[str] = field(default_factory=set)
     shared: set[str] = field(default_factory=set)
     functions: set[str] = field(default_factory=set)
     is_preview: bool = False
-    end: float = 0.0
+    expiry: float = 0.0
 
 
 def with_environment_names(keys: Iterable[Key], environments: Iterable[Environment]) -> list[Key]:

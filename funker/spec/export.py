@@ -32,7 +32,7 @@ class Difference(NamedTuple):
     after: Any
 
 
-def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
+def with_implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Add the defaults that depend on other fields, for use in a `FunctionConfig`.
 
     A function without `replicas` autoscales, and a function with a `port` gets the defaults of web
@@ -52,16 +52,16 @@ def settled(fields: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def written(function: FunctionSettings) -> dict[str, Any]:
+def export_settings(function: FunctionSettings) -> dict[str, Any]:
     """Return the non-default settings as a nested mapping, without the function's name."""
     settings = _fields(
-        function, but={"name", "replicas", "scale", "image_name", "platform", "labels"}
+        function, exclude={"name", "replicas", "scale", "image_name", "platform", "labels"}
     )
     if function.port is not None:
         for name in ("isolation", "read_only", "cap_add"):
             settings.pop(name, None)
         explicit = without_server_defaults(dict(function))
-        settings |= {name: _plain(name, value) for name, value in explicit.items()}
+        settings |= {name: _format_value(name, value) for name, value in explicit.items()}
     if labels := {
         label: text for label, text in function.labels.items() if not is_internal_label(label)
     }:
@@ -92,12 +92,12 @@ def _leaves(fields: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, 
             yield f"{prefix}{name}", value
 
 
-def _fields(value: Value, but: Collection[str] = ()) -> dict[str, Any]:
+def _fields(value: Value, exclude: Collection[str] = ()) -> dict[str, Any]:
     fields = value.non_defaults()
-    return {name: _plain(name, fields[name]) for name in fields if name not in but}
+    return {name: _format_value(name, fields[name]) for name in fields if name not in exclude}
 
 
-def _plain(name: str, value: Any) -> Any:
+def _format_value(name: str, value: Any) -> Any:
     if _UNITS.get(name) == "duration":
         return _duration(value)
     if _UNITS.get(name) == "size" or name in _SIZE_FIELDS:
@@ -110,9 +110,10 @@ def _plain(name: str, value: Any) -> Any:
         return _fields(value)
     if isinstance(value, Mapping):
         return {
-            key: _plain(key, item) if name == "ulimits" else item for key, item in value.items()
+            key: _format_value(key, item) if name == "ulimits" else item
+            for key, item in value.items()
         }
-    return [_plain("", item) for item in value] if isinstance(value, tuple) else value
+    return [_format_value("", item) for item in value] if isinstance(value, tuple) else value
 
 
 def _attachment(value: Secret | Config | Network | Mount) -> Any:

@@ -198,7 +198,7 @@ class FunctionSettings(Value):
         return fields
 
     @model_validator(mode="after")
-    def _fits_together(self) -> Self:
+    def _check_consistency(self) -> Self:
         check_variables(self.env)
         if self.port is not None and PORT_VARIABLE in self.env:
             raise SpecError("env", f"{PORT_VARIABLE} can't be set together with a port")
@@ -295,7 +295,7 @@ class FunctionSpec(FunctionSettings):
     platform: str = ""
 
     @model_validator(mode="after")
-    def _is_named(self) -> Self:
+    def _check_name_and_image(self) -> Self:
         check_name(self.name)
         if "sha256:" not in self.image:
             raise SpecError(
@@ -334,7 +334,7 @@ class FunctionConfig(FunctionSettings):
     parameters: tuple[str, ...] = ()
 
     @model_validator(mode="after")
-    def _has_one_origin(self) -> Self:
+    def _check_source_or_image(self) -> Self:
         if self.name:
             check_name(self.name)
         if (self.source is None) == (self.image is None):
@@ -342,7 +342,7 @@ class FunctionConfig(FunctionSettings):
         return self
 
     @model_validator(mode="after")
-    def _runs_soon(self) -> Self:
+    def _check_schedule_interval(self) -> Self:
         # `FunctionSpec` omits this check, so that functions that are already deployed stay valid.
         schedule = self.triggers.schedule
         if schedule and (Schedule(schedule).after(0) or 0) > MAX_WAIT_S:

@@ -76,7 +76,7 @@ class Policies:
     problems: tuple[str, ...] = ()
 
     @property
-    def followed(self) -> ScalePolicy | None:
+    def active_scale(self) -> ScalePolicy | None:
         """The policy that the autoscaler applies. None if the function is pinned or has none."""
         return None if self.pinned else self.scale
 

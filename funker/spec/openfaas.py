@@ -117,7 +117,7 @@ def settings_of(deployment: FunctionDeployment) -> dict[str, Any]:
     limits = deployment.limits or Resources()
     requests = deployment.requests or Resources()
     resources = {
-        "limit_memory": _with_runtime(limits.memory) if limits.memory else None,
+        "limit_memory": _with_runtime_memory(limits.memory) if limits.memory else None,
         "limit_cpu": _cpus(limits.cpu) if limits.cpu else None,
         "reserve_memory": requests.memory or None,
         "reserve_cpu": _cpus(requests.cpu) if requests.cpu else None,
@@ -140,7 +140,7 @@ def _policy(labels: Mapping[str, str]) -> dict[str, Any]:
     return policy
 
 
-def _with_runtime(memory: str) -> int | str:
+def _with_runtime_memory(memory: str) -> int | str:
     """Return the memory limit in bytes, plus the overhead of Funker's runtime."""
     try:
         return parse_size(memory) + RUNTIME_MEMORY_BYTES
@@ -165,14 +165,14 @@ class Stack(NamedTuple):
 
     functions: list[FunctionConfig]
     #: The untranslated fields, grouped by the advice to show for them.
-    left_out: dict[str, list[str]]
+    unsupported: dict[str, list[str]]
 
 
 #: An empty YAML section is parsed as null, so these two types accept None.
-Texts = Annotated[
+StringMap = Annotated[
     dict[str, str | None], BeforeValidator(lambda value: value or {}), Field(default_factory=dict)
 ]
-Names = Annotated[
+StringList = Annotated[
     list[str], BeforeValidator(lambda value: value or []), Field(default_factory=list)
 ]
 
@@ -182,21 +182,21 @@ class _Function(Value):
 
     image: str = ""
     fprocess: str = ""
-    environment: Texts
-    environment_file: Names
-    secrets: Names
-    constraints: Names
-    labels: Texts
-    annotations: Texts
-    limits: Texts
-    requests: Texts
+    environment: StringMap
+    environment_file: StringList
+    secrets: StringList
+    constraints: StringList
+    labels: StringMap
+    annotations: StringMap
+    limits: StringMap
+    requests: StringMap
     readonly_root_filesystem: bool = False
 
 
 class _Environment(Value):
     """A file named in `environment_file`."""
 
-    environment: Texts
+    environment: StringMap
 
 
 class _Stack(Value):
@@ -222,8 +222,8 @@ def read_stack(content: Mapping[str, Any], read: Callable[[str], Mapping[str, An
             stack.functions.append(_config(name, function, read))
         except SpecError as error:
             raise SpecError(f"functions.{name}", error.message, hint=error.hint) from None
-        for field, advice in _left_out(fields, function):
-            stack.left_out.setdefault(advice, []).append(f"{name}.{field}")
+        for field, advice in _unsupported_fields(fields, function):
+            stack.unsupported.setdefault(advice, []).append(f"{name}.{field}")
     return stack
 
 
@@ -240,24 +240,24 @@ def _config(
         service=name,
         image=function.image,
         env_process=function.fprocess,
-        env_vars=_texts(variables),
+        env_vars=_without_nulls(variables),
         constraints=[
             constraint for constraint in function.constraints if _is_constraint(constraint)
         ],
         secrets=function.secrets,
-        labels=_texts(function.labels),
-        annotations=_texts(function.annotations),
-        limits=Resources(**_texts(function.limits)),
-        requests=Resources(**_texts(function.requests)),
+        labels=_without_nulls(function.labels),
+        annotations=_without_nulls(function.annotations),
+        limits=Resources(**_without_nulls(function.limits)),
+        requests=Resources(**_without_nulls(function.requests)),
         read_only_root_filesystem=function.readonly_root_filesystem,
     )
     labels = {
         label: text
         for field, texts in (("annotations", function.annotations), ("labels", function.labels))
-        for label, text in _texts(texts).items()
-        if f"{field}.{label}" not in _TRANSLATED and not _instead(f"{field}.{label}")
+        for label, text in _without_nulls(texts).items()
+        if f"{field}.{label}" not in _TRANSLATED and not _advice_for(f"{field}.{label}")
     }
-    triggers = _triggers(_texts(function.annotations))
+    triggers = _triggers(_without_nulls(function.annotations))
     return FunctionConfig(**settings_of(deployment), triggers=triggers, labels=labels)
 
 
@@ -270,7 +270,9 @@ def _triggers(annotations: Mapping[str, str]) -> Triggers:
     )
 
 
-def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[str, str]]:
+def _unsupported_fields(
+    fields: Mapping[str, Any], function: _Function
+) -> Iterator[tuple[str, str]]:
     """Yield each field that can't be translated, with advice on what to do instead."""
     for field in fields:
         if field in _BUILD_FIELDS:
@@ -289,11 +291,11 @@ def _left_out(fields: Mapping[str, Any], function: _Function) -> Iterator[tuple[
     for field in ("annotations", "labels"):
         for name in getattr(function, field):
             path = f"{field}.{name}"
-            if path not in _TRANSLATED and (advice := _instead(path)):
+            if path not in _TRANSLATED and (advice := _advice_for(path)):
                 yield path, advice
 
 
-def _instead(field: str) -> str:
+def _advice_for(field: str) -> str:
     return next(
         (advice for prefix, advice in _ADVICE_BY_PREFIX.items() if field.startswith(prefix)), ""
     )
@@ -307,5 +309,5 @@ def _is_constraint(text: str) -> bool:
     return True
 
 
-def _texts(values: Mapping[str, str | None]) -> dict[str, str]:
+def _without_nulls(values: Mapping[str, str | None]) -> dict[str, str]:
     return {name: value or "" for name, value in values.items()}

@@ -70,12 +70,16 @@ def host_setting(
     )
 
 
-def at(address: Address | None, domain: str = "") -> dict[str, Any]:
+def address_settings(address: Address | None, domain: str = "") -> dict[str, Any]:
     """Return `http_host` and `http_path` for a preview's address, under `domain` if given."""
-    return {"http_host": below(domain, address.host), "http_path": address.path} if address else {}
+    return (
+        {"http_host": with_domain(domain, address.host), "http_path": address.path}
+        if address
+        else {}
+    )
 
 
-def below(domain: str, host: str) -> str:
+def with_domain(domain: str, host: str) -> str:
     """Replace a host's placeholder domain with `domain` (`funker up --preview-host`), if given."""
     return (
         f"{host.removesuffix(PLACEHOLDER_DOMAIN)}.{domain}"
@@ -84,7 +88,7 @@ def below(domain: str, host: str) -> str:
     )
 
 
-def end_of(ttl_s: float, now: float) -> int:
+def expiry_time(ttl_s: float, now: float) -> int:
     """Return the Unix time at which an environment deployed `now` expires. 0 if it has no TTL."""
     step = max(1, int(ttl_s / _EXPIRY_STEPS))
     return math.ceil((now + ttl_s) / step) * step if ttl_s else 0

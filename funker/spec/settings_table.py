@@ -60,9 +60,9 @@ class Setting(NamedTuple):
     #: Path of the value under a task's `Resources` in the Docker API.
     resource: str = ""
     #: The equivalent key in Compose files or on other platforms, for "Did you mean" hints.
-    elsewhere: str = ""
+    foreign_name: str = ""
     #: Marks a setting as swarm-only. The hint to show when the local backend rejects it.
-    without_swarm: str = ""
+    swarm_only_hint: str = ""
 
     @property
     def flag(self) -> str:
@@ -72,7 +72,7 @@ class Setting(NamedTuple):
 _ROWS = (
     Setting("env", "texts",
         "Set an environment variable. NAME alone takes the value from this shell.",
-        group="Environment and storage", metavar="NAME=VALUE", short="-e", elsewhere="environment",
+        group="Environment and storage", metavar="NAME=VALUE", short="-e", foreign_name="environment",
         deployers="set"),
     Setting("env_file", "files", "Read environment variables from a file.",
         group="Environment and storage", metavar="FILE", deployers="set"),
@@ -82,36 +82,36 @@ _ROWS = (
         group="Environment and storage", metavar="CONFIG", field="configs", deployers="keep"),
     Setting("mount", "texts",
         "Mount a volume or path: type=bind|volume|tmpfs,source=...,target=...",
-        group="Environment and storage", metavar="MOUNT", field="mounts", elsewhere="volumes",
-        without_swarm="Leave it out: a local function sees this machine's files. `--writable` lets "
+        group="Environment and storage", metavar="MOUNT", field="mounts", foreign_name="volumes",
+        swarm_only_hint="Leave it out: a local function sees this machine's files. `--writable` lets "
         "calls write to them.",
         deployers="keep"),
     Setting("network", "texts", "Join another network: NAME, or name=...,alias=...",
         group="Network and security", metavar="NETWORK", field="networks",
-        without_swarm="Leave it out: a local function uses this machine's network.",
+        swarm_only_hint="Leave it out: a local function uses this machine's network.",
         deployers="keep"),
     Setting("constraint", "texts", "Placement constraint, such as node.labels.disk==ssd.",
         group="Resources and placement", metavar="CONSTRAINT", field="constraints",
-        deployers="set", without_swarm="Leave it out: this machine is the only node."),
+        deployers="set", swarm_only_hint="Leave it out: this machine is the only node."),
     Setting("label", "texts", "Set a service label.",
         group="Environment and storage", metavar="NAME=VALUE", short="-l", field="labels",
         deployers="own"),
     Setting("limit_cpu", "number", "CPU limit per replica, such as 0.5.",
         group="Resources and placement", metavar="CPUS", resource="Limits.NanoCPUs",
-        elsewhere="cpus", deployers="set",
-        without_swarm="Leave it out: the local backend can't enforce it."),
+        foreign_name="cpus", deployers="set",
+        swarm_only_hint="Leave it out: the local backend can't enforce it."),
     Setting("limit_memory", "size", "Memory limit per replica, such as 64m.",
-        group="Resources and placement", resource="Limits.MemoryBytes", elsewhere="memory",
-        deployers="set", without_swarm="Leave it out: the local backend can't enforce it."),
+        group="Resources and placement", resource="Limits.MemoryBytes", foreign_name="memory",
+        deployers="set", swarm_only_hint="Leave it out: the local backend can't enforce it."),
     Setting("reserve_cpu", "number", "Reserve this many CPUs per replica.",
         group="Resources and placement", metavar="CPUS", resource="Reservations.NanoCPUs",
-        deployers="set", without_swarm="Leave it out."),
+        deployers="set", swarm_only_hint="Leave it out."),
     Setting("reserve_memory", "size", "Reserve this much memory per replica.",
         group="Resources and placement", resource="Reservations.MemoryBytes", deployers="set",
-        without_swarm="Leave it out."),
+        swarm_only_hint="Leave it out."),
     Setting("generic_resource", "texts", "Reserve a generic resource per replica, such as gpu=1.",
         group="Resources and placement", metavar="NAME=N", field="generic_resources",
-        without_swarm="Leave it out: a local function can use all that your user can.",
+        swarm_only_hint="Leave it out: a local function can use all that your user can.",
         deployers="keep"),
 
     Setting("replicas", "count", "Run a fixed number of replicas instead of autoscaling.",
@@ -160,7 +160,7 @@ _ROWS = (
     Setting("schedule", "text",
         "Call the function on a cron schedule, such as '*/5 * * * *', @daily or '@every 30s'.",
         group="Schedules and events", metavar="WHEN", field="triggers.schedule",
-        label="funker.schedule", elsewhere="cron", deployers="keep"),
+        label="funker.schedule", foreign_name="cron", deployers="keep"),
     Setting("schedule_overlap", "switch",
         "Start a scheduled run even if the previous one hasn't finished.",
         group="Schedules and events", field="triggers.overlap", label="funker.schedule-overlap",
@@ -171,7 +171,7 @@ _ROWS = (
         label="funker.schedule-missed", deployers="keep"),
     Setting("subscribe", "texts", "Call the function for events of this type, such as 'orders.*'.",
         group="Schedules and events", metavar="PATTERN", field="triggers.subscribe",
-        label="funker.subscribe", elsewhere="events", deployers="keep"),
+        label="funker.subscribe", foreign_name="events", deployers="keep"),
     Setting("may_call", "text",
         "Allow the function to call only these functions, such as 'add,shop_*'.",
         group="Network and security", metavar="PATTERNS", label="funker.may-call",
@@ -232,7 +232,7 @@ _ROWS = (
     Setting("limit_pids", "count",
         "Limit each replica to this many processes and threads (default: 4096). 0: no limit.",
         group="Resources and placement", minimum=0, resource="Limits.Pids",
-        without_swarm="Leave it out. `--ulimit nproc=N` limits the processes of your user.",
+        swarm_only_hint="Leave it out. `--ulimit nproc=N` limits the processes of your user.",
         deployers="keep"),
     Setting("read_only", "switch",
         "Make the filesystem read-only, except /tmp. This is the default without --port.",
@@ -241,11 +241,11 @@ _ROWS = (
         "Run as NAME|UID[:GROUP]. Default: the image's user, unless it's root. With --port, root "
         "has Docker's default capabilities.",
         group="Network and security", metavar="USER",
-        without_swarm="Leave it out: a local function runs as your user.", deployers="keep"),
+        swarm_only_hint="Leave it out: a local function runs as your user.", deployers="keep"),
     Setting("cap_add", "texts",
         "Add a Linux capability, such as NET_RAW. By default replicas have none.",
         group="Network and security", metavar="CAP",
-        without_swarm="Leave it out: a local function has your user's permissions.",
+        swarm_only_hint="Leave it out: a local function has your user's permissions.",
         deployers="keep"),
 
     Setting("public", "switch", "Allow anyone to call the function over HTTP, without a token.",
@@ -258,7 +258,7 @@ _ROWS = (
         "Allow CORS requests from this origin, such as https://example.com, or * for all. They "
         "still need a token unless the function is public.",
         group="HTTP and web apps", metavar="ORIGIN", field="allow_origins",
-        label="funker.http.origins", elsewhere="cors", deployers="set"),
+        label="funker.http.origins", foreign_name="cors", deployers="set"),
 
     Setting("handler", "text", "The callable to serve (default: handler:handle).",
         group="Source and build", metavar="MODULE:CALLABLE", variable="FUNKER_HANDLER",

@@ -46,7 +46,7 @@ _RESOLUTION_PASSES = 4
 def of_annotation(annotation: str, types: Types) -> Schema:
     """Return the schema for the source text of an annotation. {} accepts any value."""
     try:
-        return _of(parse_expression(annotation), types)
+        return _of_node(parse_expression(annotation), types)
     except (SyntaxError, ValueError, IndexError, RecursionError):
         return {}
 
@@ -86,7 +86,7 @@ def _of_class(node: ast.ClassDef, types: Types) -> Schema:
     if any("Enum" in _name(base) for base in node.bases):
         values = [statement.value for statement in node.body if isinstance(statement, ast.Assign)]
         all_constant = all(isinstance(value, ast.Constant) for value in values)
-        return _one_of(values) if all_constant else {}
+        return _enum_of(values) if all_constant else {}
     parents = [types.get(_name(base), {}) for base in node.bases]
     fields = {
         name: schema for parent in parents for name, schema in parent.get("properties", {}).items()
@@ -113,14 +113,14 @@ def _has_default(value: ast.expr | None) -> bool:
     return value is not None
 
 
-def _of(node: ast.expr, types: Types) -> Schema:
+def _of_node(node: ast.expr, types: Types) -> Schema:
     match node:
         case ast.Constant(None):
             return dict(_NULL)
         case ast.Constant(str(text)):  # a forward reference
             return of_annotation(text, types)
         case ast.BinOp(left, ast.BitOr(), right):
-            return _any_of([_of(left, types), _of(right, types)])
+            return _any_of([_of_node(left, types), _of_node(right, types)])
         case ast.Subscript(generic, inner):
             items = inner.elts if isinstance(inner, ast.Tuple) else [inner]
             return _of_generic(_name(generic), items, types)
@@ -129,8 +129,8 @@ def _of(node: ast.expr, types: Types) -> Schema:
 
 def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     if name == "Literal":
-        return _one_of(items)
-    inner = [_of(item, types) for item in items]
+        return _enum_of(items)
+    inner = [_of_node(item, types) for item in items]
     schema = dict(_BUILTIN_SCHEMAS.get(name, {}))
     if name in ("Optional", "Union"):
         return _any_of([*inner, _NULL] if name == "Optional" else inner)
@@ -164,7 +164,7 @@ def _is_literal(node: ast.expr) -> bool:
     return isinstance(inner, ast.Constant) and isinstance(inner.value, str | int | float | None)
 
 
-def _one_of(nodes: Sequence[ast.expr]) -> Schema:
+def _enum_of(nodes: Sequence[ast.expr]) -> Schema:
     if not nodes or not all(map(_is_literal, nodes)):
         return {}
     values = [ast.literal_eval(node) for node in nodes]

@@ -45,7 +45,7 @@ class NoVersion(FunkerError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class About:
+class DeployInfo:
     """Metadata of a deploy: its author, message and commit."""
 
     #: For example `ann@laptop`.
@@ -55,9 +55,9 @@ class About:
     commit: str = ""
 
 
-NO_DEPLOY_INFO = About()
+NO_DEPLOY_INFO = DeployInfo()
 #: Placeholder metadata for a running version that no deploy has recorded.
-_FOUND_RUNNING = About(message="found running")
+_FOUND_RUNNING = DeployInfo(message="found running")
 #: The fields of a version in `DEPLOY_LABEL`.
 _DEPLOY_LABEL_FIELDS = ("at", "by", "message", "commit", "repeats", "gives_up")
 
@@ -71,7 +71,7 @@ class Version:
     at: float
     #: None if only a later release can read the spec.
     spec: FunctionSpec | None
-    about: About = NO_DEPLOY_INFO
+    about: DeployInfo = NO_DEPLOY_INFO
     #: For a rollback, the number of the restored version. Otherwise 0.
     repeats: int = 0
     #: For a rollback, the number of the rolled-back version. Otherwise 0.
@@ -106,7 +106,7 @@ class Version:
             number=int(stored["number"]),
             at=float(stored["at"]),
             spec=spec,
-            about=About(**about),
+            about=DeployInfo(**about),
             repeats=int(stored.get("repeats") or 0),
             gives_up=int(stored.get("gives_up") or 0),
         )
@@ -119,10 +119,10 @@ def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
     """
     if first is None or second is None:
         return first is second
-    return _essence(first) == _essence(second)
+    return _comparable(first) == _comparable(second)
 
 
-def _essence(spec: FunctionSpec) -> FunctionSpec:
+def _comparable(spec: FunctionSpec) -> FunctionSpec:
     labels = {name: text for name, text in spec.labels.items() if not is_internal_label(name)}
     # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
     is_built = _CONTENT_TAG.search(spec.image_name)
@@ -131,8 +131,8 @@ def _essence(spec: FunctionSpec) -> FunctionSpec:
     return spec.changed(labels=labels, image=image, replicas=replicas, platform="")
 
 
-def numbered(
-    spec: FunctionSpec, versions: Sequence[Version], about: About, *, back_to: int = 0
+def with_version_labels(
+    spec: FunctionSpec, versions: Sequence[Version], about: DeployInfo, *, back_to: int = 0
 ) -> FunctionSpec:
     """Return the spec with labels that describe its version.
 
@@ -149,23 +149,23 @@ def numbered(
     return spec.changed(labels={**spec.labels, **labels})
 
 
-def version_in(spec: FunctionSpec, changed_at: float) -> Version:
+def running_version(spec: FunctionSpec, changed_at: float) -> Version:
     """Return the version that the labels of a running function describe.
 
     `changed_at`, the Unix time of the function's last update, is used if the labels are missing.
     """
-    if version := described_in(spec.labels):
+    if version := version_from_labels(spec.labels):
         return replace(version, spec=spec)
     return Version(
-        number=number_in(spec.labels) or 1, at=changed_at, spec=spec, about=_FOUND_RUNNING
+        number=version_number_of(spec.labels) or 1, at=changed_at, spec=spec, about=_FOUND_RUNNING
     )
 
 
-def described_in(labels: Mapping[str, str]) -> Version | None:
+def version_from_labels(labels: Mapping[str, str]) -> Version | None:
     """Return the version recorded in these labels, without its spec. None if there is none."""
     try:
         fields = json.loads(labels[DEPLOY_LABEL])
-        return Version.from_json({**fields, "number": number_in(labels) or 1})
+        return Version.from_json({**fields, "number": version_number_of(labels) or 1})
     except (KeyError, ValueError, TypeError):  # from an earlier release, or edited by hand
         return None
 
@@ -178,14 +178,19 @@ def with_running(
     `changed_at` is the Unix time of the function's last update.
     """
     newest = versions[0] if versions else None
-    number = number_in(running.labels)
+    number = version_number_of(running.labels)
     if newest is None or number > newest.number:  # its deploy was killed, or is in progress
-        return [version_in(running, changed_at), *versions]
-    if newest.spec is None or _is_same_but_scaled(newest.spec, running):
+        return [running_version(running, changed_at), *versions]
+    if newest.spec is None or _is_same_ignoring_replicas(newest.spec, running):
         return versions
     # The function was changed without a deploy, perhaps back to an earlier version.
     restored = next(
-        (version.number for version in versions if _is_same_but_scaled(version.spec, running)), 0
+        (
+            version.number
+            for version in versions
+            if _is_same_ignoring_replicas(version.spec, running)
+        ),
+        0,
     )
     return [
         replace(next_version(versions, running, _FOUND_RUNNING, back_to=restored), at=changed_at),
@@ -193,11 +198,11 @@ def with_running(
     ]
 
 
-def _is_same_but_scaled(first: FunctionSpec | None, second: FunctionSpec) -> bool:
+def _is_same_ignoring_replicas(first: FunctionSpec | None, second: FunctionSpec) -> bool:
     return first is not None and is_same(first.changed(replicas=second.replicas), second)
 
 
-def unnumbered(spec: FunctionSpec) -> FunctionSpec:
+def without_version_labels(spec: FunctionSpec) -> FunctionSpec:
     """Return the spec without the labels that describe its version."""
     version_labels = (NUMBER_LABEL, DEPLOY_LABEL)
     return spec.changed(
@@ -205,14 +210,14 @@ def unnumbered(spec: FunctionSpec) -> FunctionSpec:
     )
 
 
-def number_in(labels: Mapping[str, str]) -> int:
+def version_number_of(labels: Mapping[str, str]) -> int:
     """Return the number of the running version, or 0 if unknown."""
     text = labels.get(NUMBER_LABEL, "")
     return int(text) if text.isdecimal() else 0
 
 
 def next_version(
-    versions: Sequence[Version], spec: FunctionSpec, about: About, *, back_to: int = 0
+    versions: Sequence[Version], spec: FunctionSpec, about: DeployInfo, *, back_to: int = 0
 ) -> Version:
     """Return the version after `versions`, which are newest first.
 
@@ -249,7 +254,7 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
             hint = f"Available versions: {numbers}." if numbers else ""
             raise NoVersion(f"{name} has no version {number}", hint=hint)
     else:
-        target = _before(versions)
+        target = _previous_good_version(versions)
         if target is None:
             hint = "`funker versions` lists the versions. Each deploy creates one."
             raise NoVersion(f"{name} has no version to roll back to", hint=hint)
@@ -259,7 +264,7 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
     return target
 
 
-def _before(versions: Sequence[Version]) -> Version | None:
+def _previous_good_version(versions: Sequence[Version]) -> Version | None:
     """Return the newest earlier version that differs from the current one and wasn't rolled back.
 
     A rollback counts as the version that it restored. It also substitutes for that version if the

@@ -30,7 +30,7 @@ class ControllerCondition(NamedTuple):
         return self._asdict()
 
 
-def silent_router(reason: str) -> ControllerCondition:
+def router_down(reason: str) -> ControllerCondition:
     remedy = "`funker up` restarts it, or reports what is wrong"
     return ControllerCondition(
         "router", f"the controller isn't responding: {one_line(reason)}", remedy
@@ -40,11 +40,15 @@ def silent_router(reason: str) -> ControllerCondition:
 def diagnose_controller(status: RouterStatus) -> list[ControllerCondition]:
     """Return the controller's conditions, based on the router's status."""
     conditions = [
-        *_silence("reconciler", status.snapshot_age_s, status),
+        *_check_heartbeat("reconciler", status.snapshot_age_s, status),
         # The gateway is optional, so it only counts as down if it has reported before.
-        *(_silence("gateway", status.gateway_age_s, status) if status.gateway_age_s else ()),
-        *_silence("jobs", status.jobs_age_s, status),
-        *(condition for report in status.facts if (condition := _about(report))),
+        *(
+            _check_heartbeat("gateway", status.gateway_age_s, status)
+            if status.gateway_age_s
+            else ()
+        ),
+        *_check_heartbeat("jobs", status.jobs_age_s, status),
+        *(condition for report in status.facts if (condition := _from_report(report))),
     ]
     return [*dict.fromkeys(conditions)]
 
@@ -66,7 +70,7 @@ _DOWN_MESSAGES: Mapping[str, tuple[str, str]] = {
 }
 
 
-def _silence(
+def _check_heartbeat(
     component: str, age_s: float | None, status: RouterStatus
 ) -> Iterator[ControllerCondition]:
     """Yield a condition if the component hasn't reported for `DOWN_THRESHOLD_S`.
@@ -78,7 +82,7 @@ def _silence(
         yield ControllerCondition(component, *_DOWN_MESSAGES[component], silent_s)
 
 
-def _about(report: HealthReport) -> ControllerCondition | None:
+def _from_report(report: HealthReport) -> ControllerCondition | None:
     reason = one_line(report.why)
     if report.kind == "start":
         return ControllerCondition("jobs", f"the job service can't start: {reason}", "see its log")

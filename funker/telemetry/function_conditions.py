@@ -17,8 +17,8 @@ from funker.telemetry.latency_regression import (
     QUEUE_KEY,
     UNKNOWN,
     Latency,
+    has_recovered,
     is_failing,
-    is_over,
 )
 from funker.telemetry.rollups import COLD_START_KEY
 
@@ -92,30 +92,30 @@ def diagnose_functions(
     failing = {
         name: state
         for name, state in functions.items()
-        if broken(state)
-        or (is_failing(state.recent.errors, state.recent.calls) and not _is_over(state))
+        if start_failure(state)
+        or (is_failing(state.recent.errors, state.recent.calls) and not _has_recovered(state))
     }
     slow = {name for name, latency in latencies.items() if latency.is_slower}
-    recovered = {name: at for name in latencies if (at := _mended_at(name, latencies))}
+    recovered = {name: at for name in latencies if (at := _recovered_at(name, latencies))}
     by_function = {}
     for name, state in functions.items():
         latency = latencies.get(name, UNKNOWN)
         function_conditions = [
-            *_about_crashes(state),
-            *_about_start(state),
+            *_check_crash_loop(state),
+            *_check_start(state),
             *_check_deadlock(name, state),
-            *_about_errors(name, state, latency, failing),
-            *_about_stopped(report for report in reports if report.function == name),
-            *_about_jobs(dead_jobs.get(name, 0)),
-            *_about_waiting(state),
+            *_check_errors(name, state, latency, failing),
+            *_check_reports(report for report in reports if report.function == name),
+            *_check_failed_jobs(dead_jobs.get(name, 0)),
+            *_check_queue(state),
             *(
-                _about_recovery(latency, recovered[name])
+                _check_recovery(latency, recovered[name])
                 if name in recovered
                 else _check_latency(name, latency, slow)
             ),
         ]
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
-        by_function[name] = function_conditions or [*_about_rest(state)]
+        by_function[name] = function_conditions or [*_check_no_replicas(state)]
         if state.rolled_back:
             by_function[name].append(Condition("note", "rollback", one_line(state.rolled_back)))
         if waiting_jobs := awaiting.get(name):
@@ -124,7 +124,7 @@ def diagnose_functions(
     return by_function
 
 
-def broken(state: FunctionStatus) -> str:
+def start_failure(state: FunctionStatus) -> str:
     """Return why no replica can serve calls, or "" if some can."""
     problem = state.problem or ""
     is_missing = state.wanted or problem.startswith(START_FAILURE_PREFIX)
@@ -139,14 +139,14 @@ def one_line(text: str) -> str:
     return " ".join("".join(char if char.isprintable() else " " for char in line).split())
 
 
-def _about_crashes(state: FunctionStatus) -> Iterator[Condition]:
+def _check_crash_loop(state: FunctionStatus) -> Iterator[Condition]:
     if state.crash_loop:  # no counts in the message, because it becomes a metric label
         message = f"In a crash loop: the process {one_line(state.crash_loop.how)}"
         yield Condition("bad", "crash", message)
 
 
-def _about_start(state: FunctionStatus) -> Iterator[Condition]:
-    if reason := broken(state):
+def _check_start(state: FunctionStatus) -> Iterator[Condition]:
+    if reason := start_failure(state):
         yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
 
 
@@ -162,12 +162,12 @@ def _check_deadlock(name: str, state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("bad", "circle", f"{name} waits for itself (deadlock)")
 
 
-def _about_errors(
+def _check_errors(
     name: str, state: FunctionStatus, latency: Latency, failing: Mapping[str, FunctionStatus]
 ) -> Iterator[Condition]:
     errors = state.recent.errors
     calls = state.recent.calls
-    if not errors or broken(state):
+    if not errors or start_failure(state):
         return
     error = one_line(state.recent.error)
     reason = f": {error}" if error else ""
@@ -183,7 +183,7 @@ def _about_errors(
     if errors < calls:
         summary = f"{max(1, 100 * errors // calls)} % fail"
     for other in latency.spent:
-        if other in failing and other != name and _passes_on(error, other, failing[other]):
+        if other in failing and other != name and _is_propagated(error, other, failing[other]):
             yield Condition("bad", "errors", f"{summary} because of {other}", cause=other)
             return
     since = latency.failing_since
@@ -191,18 +191,18 @@ def _about_errors(
     yield Condition("bad", "errors", f"{summary}{when}{reason}", since=since)
 
 
-def _is_over(state: FunctionStatus) -> bool:
+def _has_recovered(state: FunctionStatus) -> bool:
     recent = state.recent
-    return is_over(recent.errors, recent.calls, recent.good)
+    return has_recovered(recent.errors, recent.calls, recent.good)
 
 
-def _passes_on(error: str, callee: str, state: FunctionStatus) -> bool:
+def _is_propagated(error: str, callee: str, state: FunctionStatus) -> bool:
     """Whether `error` names the function `callee`, or contains that function's own error."""
-    callee_error = one_line(state.recent.error or broken(state))
+    callee_error = one_line(state.recent.error or start_failure(state))
     return callee in error or bool(callee_error and callee_error in error)
 
 
-def _about_stopped(reports: Iterable[HealthReport]) -> Iterator[Condition]:
+def _check_reports(reports: Iterable[HealthReport]) -> Iterator[Condition]:
     for kind, _, reason, _ in reports:
         if kind == "schedule":
             message = f"Can't run its schedule: {reason}" if reason else "Has missed its schedule"
@@ -212,13 +212,13 @@ def _about_stopped(reports: Iterable[HealthReport]) -> Iterator[Condition]:
             yield Condition("bad", "due", f"{message}, because {reason}" if reason else message)
 
 
-def _about_jobs(dead: int) -> Iterator[Condition]:
+def _check_failed_jobs(dead: int) -> Iterator[Condition]:
     if dead:
         yield Condition("bad", "jobs", f"{dead} failed job{'' if dead == 1 else 's'}")
 
 
-def _about_waiting(state: FunctionStatus) -> Iterator[Condition]:
-    is_explained = broken(state) or state.circle
+def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
+    is_explained = start_failure(state) or state.circle
     if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
         reason = _QUEUE_REASONS.get(scaling.get("limit", ""), "").format_map(scaling)
@@ -228,18 +228,20 @@ def _about_waiting(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
 
 
-def _mended_at(name: str, latencies: Mapping[str, Latency], callers: tuple[str, ...] = ()) -> float:
+def _recovered_at(
+    name: str, latencies: Mapping[str, Latency], callers: tuple[str, ...] = ()
+) -> float:
     """Return when a slow version of this function or of its bottleneck was replaced, or 0."""
     latency = latencies.get(name, UNKNOWN)
-    if latency.mended_at and not latency.is_slower:
-        return latency.mended_at
+    if latency.recovered_at and not latency.is_slower:
+        return latency.recovered_at
     if name in callers or name not in latencies or latency.is_slower is False:
         return 0.0
-    return _mended_at(latency.bottleneck, latencies, (*callers, name))
+    return _recovered_at(latency.bottleneck, latencies, (*callers, name))
 
 
-def _about_recovery(latency: Latency, at: float) -> Iterator[Condition]:
-    is_own = latency.mended_at == at and not latency.is_slower
+def _check_recovery(latency: Latency, at: float) -> Iterator[Condition]:
+    is_own = latency.recovered_at == at and not latency.is_slower
     cause = "" if is_own else latency.bottleneck
     reason = f"because of {cause}" if cause else f"in version {latency.slow_version}"
     since = f"{datetime.fromtimestamp(at, UTC):%H:%M} UTC"
@@ -248,7 +250,7 @@ def _about_recovery(latency: Latency, at: float) -> Iterator[Condition]:
     )
 
 
-def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[Condition]:
+def check_unused(state: FunctionStatus, last_at: float, now: float) -> Iterator[Condition]:
     """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
     router_idle_s = now if state.last_call_s is None else state.last_call_s
     idle_s = min(now - (last_at or state.created or 0.0), router_idle_s)
@@ -264,7 +266,7 @@ def about_quiet(state: FunctionStatus, last_at: float, now: float) -> Iterator[C
 def _check_latency(name: str, latency: Latency, slow: set[str]) -> Iterator[Condition]:
     bottleneck = latency.bottleneck
     median_ms = latency.median_ms
-    baseline_ms = latency.was_ms
+    baseline_ms = latency.baseline_ms
     if bottleneck in slow and bottleneck != name and latency.is_slower is not False:
         message = f"Slow because of {bottleneck}"
         yield Condition("slow", "slow", message, bottleneck, 0, median_ms, baseline_ms)
@@ -285,7 +287,7 @@ def is_stopped(state: FunctionStatus) -> bool:
     return state.wanted == 0 and is_fixed
 
 
-def _about_rest(state: FunctionStatus) -> Iterator[Condition]:
+def _check_no_replicas(state: FunctionStatus) -> Iterator[Condition]:
     if state.running or state.free or state.busy:  # the router may see replicas before the backend
         return
     if state.wanted == 0:

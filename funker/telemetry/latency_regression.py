@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from math import sqrt
 from typing import NamedTuple, Self
 
-from funker.telemetry.rollups import COLD_START_KEY, Rollup, milliseconds, quantile_ms
+from funker.telemetry.rollups import COLD_START_KEY, Rollup, bucket_midpoint_ms, quantile_ms
 
 #: Minimum number of calls for a comparison.
 MIN_SAMPLES = 20
@@ -41,7 +41,7 @@ OWN_KEY = ""
 QUEUE_KEY = "+queue"
 
 
-class Counts(NamedTuple):
+class CallTotals(NamedTuple):
     """The sum of several rollups."""
 
     calls: int = 0
@@ -80,7 +80,7 @@ class Latency(NamedTuple):
     #: The current p50 latency.
     median_ms: float | None = None
     #: The baseline p50 latency.
-    was_ms: float | None = None
+    baseline_ms: float | None = None
     #: The current p95 latency.
     p95_ms: float | None = None
     #: Where the time was spent, as in `CallTotals`.
@@ -90,7 +90,7 @@ class Latency(NamedTuple):
     #: A replaced slow version whose calls are still in the recent window. 0 if there is none.
     slow_version: int = 0
     #: When that version was replaced, as Unix time.
-    mended_at: float = 0.0
+    recovered_at: float = 0.0
 
     @property
     def bottleneck(self) -> str:
@@ -107,7 +107,12 @@ UNKNOWN = Latency()
 
 
 def compare_latency(
-    now: Counts, before: Counts, earlier: Counts, *, version: int, last: Latency = UNKNOWN
+    now: CallTotals,
+    before: CallTotals,
+    earlier: CallTotals,
+    *,
+    version: int,
+    last: Latency = UNKNOWN,
 ) -> Latency:
     """Compare the recent calls (`now`) with two baselines.
 
@@ -135,7 +140,7 @@ def compare_latency(
     )
 
 
-def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
+def is_failing(errors: int, calls: int, baseline_rate: float = 0.0) -> bool:
     """Whether the error rate is significantly above both `baseline_rate` and `MAX_ERROR_RATE`."""
     if errors < MIN_ERRORS:
         return False
@@ -143,7 +148,7 @@ def is_failing(errors: int, calls: int, usual: float = 0.0) -> bool:
     rate = errors / calls
     z2 = FAILING_Z_SCORE**2 / calls
     spread = FAILING_Z_SCORE * sqrt(rate * (1 - rate) / calls + z2 / calls / 4)
-    return (rate + z2 / 2 - spread) / (1 + z2) > max(MAX_ERROR_RATE, usual)
+    return (rate + z2 / 2 - spread) / (1 + z2) > max(MAX_ERROR_RATE, baseline_rate)
 
 
 def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -> bool:
@@ -153,12 +158,12 @@ def fails_more(calls: int, errors: int, calls_before: int, errors_before: int) -
     return is_failing(errors, calls, 2 * errors_before / calls_before)
 
 
-def is_over(errors: int, calls: int, good: int) -> bool:
+def has_recovered(errors: int, calls: int, good: int) -> bool:
     """Whether a function has stopped failing, given that its last `good` calls all succeeded."""
     return good >= MIN_SAMPLES and (1 - errors / calls) ** good < SIGNIFICANCE_LEVEL
 
 
-def _is_slower(now: Counts, before: Counts, margin_factor: float) -> bool | None:
+def _is_slower(now: CallTotals, before: CallTotals, margin_factor: float) -> bool | None:
     calls = sum(now.took.values())
     baseline_ms = quantile_ms(before.took, 0.5)
     if baseline_ms is None or calls < MIN_SAMPLES or sum(before.took.values()) < MIN_SAMPLES:
@@ -167,7 +172,7 @@ def _is_slower(now: Counts, before: Counts, margin_factor: float) -> bool | None
         baseline_ms + max(baseline_ms * (SLOWDOWN_FACTOR - 1), MIN_SLOWDOWN_MS) * margin_factor
     )
     slow_calls = sum(
-        count for bucket, count in now.took.items() if milliseconds(bucket) > threshold_ms
+        count for bucket, count in now.took.items() if bucket_midpoint_ms(bucket) > threshold_ms
     )
     # A sign test: significantly more than half of the calls exceed the threshold.
     return slow_calls > calls / 2 + SLOW_Z_SCORE * sqrt(calls) / 2

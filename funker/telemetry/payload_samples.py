@@ -14,7 +14,7 @@ from funker.protocol.messages import strip_partial_utf8
 MAX_SAMPLE_BYTES = 4096
 
 
-class CallContents(NamedTuple):
+class PayloadSample(NamedTuple):
     """The sampled payloads of one call. The field names are stored, and appear in JSON."""
 
     id: str
@@ -36,7 +36,7 @@ class CallContents(NamedTuple):
         return cls(**{name: fields[name] for name in cls._fields})
 
 
-def beginning(body: bytes) -> str | None:
+def sample_text(body: bytes) -> str | None:
     """Return the first `MAX_SAMPLE_BYTES` as text, or None if they aren't valid UTF-8."""
     prefix = body if len(body) <= MAX_SAMPLE_BYTES else strip_partial_utf8(body[:MAX_SAMPLE_BYTES])
     try:
@@ -45,7 +45,7 @@ def beginning(body: bytes) -> str | None:
         return None
 
 
-def middle_cut(text: str) -> str:
+def truncate_middle(text: str) -> str:
     """Truncate a traceback in the middle, keeping the call site at its start and the error."""
     if len(text) <= MAX_SAMPLE_BYTES:
         return text

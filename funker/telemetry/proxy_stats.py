@@ -41,7 +41,7 @@ class RequestRecord(NamedTuple):
     waited_ms: int = 0
 
 
-class ServedRequests:
+class ProxyStats:
     """The requests of one lease. `counts` maps (status, milliseconds) to a number of requests."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class ServedRequests:
         return json.dumps({"counts": counts, "receipts": records}).encode()
 
     @classmethod
-    def from_json(cls, body: bytes) -> ServedRequests:
+    def from_json(cls, body: bytes) -> ProxyStats:
         """Parse the body of a SERVED message. Raises `ProtocolError`."""
         stats = cls()
         try:

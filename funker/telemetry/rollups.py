@@ -51,7 +51,7 @@ def bucket_of(took_ms: int) -> int:
     return bucket if bucket < BUCKET_COUNT else BUCKET_COUNT - 1
 
 
-def milliseconds(bucket: int) -> float:
+def bucket_midpoint_ms(bucket: int) -> float:
     """Return the midpoint of a bucket's range, in milliseconds."""
     shift = (bucket >> 2) - 1
     if shift <= 0:
@@ -65,5 +65,5 @@ def quantile_ms(histogram: Mapping[int, int], quantile: float) -> float | None:
     for bucket in sorted(histogram):
         remaining -= histogram[bucket]
         if remaining <= 0:
-            return milliseconds(bucket)
+            return bucket_midpoint_ms(bucket)
     return None

@@ -14,7 +14,7 @@ import time
 TRIM_INTERVAL_S = 5.0
 
 
-def give_back() -> None:
+def start_trimming() -> None:
     """Start a daemon thread that calls `malloc_trim` periodically.
 
     The thread exits at once if the C library isn't glibc.

@@ -39,7 +39,7 @@ def start(process: str) -> None:
         return
     faulthandler.enable(2)
     handler = logging.StreamHandler()
-    handler.setFormatter(Line(process, as_json=os.environ.get("FUNKER_LOG") == "json"))
+    handler.setFormatter(LineFormatter(process, as_json=os.environ.get("FUNKER_LOG") == "json"))
     root.addHandler(handler)
     level = os.environ.get("FUNKER_LOG_LEVEL") or "info"
     root.setLevel(level.upper() if level.lower() in LEVELS else logging.INFO)
@@ -48,7 +48,7 @@ def start(process: str) -> None:
         root.warning("FUNKER_LOG_LEVEL: expected %s, got %r", ", ".join(LEVELS), level)
 
 
-class Line(logging.Formatter):
+class LineFormatter(logging.Formatter):
     """Formats a record as one line, including its traceback and the hint of a `FunkerError`."""
 
     def __init__(self, process: str, *, as_json: bool) -> None:

@@ -51,7 +51,7 @@ class Option(NamedTuple):
         if parameter.multiple and not is_argument:
             notes.append("Repeatable.")
         setting = _setting(parameter)
-        if (setting and setting.without_swarm) or parameter.name in command.for_swarms:
+        if (setting and setting.swarm_only_hint) or parameter.name in command.for_swarms:
             notes.append("Swarm only.")
         return cls(
             name=parameter.name,

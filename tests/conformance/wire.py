@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
-from funker.protocol.connection import guard
+from funker.protocol.connection import set_socket_limits
 from funker.protocol.messages import (
     JSON,
     Ack,
@@ -87,7 +87,7 @@ class Caller(Peer):
         self.socket = context.socket(zmq.DEALER)
         self.socket.setsockopt(zmq.RECONNECT_IVL, 5)
         self.socket.setsockopt(zmq.LINGER, 0)
-        guard(self.socket, LARGEST)
+        set_socket_limits(self.socket, LARGEST)
         self.socket.connect(replica.listen)
 
     def send(self, message: Message) -> None:
@@ -151,7 +151,7 @@ class Router(Peer):
         self.socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
         self.socket.setsockopt(zmq.ROUTER_HANDOVER, 1)
         self.socket.setsockopt(zmq.LINGER, 0)
-        guard(self.socket, LARGEST)
+        set_socket_limits(self.socket, LARGEST)
         if keys is not None:
             self.socket.setsockopt(zmq.CURVE_SERVER, 1)
             self.socket.setsockopt(zmq.CURVE_PUBLICKEY, keys[0])

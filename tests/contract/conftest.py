@@ -170,7 +170,7 @@ def _swarm() -> Iterator[Backend]:
     with contextlib.closing(connect()) as engine:
         backend = Swarm(engine)
         try:
-            backend.ready()
+            backend.require_ready()
         except BackendError as error:
             reason = reason or f"{error.message}; {error.hint}"
         if reason and os.environ.get("CI", "").lower() == "true":

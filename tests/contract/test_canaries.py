@@ -14,10 +14,10 @@ import pytest
 from funker.backends.errors import Overtaken
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionError
-from funker.reconciler.commands import ReleaseCanary
-from funker.reconciler.rollout.canary_release import carry_out
+from funker.reconciler.commands import PromoteCanary
+from funker.reconciler.rollout.canary_release import execute
 from funker.spec.canary import as_canary
-from funker.spec.versions import About
+from funker.spec.versions import DeployInfo
 from tests.effort import pause
 from tests.waiting import until
 
@@ -57,7 +57,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
     calling = [background(call) for _ in range(4)]
     try:
         with suppress(Overtaken):  # a bad version may be taken back before all its replicas are up
-            backend.deploy(as_canary(spec, 0.2, About(by="ann", message="try this")))
+            backend.deploy(as_canary(spec, 0.2, DeployInfo(by="ann", message="try this")))
         until(lambda: len(backend.versions(name)) > 1, "a decision")
         tried = answers.copy()
         with backend.controller() as controller:
@@ -86,5 +86,5 @@ def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(pla
     platform.deploy(name, isolation="process")
     backend.deploy(as_canary(backend.deployed()[name].changed(timeout=9), 0.0))
     backend.remove(name)
-    assert carry_out(backend, ReleaseCanary(name, "all is well"))
+    assert execute(backend, PromoteCanary(name, "all is well"))
     assert not {name, canary_of(name)} & {*backend.deployed()}

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import BackendError, MissingResource, NameTaken
-from funker.spec.versions import About, rollback_target
+from funker.spec.versions import DeployInfo, rollback_target
 
 
 def test_a_secret_is_created_read_and_removed(platform: Any) -> None:
@@ -30,12 +30,12 @@ def test_a_secret_is_created_read_and_removed(platform: Any) -> None:
 def test_a_secret_is_its_last_author_s(platform: Any) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
     for number, of_deployers in enumerate((False, True, False, True)):
-        backend.set_secret(name, b"one", replace=number > 0, of_deployers=of_deployers)
+        backend.set_secret(name, b"one", replace=number > 0, deployer_owned=of_deployers)
         assert name in backend.secrets()
-        assert (name in backend.secrets(of_deployers=True)) is of_deployers
+        assert (name in backend.secrets(deployer_owned=True)) is of_deployers
     backend.remove_secret(name)
     backend.set_secret(name, b"two")
-    assert name not in backend.secrets(of_deployers=True)
+    assert name not in backend.secrets(deployer_owned=True)
     backend.remove_secret(name)
 
 
@@ -54,8 +54,8 @@ def test_each_content_has_its_own_secret_until_no_version_uses_it(platform: Any)
     backend, of = platform.backend, f"shop_{secrets.token_hex(4)}"
 
     def deploy(content: bytes) -> str:
-        source, _ = backend.keep_content("secret", of, content)
-        settings, _ = backend.keep_content("config", of, content * 2)
+        source, _ = backend.store_content("secret", of, content)
+        settings, _ = backend.store_content("config", of, content * 2)
         platform.deploy(
             name,
             secrets=[f"source={source},target=token"],
@@ -74,22 +74,22 @@ def test_each_content_has_its_own_secret_until_no_version_uses_it(platform: Any)
         )
 
     assert deploy(b"one") == f"{of}.1"
-    assert backend.keep_content("secret", of, b"one") == (f"{of}.1", False)
-    assert backend.keep_content("secret", of, b"two", make=False) == (f"{of}.2", True)
+    assert backend.store_content("secret", of, b"one") == (f"{of}.1", False)
+    assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.2", True)
     assert read() == ("one", "oneone")
     assert deploy(b"two") == f"{of}.2"
     assert read() == ("two", "twotwo")
-    backend.clear_contents()
-    assert backend.keep_content("secret", of, b"one") == (f"{of}.1", False), "a version has it"
+    backend.prune_contents()
+    assert backend.store_content("secret", of, b"one") == (f"{of}.1", False), "a version has it"
     target = rollback_target(name, backend.versions(name))
-    backend.roll_back(target, about=About())
+    backend.roll_back(target, about=DeployInfo())
     assert read() == ("one", "oneone")
     backend.remove(name)
-    backend.clear_contents()
-    assert backend.keep_content("secret", of, b"one", make=False) == (f"{of}.3", True)
-    assert backend.keep_content("secret", of, b"two", make=False) == (f"{of}.2", False)
-    backend.clear_contents({f"{of}.2"})
-    assert backend.keep_content("secret", of, b"two", make=False) == (f"{of}.1", True)
+    backend.prune_contents()
+    assert backend.store_content("secret", of, b"one", create=False) == (f"{of}.3", True)
+    assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.2", False)
+    backend.prune_contents({f"{of}.2"})
+    assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.1", True)
 
 
 def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform: Any) -> None:

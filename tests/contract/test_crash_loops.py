@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 
 from funker.cli.views import function_status
-from funker.deploy.pipeline import open_source, prepared
+from funker.deploy.pipeline import build_spec, open_source
 from funker.protocol.errors import CallError, FunctionCrashed, FunctionTimeout
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionConfig
-from funker.spec.export import settled
+from funker.spec.export import with_implied_defaults
 from funker.spec.versions import NoVersion, rollback_target
 from tests.waiting import until
 
@@ -81,8 +81,8 @@ class App:
         self.platform, self.backend, self.name = platform, platform.backend, platform.name(kind)
         self.call = platform.function(self.name)
         origin = {"source": str(directory), "base": os.environ.get("FUNKER_BASE")}
-        config = FunctionConfig(name=self.name, **origin, **settled(own | settings))
-        self._spec = prepared(config, open_source(config), self.backend)
+        config = FunctionConfig(name=self.name, **origin, **with_implied_defaults(own | settings))
+        self._spec = build_spec(config, open_source(config), self.backend)
 
     def deploy(self, **env: str) -> None:
         self.backend.deploy(self._spec.changed(env=env))
@@ -93,7 +93,9 @@ class App:
     def listed(self) -> str:
         """Return the column STATUS of `funker ls`."""
         status = RouterStatus.from_json(self.platform.controller.query("status"))
-        return function_status.of([self.backend.find(self.name)], status)[0].words()
+        return function_status.live_statuses([self.backend.find(self.name)], status)[
+            0
+        ].status_text()
 
     def log(self) -> str:
         return "\n".join(line.text for line in self.backend.logs(self.name))

@@ -23,9 +23,9 @@ import pytest
 
 from funker.backends.local import agent_api
 from funker.backends.local.state import StateDirectory
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 from funker.protocol.errors import CallError
-from funker.spec.versions import About
+from funker.spec.versions import DeployInfo
 from tests.command_line import Finished, Funker
 from tests.contract.conftest import Platform
 from tests.swarm.forwarder import forwarding
@@ -282,7 +282,7 @@ def test_an_interrupted_rollback_brings_back_the_version_that_it_stopped(site: S
             raise KeyboardInterrupt
 
     first = site.backend.versions(site.name)[-1]
-    with shown_by(interrupt), pytest.raises(KeyboardInterrupt):
-        site.backend.roll_back(first, about=About())
+    with progress_handler(interrupt), pytest.raises(KeyboardInterrupt):
+        site.backend.roll_back(first, about=DeployInfo())
     assert site.deployed() == deployed
     until(lambda: site.outcome() == good, "the version that was stopped")

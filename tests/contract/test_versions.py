@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import DeployFailed, Overtaken, Removed
-from funker.backends.models import Seen
-from funker.progress_log import shown_by
+from funker.backends.models import ExpectedState
+from funker.progress_log import progress_handler
 from funker.protocol.errors import FunctionNotFound
-from funker.spec.versions import About, is_same, rollback_target
+from funker.spec.versions import DeployInfo, is_same, rollback_target
 from tests.contract.test_changes import load, until_more
 from tests.waiting import until
 
-ANN = About(by="ann@laptop", message="a test", commit="9f3c2a1")
+ANN = DeployInfo(by="ann@laptop", message="a test", commit="9f3c2a1")
 SETTINGS: dict[str, Any] = {
     "env": {"VERSION": "1", "BRACES": "{{ x }}"},
     "timeout": 20,
@@ -47,15 +47,18 @@ def test_the_deployed_spec_can_be_read_back(platform: Any) -> None:
 def test_deploying_over_another_change_is_an_error(platform: Any) -> None:
     name = platform.name()
     platform.deploy(name)
-    seen = Seen(platform.backend.deployed()[name])
+    seen = ExpectedState(platform.backend.deployed()[name])
     platform.backend.scale(name, 2)  # scaling makes no new version
     assert seen.spec is not None
     mine = seen.spec.changed(timeout=7, replicas=2)
-    assert platform.backend.deploy(mine, seen=Seen(mine.changed(timeout=60))).outcome == "updated"
+    assert (
+        platform.backend.deploy(mine, expected=ExpectedState(mine.changed(timeout=60))).outcome
+        == "updated"
+    )
     with pytest.raises(Overtaken, match="changed by somebody else"):
-        platform.backend.deploy(seen.spec.changed(timeout=9), seen=seen)
+        platform.backend.deploy(seen.spec.changed(timeout=9), expected=seen)
     with pytest.raises(Overtaken):
-        platform.backend.deploy(seen.spec, seen=Seen(None))
+        platform.backend.deploy(seen.spec, expected=ExpectedState(None))
     assert platform.backend.deployed()[name].timeout == 7
 
 
@@ -71,7 +74,7 @@ def test_a_removal_during_a_deploy_is_an_error(platform: Any) -> None:
             removed.append(line)
             platform.backend.remove(spec.name, wait=False)
 
-    with shown_by(remove), pytest.raises(Overtaken):
+    with progress_handler(remove), pytest.raises(Overtaken):
         platform.backend.deploy(spec)
     assert spec.name not in platform.backend.deployed()
 
@@ -85,11 +88,11 @@ def test_no_pending_change_brings_back_a_removed_function(platform: Any) -> None
     def remove(_: str) -> None:
         backend.remove(name, wait=False)
 
-    with shown_by(remove), pytest.raises(Overtaken):
-        backend.deploy(other, seen=Seen(seen, is_exact=False))
+    with progress_handler(remove), pytest.raises(Overtaken):
+        backend.deploy(other, expected=ExpectedState(seen, is_exact=False))
     assert name not in backend.deployed()
     with pytest.raises(Removed):
-        backend.deploy(other, seen=Seen(seen, is_exact=False))
+        backend.deploy(other, expected=ExpectedState(seen, is_exact=False))
     with pytest.raises(Removed):
         backend.roll_back(version, about=ANN)
     with pytest.raises(FunctionNotFound):
@@ -124,7 +127,7 @@ def killed_by_a_step(platform: Any, name: str) -> AbstractContextManager[None]:
         if platform.backend.deployed()[name] != before:
             raise Killed
 
-    return shown_by(kill)
+    return progress_handler(kill)
 
 
 def until_version(function: Any, version: str) -> None:

@@ -20,7 +20,7 @@ from typing import Any
 
 from funker.backends.base import Backend
 from funker.backends.local.process import remove_tree
-from funker.backends.models import Prepared
+from funker.backends.models import PreparedImage
 from funker.images.source.reader import read_source
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec
@@ -55,7 +55,7 @@ class Ground(ABC):
         self.backend = backend
         self.directory = Path(tempfile.mkdtemp(prefix="ff-", dir="/tmp"))
         self.directory.chmod(0o777)
-        self._prepared: dict[str, Prepared] = {}
+        self._prepared: dict[str, PreparedImage] = {}
         self._load = str(shutil.copy(LOAD, self.directory))
         self.wipe()
 
@@ -91,7 +91,7 @@ class Ground(ABC):
         fields |= {"image": prepared.image, "image_name": prepared.image_name}
         self.backend.deploy(FunctionSpec(**fields, platform=prepared.platform))
 
-    def _prepare(self, name: str) -> Prepared:
+    def _prepare(self, name: str) -> PreparedImage:
         return self.backend.prepare(read_source(PROGRAM, name=name))
 
     @property

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 import funker
-from funker.client.events import described
+from funker.client.events import build_event
 from funker.client.jobs import FINAL, decode_job_result, send_jobs_request
 
 #: Letters in a call's text, without the key.
@@ -174,7 +174,7 @@ class Submitters(Callers):
         else:
             heard = {name: key}
             self._note_made(key, name, text, idempotent=function["idempotent"])
-        event = described(name, {**given, "event": True}, {})
+        event = build_event(name, {**given, "event": True}, {})
         job = funker.function(name).later(idempotency_key=key, retries=function.get("retries"))
         try:
             if "subscribers" in function:

@@ -19,7 +19,7 @@ from docker import DockerClient
 from docker.errors import APIError, NotFound
 from docker.models.containers import Container
 
-from funker.backends.models import Prepared
+from funker.backends.models import PreparedImage
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source
@@ -89,7 +89,7 @@ class SwarmGround(Ground):
                 return process
         raise NoLab(f"no engine of a lab listens in {self._node}")
 
-    def _prepare(self, name: str) -> Prepared:
+    def _prepare(self, name: str) -> PreparedImage:
         return self.backend.prepare(
             read_source(PROGRAM, name=name),
             base=os.environ.get("FUNKER_BASE"),

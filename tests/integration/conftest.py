@@ -401,8 +401,8 @@ def _no_router(monkeypatch: pytest.MonkeyPatch) -> None:
 def _close_clients() -> Iterator[None]:
     """Close the client's transports after each test. Normally they last as long as the process."""
     yield
-    made = list(pool._made.values())
-    pool._made.clear()
+    made = list(pool._instances.values())
+    pool._instances.clear()
     for threads in (one for one in made if isinstance(one, ThreadPoolExecutor)):
         threads.shutdown()
     for transport in (one for one in made if isinstance(one, Direct | RoutedOrDirect)):

@@ -133,6 +133,6 @@ def deploy(hosting: Hosting, app: str, name: str, *options: str) -> Website:
 def until_status(home: Home, name: str, condition: Callable[[FunctionStatus], bool]) -> None:
     """Wait until the router's status of a function fulfils the condition."""
     with home.backend.controller() as controller:
-        for told in controller.news("status"):
+        for told in controller.watch("status"):
             if condition(RouterStatus.from_json(told).functions[name]):
                 return

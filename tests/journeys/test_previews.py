@@ -19,7 +19,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from funker.deploy.remote import KeyDeployer
-from funker.project.reader import Wanted
+from funker.project.reader import DesiredFunction
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import PREVIEW
 from funker.spec import FunctionConfig
@@ -252,7 +252,7 @@ def forged(name="web-9", project="shop/preview/9", own=(), **settings):
     fields = {"project": "shop", "environment": "preview/9", "suffix": "-9", "branch": "9"}
     fields |= {"names": ("web", "pay", "send"), "expires": int(time.time()) + 3600, **dict(own)}
     settings = {"may_call": (), "labels": EnvironmentLabel(**fields).label(), **settings}
-    return Wanted(name, FunctionConfig(name=name, image="any", **settings), {}, project)
+    return DesiredFunction(name, FunctionConfig(name=name, image="any", **settings), {}, project)
 
 
 def of_branch(branch):
@@ -263,7 +263,7 @@ def of_branch(branch):
 @pytest.mark.release(on="swarm")
 def test_the_key_can_do_nothing_else(shop: Shop):
     environ = getattr(shop.home, "environ", os.environ)
-    ci = KeyDeployer(str(shop.key), workshop=lambda: None, environ=environ)
+    ci = KeyDeployer(str(shop.key), open_builder=lambda: None, environ=environ)
     refused = [
         (forged("web", "shop", labels={}), "may not call funker.fleet:deploy"),
         (forged("web", own={"suffix": ""}), "web is no name for preview/9"),

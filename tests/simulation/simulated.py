@@ -98,7 +98,7 @@ class SimulatedMachine:
     def during(
         self,
         seconds: float,
-        event: served.ResultStreamStarted | served.ResultChunk | served.BodyTaken,
+        event: served.ResultStreamStarted | served.ResultChunk | served.BodyConsumed,
     ) -> None:
         """Let the slot's worker do something before its call ends, if it still exists."""
         worker = self._workers[event.slot]
@@ -125,7 +125,7 @@ class SimulatedMachine:
                 self.later(0.002, served.Died("was killed", "", slot))
             case served.ExtendWindow(room, slot):
                 self._admit(slot, room)
-            case served.GiveBody(data, last, slot):
+            case served.FeedBody(data, last, slot):
                 self._feed(slot, data, last=last)
             case served.Reconnect():
                 self._relink()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs.dashboard.baselines import Baselines, Present
+from funker.jobs.dashboard.baselines import Baselines, CurrentVersion
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
@@ -39,7 +39,7 @@ class Traffic:
     def minute(self, at: int) -> Sequence[Rollup]:
         chance = self._chance
         told = {"image": "", "created": 1.0, "version": self.version, "digest": ""}
-        self._log.learn({"shop": told})
+        self._log.update({"shop": told})
         load = chance.lognormvariate(0, 0.1) * (1 + 0.15 * ((at // 3600) % 3 - 1))
         for second in range(MINUTE_S):
             took = self.median_ms * load * chance.lognormvariate(0, 0.5)
@@ -50,7 +50,7 @@ class Traffic:
             )
             self._log.add(call, at=at + second)
         self._log.end_minute(at + MINUTE_S)
-        handover = self._log.handovers["minutes"]
+        handover = self._log.outboxes["minutes"]
         handover.hold(b"jobs", Query(number=1, what="minutes", seen=self._stored), 0.0)
         answer, self._stored = handover.next_batch()
         (minute,) = answer["rows"]  # type: ignore[misc, attr-defined]
@@ -72,7 +72,7 @@ def follow(
     paces = paces or Baselines(kept)
     for at in range(begin, begin + minutes * MINUTE_S, MINUTE_S):
         kept.add(traffic.minute(at), "0e" * 16)
-        paces.read(at + MINUTE_S, {"shop": Present(traffic.version, created=1.0)})
+        paces.refresh(at + MINUTE_S, {"shop": CurrentVersion(traffic.version, created=1.0)})
         yield paces.latencies["shop"]
 
 
@@ -82,7 +82,7 @@ def test_ordinary_noise_raises_no_alarm(store: Store, median_ms: float) -> None:
     for number, pace in enumerate(follow(store, traffic, START, MINUTES)):
         assert not pace.is_slower, f"in minute {number}"
         assert not pace.failing_since
-        assert not pace.mended_at
+        assert not pace.recovered_at
         traffic.version += number % 45 == 44  # a harmless deploy
 
 
@@ -102,9 +102,9 @@ def test_a_doubled_time_is_named_within_five_minutes(
     assert sum(named) > 80, "half an hour later, being slow isn't usual"
     traffic.version, traffic.median_ms = 3, median_ms
     first, *_, last = follow(store, traffic, START + 120 * MINUTE_S, 6, paces=paces)
-    assert (first.slow_version, first.mended_at) == (2, START + 120 * MINUTE_S)
+    assert (first.slow_version, first.recovered_at) == (2, START + 120 * MINUTE_S)
     assert not last.is_slower
-    assert not last.mended_at
+    assert not last.recovered_at
 
 
 def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:
@@ -114,7 +114,7 @@ def test_a_function_gets_slower_without_a_deploy(store: Store) -> None:
     traffic.median_ms = 300
     found = [*follow(store, traffic, START + 3600, 10)]
     assert (found[-1].is_slower, found[-1].slower_since) == (True, 0)
-    assert found[-1].was_ms == pytest.approx(100, rel=0.25)
+    assert found[-1].baseline_ms == pytest.approx(100, rel=0.25)
 
 
 def test_the_rows_of_a_deploy_s_minute_come_one_after_another(store: Store) -> None:
@@ -122,5 +122,5 @@ def test_the_rows_of_a_deploy_s_minute_come_one_after_another(store: Store) -> N
     paces = Baselines(kept)
     for version, ms in ((1, 20), (2, 200)):
         kept.add([Rollup("shop", version, START, 30, 0, 0, 30 * ms, {bucket_of(ms): 30}, {})], "")
-        paces.read(START + MINUTE_S, {"shop": Present(2, created=1.0)})
+        paces.refresh(START + MINUTE_S, {"shop": CurrentVersion(2, created=1.0)})
     assert paces.latencies["shop"].slower_since == 2

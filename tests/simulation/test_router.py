@@ -31,8 +31,8 @@ from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.takeover import (
     TAKEOVER_STAGGER_S,
     UNREACHABLE_TIMEOUT_S,
+    ActiveRouter,
     ControlPort,
-    ServingRouter,
     Standby,
     should_step_down,
 )
@@ -311,12 +311,12 @@ class Turns:
         if world.now < self.apart_until or (other is not None and not other.alive):
             sight = ControlPort.SILENT
         if own is not None and own.alive:
-            standings = [ServingRouter(each.epoch, 0.0) for each in others if each]
-            if should_step_down(ServingRouter(own.epoch, 0.0), standings):
+            standings = [ActiveRouter(each.epoch, 0.0) for each in others if each]
+            if should_step_down(ActiveRouter(own.epoch, 0.0), standings):
                 own.stop()
         elif own is not None:  # the ended process restarts as a standby
             self.routers[place], self._waiting[place] = None, Standby()
-        elif self._waiting[place].takes_over([sight], world.now, ahead=place):
+        elif self._waiting[place].should_take_over([sight], world.now, ahead=place):
             self.routers[place] = SimulatedRouter(world)
         world.after(world.some(0.2, 0.8), lambda: self._look(place))
 

@@ -97,7 +97,7 @@ class Witness:
                 self.check(self.session.close(self.now))
             case id if id in self.running:
                 self.running.remove(id)
-                said = self.session.ended(id, Result(id=id, body=b"3"), self.now)
+                said = self.session.on_handler_done(id, Result(id=id, body=b"3"), self.now)
                 (self.outcomes[id, self.started[id]],) = said  # type: ignore[assignment]
 
     def check(self, actions: list[Action], asked: Call | None = None) -> None:

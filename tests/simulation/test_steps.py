@@ -40,9 +40,11 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_p
     chance, store, ran, now = random.Random(seed), Store(str(tmp_path / "jobs.db")), Counter(), 0.0
     with store.transaction():
         ids, calls, given_up = store.add([NewJob("order")] * 12, now), {}, []
-        while calls or store.next_due() or store.due(now, limit=1, busy=()):
+        while calls or store.next_due() or store.due(now, limit=1, saturated=()):
             now += 5
-            for job in store.begin([each.id for each in store.due(now, limit=4, busy=())], now, {}):
+            for job in store.begin(
+                [each.id for each in store.due(now, limit=4, saturated=())], now, {}
+            ):
                 calls[job] = handler(store, job, now, str(chance.random()), ran)
             if given_up and chance.random() < 0.1:
                 next(chance.choice(given_up), None)

@@ -32,7 +32,7 @@ from funker.protocol.status import RouterStatus
 from funker.reconciler.commands import Command, SetReplicas
 from funker.reconciler.planner import Planner
 from funker.router.core import events
-from funker.router.core.functions.catalogue import Catalogue, Reports
+from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
 from funker.router.core.state.liveness import MAX_SEND_DELAY_S
@@ -352,7 +352,7 @@ class SimulatedRouter:
         self._outbox: list[events.Send] = []
         self._decided_at = world.now
         self._not_before: dict[str, float] = {}
-        self._reports = Reports()
+        self._reports = ReconcilerReports()
         self._demand_at = 0.0
         self._sleeps_until = 0.0
         self._wake_at = float("inf")
@@ -391,7 +391,7 @@ class SimulatedRouter:
         """Take in a snapshot, and return the status."""
         if not self.alive or self.world.now < self._sleeps_until:
             return None
-        self._feed(self._reports.learn(body, self.world.now))
+        self._feed(self._reports.update(body, self.world.now))
         functions = self.machine.status(self.world.now)
         self._reports.add_to(functions)
         return RouterStatus(epoch=self.epoch, functions=functions).to_json()
@@ -416,7 +416,7 @@ class SimulatedRouter:
         if not self.alive:
             return
         self._plan(self.machine.on(event, self.world.now))
-        if self.machine.is_demanding:
+        if self.machine.has_demand:
             self.world.after(max(0.0, self._demand_at - self.world.now), self._tell_demand)
         if (due := self.machine.wakeup()) < self._wake_at:
             self._wake_at = due
@@ -463,9 +463,9 @@ class SimulatedRouter:
             )
 
     def _tell_demand(self) -> None:
-        if self.alive and self.machine.is_demanding and self.world.now >= self._demand_at:
+        if self.alive and self.machine.has_demand and self.world.now >= self._demand_at:
             self._demand_at = self.world.now + 0.1
-            demanding = self.machine.demanding(self.world.now)
+            demanding = self.machine.take_demand(self.world.now)
             about = {name: status.to_json() for name, status in demanding.items()}
             if (reconciler := self.world.reconciler) is not None and not self.world.strikes(0.3):
                 self.world.after(self.world.latency(), lambda: reconciler.demanded(about))
@@ -475,7 +475,7 @@ class SimulatedRouter:
         call = self.machine._open.get(id)
         if call is not None and call.phase is Phase.RETRYING:
             rules = self.world.rules[call.function]
-            wait = retry_policy.delay(id, call.attempt - 1, rules.backoff)
+            wait = retry_policy.backoff_delay(id, call.attempt - 1, rules.backoff)
             self._not_before.setdefault(f"{id}.{call.attempt}", self.world.now + wait)
 
     def _tick(self) -> None:
@@ -584,7 +584,7 @@ class SimulatedReplica(SimulatedMachine):
         call, body = self._bodies[slot]
         self._bodies[slot] = call, body = call, body + data
         assert self.world.uploads[call.id].startswith(body)
-        self.during(self.world.some(0, 0.1), served.BodyTaken(len(body), slot))
+        self.during(self.world.some(0, 0.1), served.BodyConsumed(len(body), slot))
         if last:
             assert body == self.world.uploads[call.id]
             self._answer(call.replace(body=call.id.encode()), slot)
@@ -669,7 +669,7 @@ class SimulatedReconciler:
 
     def look(self) -> None:
         world = self.world
-        self._ask(self.plan.see([self._observed(name) for name in FUNCTIONS], world.now))
+        self._ask(self.plan.observe([self._observed(name) for name in FUNCTIONS], world.now))
         world.after(0.5 if self.plan.is_urgent or not world.routers else 2.0, self.look)
 
     def demanded(self, about: Mapping[str, Mapping[str, Any]]) -> None:
@@ -701,7 +701,7 @@ class SimulatedReconciler:
         scaled = False
         for command in commands:
             if isinstance(command, SetReplicas) and self.world.strikes(0.1):
-                self.plan.on_not_scaled(command.name, "the engine is away", self.world.now)
+                self.plan.on_scale_failed(command.name, "the engine is away", self.world.now)
             elif isinstance(command, SetReplicas):
                 self.world.scale(command.name, command.replicas)
                 self.plan.on_scaled(command.name, command.replicas, self.world.now)
@@ -975,6 +975,6 @@ def leftovers(world: World) -> list[object]:
             left.append((peer, "is idle, and gets no calls"))
         elif state is State.IDLE:
             places = sum(slot.is_free for slot in replica.machine._slots)
-            if rows.row(peer).free != places:
+            if rows.require(peer).free != places:
                 left.append((peer, "has other places than the router knows"))
     return left

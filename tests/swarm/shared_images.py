@@ -20,7 +20,7 @@ ADD = Path(__file__).resolve().parents[2] / "examples" / "add"
 def share(first: DockerClient, *others: DockerClient) -> None:
     """Build the images on `first` unless it has them, and load them into the other engines."""
     base = os.environ["FUNKER_BASE"]
-    add = builder.planned(read_source(ADD), docker=first, base=base)
+    add = builder.plan_build(read_source(ADD), docker=first, base=base)
     builder.build_planned(add, docker=first)
     # The base, too: its ID is part of the others' names, and differs from engine to engine.
     copy(

@@ -34,7 +34,7 @@ from funker.backends.swarm.rollout import preflight
 from funker.backends.swarm.services.function_services import Services
 from funker.client.transport.base import invoke
 from funker.images import builder
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 from funker.protocol.errors import AmbiguousFunction, FunctionNotFound, ReplicaLost
 from funker.protocol.messages import BYTES, MAX_BODY
 from funker.spec import FunctionSpec, Network, Secret
@@ -121,7 +121,7 @@ def test_a_deploy_makes_a_service_on_the_network_that_answers(
     swarm: Swarm, engine: DockerClient, spec: FunctionSpec
 ) -> None:
     said: list[str] = []
-    with shown_by(said.append):
+    with progress_handler(said.append):
         done = swarm.deploy(spec)
     assert (done.outcome, done.replicas, done.network) == ("created", 1, "funker")
     assert any("1 of 1 replicas up" in line for line in said)

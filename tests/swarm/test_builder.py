@@ -15,7 +15,7 @@ from docker import DockerClient
 import funker
 from funker.images.builder import BaseImageError, BuildError, Image, build
 from funker.images.languages.language_versions import DEFAULT_BASE
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 
 ROOT = Path(__file__).resolve().parents[2]
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
@@ -66,7 +66,7 @@ def lines() -> list[str]:
 @pytest.fixture
 def build_here(engine: DockerClient, lines: list[str]) -> Build:
     def run(source: Path, **options: Any) -> Image:
-        with shown_by(lines.append):
+        with progress_handler(lines.append):
             return build(source, docker=engine, **{"base": BASE, **options})
 
     return run

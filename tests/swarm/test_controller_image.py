@@ -16,7 +16,7 @@ from docker.models.containers import Container
 from funker import packaged
 from funker.images import controller_image
 from funker.images.languages.language_versions import DEFAULT_BASE
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -60,8 +60,8 @@ def test_the_published_image_is_pulled_and_without_its_registry_one_is_built(
 
     def provided() -> str:
         said.clear()
-        with shown_by(said.append):
-            return controller_image.provide(docker=engine).tag
+        with progress_handler(said.append):
+            return controller_image.pull_or_build(docker=engine).tag
 
     assert provided() == published
     assert said == [f"pulling {published}"]

@@ -18,11 +18,11 @@ import pytest
 from ruamel.yaml import YAML
 
 from funker import Unauthorized, call
-from funker.backends.models import Prepared
+from funker.backends.models import PreparedImage
 from funker.backends.swarm import images
 from funker.backends.swarm.engine.client import connect
 from funker.images.source.reader import read_source
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 from tests.ports import free_port
 from tests.swarm.test_watchdog import BASE, watchdog_image
 from tests.waiting import until
@@ -222,8 +222,8 @@ def test_what_another_machine_has_pushed_of_the_same_source_isnt_built_again(
     source = read_source(tmp_path, name=name)
     with closing(connect()) as swarm:
 
-        def made() -> Prepared:
-            with shown_by(said.append):
+        def made() -> PreparedImage:
+            with progress_handler(said.append):
                 return images.prepare(swarm, source, base=BASE, registry=registry, tag=None)
 
         first = made()

@@ -18,7 +18,7 @@ import docker
 import pytest
 import zmq
 
-from funker.protocol.key_files import Keys, client_keys, make_keys, secure
+from funker.protocol.key_files import Keys, client_keys, enable_curve, make_keys
 from funker.protocol.messages import Query, Reply, decode, encode
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ def ask(address: str, keys: Keys | None) -> Mapping[str, Any] | None:
     context = zmq.Context()
     dealer = context.socket(zmq.DEALER)
     dealer.linger = 0
-    secure(dealer, keys)
+    enable_curve(dealer, keys)
     dealer.connect(f"tcp://{address}")
     dealer.send_multipart(encode(Query(number=1, what="status")))
     answer = decode(dealer.recv_multipart()) if dealer.poll(PATIENCE) else None

@@ -35,7 +35,9 @@ def test_nodes_lose_old_images_except_those_that_services_or_versions_use(
     with closing(connect()) as swarm:
         assert pruning_job.start(swarm)
         assert not pruning_job.start(swarm), "one at a time"
-        until(lambda: pruning_job.clear(swarm), within=60)  # the swarm has no events for tasks
+        until(
+            lambda: pruning_job.remove_if_finished(swarm), within=60
+        )  # the swarm has no events for tasks
     engine.api.remove_config(version["ID"])
     left = {image.id for image in engine.images.list()}
     assert left & {forgotten, deployed, kept, recent} == {deployed, kept, recent}

@@ -42,7 +42,7 @@ VARIABLES: list[tuple[ModuleType, str, float]] = [
     (retention, "FUNKER_JOBS_KEEP", KEPT.done_s),
     (retention, "FUNKER_JOBS_KEEP_SIZE", KEPT.done_bytes),
     (retention, "FUNKER_JOBS_KEEP_DEAD", KEPT.dead_s),
-    (unused_images, "FUNKER_IMAGES_KEEP", unused_images.keep_of({})),
+    (unused_images, "FUNKER_IMAGES_KEEP", unused_images.retention_s({})),
 ]
 
 

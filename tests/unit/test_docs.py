@@ -31,7 +31,7 @@ def test_the_protocol_page_has_each_field_of_each_message() -> None:
         kind: (fields.split(", ") if fields else [], body != " ") for kind, fields, body in rows
     }
     assert told == {
-        name.decode(): ([*kind._checks], kind._carries_body) for name, kind in KINDS.items()
+        name.decode(): ([*kind._validators], kind._carries_body) for name, kind in KINDS.items()
     }
 
 

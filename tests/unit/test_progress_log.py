@@ -7,13 +7,13 @@ import threading
 
 import pytest
 
-from funker.progress_log import report_progress, shown_by, steps_of
+from funker.progress_log import progress_handler, progress_prefix, report_progress
 
 
 def test_steps_of_all_threads_are_shown() -> None:
     told: list[str] = []
     report_progress("before")
-    with shown_by(told.append):
+    with progress_handler(told.append):
         report_progress("building 100 % of add")
         thread = threading.Thread(target=report_progress, args=["pulling add"])
         thread.start()
@@ -27,13 +27,13 @@ def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps
     both = threading.Barrier(2, timeout=60)
 
     def deploy(name: str) -> None:
-        with steps_of(name):
+        with progress_prefix(name):
             both.wait()
             report_progress("  step 1/2: FROM python")
             report_progress(f"{name}: 1 of 1 replicas up")
             both.wait()
 
-    with shown_by(told.append):
+    with progress_handler(told.append):
         threads = [threading.Thread(target=deploy, args=[name]) for name in ("add", "mail")]
         for thread in threads:
             thread.start()
@@ -50,7 +50,7 @@ def test_functions_that_are_deployed_at_once_have_their_names_before_their_steps
 
 
 def test_a_process_with_a_log_logs_the_steps(caplog: pytest.LogCaptureFixture) -> None:
-    with caplog.at_level(logging.INFO, "funker"), steps_of("add"):
+    with caplog.at_level(logging.INFO, "funker"), progress_prefix("add"):
         report_progress("updating the service add")
     (record,) = caplog.records
     assert (record.getMessage(), vars(record)["function"]) == (

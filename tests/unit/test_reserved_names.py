@@ -9,7 +9,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.control_plane import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.spec import canary, environments, reserved_names
-from funker.telemetry.latency_regression import QUEUE_KEY, Counts
+from funker.telemetry.latency_regression import QUEUE_KEY, CallTotals
 from funker.telemetry.rollups import Rollup
 
 
@@ -27,7 +27,7 @@ def test_time_in_a_function_called_queue_isn_t_time_in_the_queue() -> None:
     minute = Rollup(
         "shop", 1, 0, calls=1, errors=0, queue_ms=5, run_ms=100, took={}, others={"queue": 90}
     )
-    spent = Counts.of([minute]).spent
+    spent = CallTotals.of([minute]).spent
     assert (spent[QUEUE_KEY], spent["queue"]) == (5, 90)
 
 

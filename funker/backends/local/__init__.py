@@ -34,7 +34,7 @@ from collections.abc import Mapping
 from funker.backends.local import paths
 
 
-def running(environ: Mapping[str, str]) -> bool:
+def is_running(environ: Mapping[str, str]) -> bool:
     """Whether the user's local controller is up. Takes less than a millisecond."""
     path = paths.agent_socket(paths.root(environ))
     with socket.socket(socket.AF_UNIX) as sock:

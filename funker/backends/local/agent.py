@@ -32,7 +32,7 @@ from funker.backends.local.control_plane.controller_process import (
     controller_processes,
 )
 from funker.backends.local.controller_keys import ensure_keys
-from funker.backends.local.orphans import LeftoverProcesses
+from funker.backends.local.orphans import OrphanedProcesses
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.supervisor import Supervisor
@@ -55,7 +55,7 @@ class Agent:
         self._started_at = time.time()
         self._program = program_version()  # read now, before an upgrade can change the files
         self._shutdown_requests = 0  # number of shutdown requests so far
-        self._child_ended = False
+        self._child_exited = False
         self._selector = selectors.DefaultSelector()
         self._signals = _signal_descriptor()
         self._selector.register(self._signals, selectors.EVENT_READ, self._on_signals)
@@ -72,9 +72,9 @@ class Agent:
         }
         self._server = Server(state, self._selector, actions=actions, get_status=self._status)
         self._supervisor = Supervisor(state, self._selector)
-        self._supervisor.serve_http(http)
-        self._leftovers = LeftoverProcesses(state)
-        self._leftovers.wait(but_busy=True)  # or two routers would share one address
+        self._supervisor.set_gateway_address(http)
+        self._orphans = OrphanedProcesses(state)
+        self._orphans.wait(skip_draining=True)  # or two routers would share one address
         self._controller = controller_processes(state, os.environ)
         (self._gateway,) = (
             process for process in self._controller if isinstance(process, GatewayProcess)
@@ -84,7 +84,7 @@ class Agent:
             self._caddy = CaddyProcess(state, os.environ, self._gateway.open_caddy_query_socket())
             self._controller.append(self._caddy)
 
-    def introduce(self) -> None:
+    def write_info_file(self) -> None:
         """Write the agent's PID and addresses to `controller.json`, for users to read."""
         fields = {
             "pid": os.getpid(),
@@ -97,11 +97,11 @@ class Agent:
 
     def run(self) -> None:
         """Run the event loop until a shutdown is requested and all processes have exited."""
-        while not (self._shutdown_requests and not self._supervisor and not self._leftovers):
+        while not (self._shutdown_requests and not self._supervisor and not self._orphans):
             self._supervisor.scan()
             self._start_controller()
-            self._supervisor.carry_out()
-            self._server.changed(self._supervisor.news())
+            self._supervisor.reconcile()
+            self._server.complete_long_polls(self._supervisor.change_counters())
             timeout_s = self._wakeup() - time.monotonic()
             for key, events in self._selector.select(max(timeout_s, 0.0)):
                 key.data(events)
@@ -113,39 +113,39 @@ class Agent:
 
     def _start_controller(self) -> None:
         for process in self._controller:
-            if process.due <= time.monotonic():
+            if process.next_start_at <= time.monotonic():
                 try:
                     process.start()
                 except OSError as error:
                     log.error("%s: %s", process.name, error)
-                    process.due = time.monotonic() + 1.0
+                    process.next_start_at = time.monotonic() + 1.0
 
     def _reap_children(self) -> None:
-        if self._child_ended or time.monotonic() >= self._supervisor.wakeup():
-            self._child_ended = False
+        if self._child_exited or time.monotonic() >= self._supervisor.wakeup():
+            self._child_exited = False
             self._supervisor.reap()
             for process in self._controller:
-                if exit_message := process.ended():
+                if exit_message := process.poll_exit():
                     log.warning(exit_message)
-        self._leftovers.check()
+        self._orphans.check()
 
     def _wakeup(self) -> float:
         deadlines = [self._supervisor.wakeup(), self._server.wakeup()]
-        deadlines += [process.due for process in self._controller]
-        if self._leftovers:
+        deadlines += [process.next_start_at for process in self._controller]
+        if self._orphans:
             deadlines.append(time.monotonic() + ORPHAN_POLL_INTERVAL_S)
         return min(deadlines)
 
     def _on_signals(self, _: int) -> None:
         for signum in os.read(self._signals, 4096):
             if signum == signal.SIGCHLD:
-                self._child_ended = True
+                self._child_exited = True
             else:
                 self._shut_down()
 
     def _shut_down(self) -> None:
         self._shutdown_requests += 1
-        self._leftovers.terminate()
+        self._orphans.terminate()
         self._supervisor.shut_down(immediate=self._shutdown_requests > 1)
 
     def _on_orphaned(self, parent: int) -> None:
@@ -155,9 +155,9 @@ class Agent:
         self._shut_down()
 
     def _reload(self, request: Request) -> None:
-        self._supervisor.scan(now=True)
+        self._supervisor.scan(force=True)
         self._supervisor.retry(str(request["retry"]))
-        self._supervisor.carry_out()
+        self._supervisor.reconcile()
 
     def _start_preflight(self, request: Request) -> None:
         with contextlib.suppress(SpecError):  # a newer release's spec: no preflight in the status
@@ -170,7 +170,7 @@ class Agent:
     def _listen(self, address: str) -> None:
         if not self._shutdown_requests:
             self._gateway.listen(address)
-            self._supervisor.serve_http(self._gateway.address)
+            self._supervisor.set_gateway_address(self._gateway.address)
             if self._caddy is not None:
                 self._caddy.serve(self._gateway.address)
 
@@ -186,13 +186,13 @@ class Agent:
             # Earlier releases expect `problem`.
             "http": {
                 "address": self._gateway.address,
-                "refused": self._gateway.refused,
+                "refused": self._gateway.listen_error,
                 "problem": "",
             },
             "https": self._caddy and self._caddy.status(),
             "functions": self._supervisor.status(),
             "trials": self._supervisor.preflight_status(),
-            **self._supervisor.news(),
+            **self._supervisor.change_counters(),
         }
 
 
@@ -218,11 +218,11 @@ def main() -> None:
     state = StateDirectory.of(os.environ)
     try:
         state.create()
-        with state.hold():
+        with state.acquire_agent_lock():
             state.create_for_agent()
             ensure_keys(state)
             agent = Agent(state, int(parent) if parent else None, http)
-            agent.introduce()
+            agent.write_info_file()
             if ready:
                 with os.fdopen(int(ready), "w") as file:
                     file.write("ready\n")

@@ -106,15 +106,15 @@ class Server:
     def wakeup(self) -> float:
         """Return when the next `wait` times out, on the monotonic clock."""
         return min(
-            (connection.until for connection in self._connections.values()), default=float("inf")
+            (connection.deadline for connection in self._connections.values()), default=float("inf")
         )
 
-    def changed(self, counters: dict[str, int]) -> None:
+    def complete_long_polls(self, counters: dict[str, int]) -> None:
         """Respond to each long poll whose counter has advanced, or that has timed out."""
         now = time.monotonic()
         for connection in list(self._connections.values()):
-            if connection.until <= now or connection.since < counters[connection.number]:
-                connection.rest()
+            if connection.deadline <= now or connection.since < counters[connection.counter]:
+                connection.clear_long_poll()
                 self._reply(connection)
 
     def close(self) -> None:
@@ -157,9 +157,9 @@ class Server:
         else:
             request = json.loads(line)
             if request["do"] == "wait":
-                connection.number = _COUNTERS[request["of"]]
+                connection.counter = _COUNTERS[request["of"]]
                 connection.since = int(request["since"])
-                connection.until = time.monotonic() + float(request["seconds"])
+                connection.deadline = time.monotonic() + float(request["seconds"])
             else:
                 if action := self._actions.get(request["do"]):
                     action(request)
@@ -195,11 +195,11 @@ class _Connection:
         self.sock = sock
         self.received = b""
         self.unsent = b""
-        self.number = "generation"
-        self.rest()
+        self.counter = "generation"
+        self.clear_long_poll()
 
-    def rest(self) -> None:
-        self.until = self.since = float("inf")
+    def clear_long_poll(self) -> None:
+        self.deadline = self.since = float("inf")
 
 
 def next_status(state: StateDirectory, generation: int, *, timeout_s: float = math.inf) -> Status:

@@ -24,8 +24,13 @@ from funker.backends.local import agent_api, function_secrets, logs, secret_repl
 from funker.backends.local.builder import snapshot
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
-from funker.backends.local.fleet import change, deployed_function, deployed_functions, notify_agent
-from funker.backends.local.preflight import try_out
+from funker.backends.local.fleet import (
+    deployed_function,
+    deployed_functions,
+    notify_agent,
+    update_record,
+)
+from funker.backends.local.preflight import run_preflight
 from funker.backends.local.rollout import (
     LocalRollout,
     rotate_key,
@@ -34,14 +39,21 @@ from funker.backends.local.rollout import (
 )
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
+from funker.backends.models import (
+    DeployedFunction,
+    Deployment,
+    ExpectedState,
+    LogLine,
+    NodeReport,
+    PreparedImage,
+)
 from funker.backends.route_conflicts import with_owners
-from funker.names.lookup import choose
-from funker.protocol.key_files import keys_in
+from funker.names.lookup import resolve_name
+from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
 from funker.spec.settings_table import SETTINGS
-from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -67,7 +79,7 @@ class Local(StoreBackend):
 
     # Snapshots, in place of images
 
-    def ready(self) -> None:
+    def require_ready(self) -> None:
         agent_api.send_request(self._state, "status")
 
     def prepare(
@@ -77,7 +89,7 @@ class Local(StoreBackend):
         base: str | None = None,  # noqa: ARG002
         registry: str | None = None,  # noqa: ARG002
         tag: str | None = None,
-    ) -> Prepared:
+    ) -> PreparedImage:
         """Copy the source and install requirements.
 
         Raises `SourceError` or a `BackendError` such as `RequirementsFailed`.
@@ -85,11 +97,11 @@ class Local(StoreBackend):
         from funker.images.source.reader import check_syntax
 
         if tag:
-            _refuse("tag")
+            _raise_unsupported("tag")
         check_syntax(source)
         self._state.create()
-        digest = snapshot.take(self._state, source, environ=self._environ)
-        return Prepared(image=f"sha256:{digest}", image_name=f"{source.name}:{digest[:12]}")
+        digest = snapshot.create_snapshot(self._state, source, environ=self._environ)
+        return PreparedImage(image=f"sha256:{digest}", image_name=f"{source.name}:{digest[:12]}")
 
     def adopt(
         self,
@@ -99,17 +111,17 @@ class Local(StoreBackend):
         port: int | None = None,  # noqa: ARG002
         base: str | None = None,  # noqa: ARG002
         registry: str | None = None,  # noqa: ARG002
-    ) -> Prepared:
+    ) -> PreparedImage:
         """Find an existing snapshot by the image name that `funker ls` shows.
 
         Raises `Unsupported` for other images.
         """
         if (digest := snapshot.find(self._state, reference)) is None:
-            _refuse("image")
-        return Prepared(image=f"sha256:{digest}", image_name=f"{name}:{digest[:12]}")
+            _raise_unsupported("image")
+        return PreparedImage(image=f"sha256:{digest}", image_name=f"{name}:{digest[:12]}")
 
     def push(self, reference: str, registry: str) -> str:  # noqa: ARG002
-        _refuse("push")
+        _raise_unsupported("push")
 
     # Functions
 
@@ -117,42 +129,49 @@ class Local(StoreBackend):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NO_DEPLOY_INFO,
-        seen: Seen | None = None,
+        about: DeployInfo = NO_DEPLOY_INFO,
+        expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:
-        _require_possible(spec)
+        _require_supported(spec)
         function_secrets.require(self._state, spec)
-        spec = deployment.begin(spec, self._running(spec.name), self._versions, about=about)
+        spec = deployment.assign_version(
+            spec, self._running(spec.name), self._versions, about=about
+        )
         rollout = LocalRollout(self._state, spec, permit=permit)
-        return deployment.deploy(spec, rollout, self._versions, network="", seen=seen)
+        return deployment.deploy(spec, rollout, self._versions, network="", expected=expected)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
-        _require_possible(spec)
+        _require_supported(spec)
         function_secrets.require(self._state, spec)
         record = self._state.record(spec.name)
         if record is None:
             return None, spec
-        return unnumbered(record.spec), deployment.with_replicas(spec, record.spec.replicas)
+        return without_version_labels(record.spec), deployment.with_replicas(
+            spec, record.spec.replicas
+        )
 
     def deployed(self) -> dict[str, FunctionSpec]:
-        return {name: unnumbered(record.spec) for name, record in self._state.records().items()}
+        return {
+            name: without_version_labels(record.spec)
+            for name, record in self._state.records().items()
+        }
 
     def versions(self, name: str) -> Sequence[Version]:
         name = self._full_name(name)
-        return deployment.version_history(self._versions.of(name), self._running(name))
+        return deployment.version_history(self._versions.history(name), self._running(name))
 
-    def roll_back(self, version: Version, *, about: About) -> Deployment:
+    def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         """Roll back, stopping the current version's replicas immediately. Raises like `deploy`."""
         assert version.spec is not None
         function_secrets.require(self._state, version.spec)
-        expected = Seen(version.spec, is_exact=False)
+        expected = ExpectedState(version.spec, is_exact=False)
         running = self._running(version.spec.name)
-        spec = deployment.begin(
+        spec = deployment.assign_version(
             version.spec, running, self._versions, about=about, back_to=version.number
         )
         rollout = LocalRollout(self._state, spec, immediate=True)
-        return deployment.deploy(spec, rollout, self._versions, network="", seen=expected)
+        return deployment.deploy(spec, rollout, self._versions, network="", expected=expected)
 
     def functions(self) -> list[DeployedFunction]:
         return with_owners(deployed_functions(self._state, self._status()))
@@ -207,7 +226,7 @@ class Local(StoreBackend):
         def scaled(record: Record) -> Record:
             return replace(record.scaled(replicas), pinned=record.spec.scale is not None)
 
-        change(self._state, name, scaled)
+        update_record(self._state, name, scaled)
         notify_agent(self._state)
         if wait:
             with contextlib.suppress(NoController):
@@ -220,12 +239,12 @@ class Local(StoreBackend):
                 raise NoPolicy(record.spec.name)
             return replace(record, pinned=False)
 
-        change(self._state, self._record(name).spec.name, unpinned)
+        update_record(self._state, self._record(name).spec.name, unpinned)
         notify_agent(self._state)
 
     def remove(self, name: str, *, wait: bool = True) -> None:
         name = self._full_name(name)
-        with self._state.changing():
+        with self._state.write_lock():
             self._state.drop(name)
         notify_agent(self._state)
         if wait:
@@ -234,8 +253,8 @@ class Local(StoreBackend):
 
     # Secrets and configs
 
-    def secrets(self, *, of_deployers: bool = False) -> list[str]:
-        return function_secrets.made(self._state, of_deployers=of_deployers)
+    def secrets(self, *, deployer_owned: bool = False) -> list[str]:
+        return function_secrets.list_names(self._state, deployer_owned=deployer_owned)
 
     def set_secret(
         self,
@@ -244,11 +263,11 @@ class Local(StoreBackend):
         *,
         replace: bool = False,
         force: bool = False,
-        of_deployers: bool = False,
+        deployer_owned: bool = False,
     ) -> None:
         self._state.create()
         secret_replacement.set_secret(
-            self._state, name, value, replace=replace, force=force, of_deployers=of_deployers
+            self._state, name, value, replace=replace, force=force, deployer_owned=deployer_owned
         )
 
     def remove_secret(self, name: str) -> None:
@@ -268,7 +287,7 @@ class Local(StoreBackend):
             self._full_name(name)
         agent_api.send_request(self._state, "status")
         key_file = self._environ.get("FUNKER_KEY_FILE")
-        return lifecycle.connected(self._state, keys_in(key_file) if key_file else None)
+        return lifecycle.connected(self._state, read_client_keys(key_file) if key_file else None)
 
     @contextlib.contextmanager
     def controller(self) -> Iterator[Controller]:
@@ -285,7 +304,7 @@ class Local(StoreBackend):
         return self._setting("FUNKER_PREVIEW_HOST")
 
     def _setting(self, name: str) -> str:
-        options = saved_settings.read(self._state, lifecycle.running(self._state))
+        options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
         return options.settings.get(name, "")
 
     def gateway(self) -> str:
@@ -296,18 +315,20 @@ class Local(StoreBackend):
         caddy = self._status().get("https") or {"running": False}
         return int(caddy["port"]) if caddy["running"] else 0
 
-    def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:
+    def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         """Start the controller in the background, and wait until the router responds.
 
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
-        for name in without_defaults(given):
+        for name in without_defaults(overrides):
             row = CONTROLLER_SETTINGS[name]
             # `base` and `registry` are also function settings, so their variables may be set.
             if row.only == "swarm" and row.option not in SETTINGS:
-                _refuse(row.option, "Remove it: it applies only to a controller on a swarm.")
-        saved_options = saved_settings.read(self._state, lifecycle.running(self._state))
-        options = saved_options.updated(given, self._environ, reset=reset)
+                _raise_unsupported(
+                    row.option, "Remove it: it applies only to a controller on a swarm."
+                )
+        saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
+        options = saved_options.updated(overrides, self._environ, reset=reset)
         if options.https:
             _require_caddy(options, self._environ)
         return lifecycle.up(self._state, environ=self._environ, options=options)
@@ -335,7 +356,7 @@ class Local(StoreBackend):
 
     def client_key(self) -> str:
         agent_api.send_request(self._state, "status")
-        with self._state.errors():
+        with self._state.translate_errors():
             return self._state.client_key.read_text()
 
     def add_key(self, key: Key) -> None:
@@ -353,7 +374,7 @@ class Local(StoreBackend):
     def rotate_key(self, name: str) -> str:
         return rotate_key(self._state, self._record(name).spec.name)
 
-    def _running(self, name: str) -> deployment.Running | None:
+    def _running(self, name: str) -> deployment.RunningVersion | None:
         record = self._state.stored().get(name)
         if not isinstance(record, Record):
             return None
@@ -367,28 +388,28 @@ class Local(StoreBackend):
                     and function_status["settled"] > 0
                 )
             try:
-                try_out(self._state, record.spec)
+                run_preflight(self._state, record.spec)
             except BackendError:
                 return False
             return True
 
-        return deployment.Running(record.spec, record.updated, works)
+        return deployment.RunningVersion(record.spec, record.updated, works)
 
     def _status(self) -> agent_api.Status:
-        return lifecycle.running(self._state) or {"functions": {}}
+        return lifecycle.agent_status(self._state) or {"functions": {}}
 
     def _full_name(self, name: str) -> str:
-        return choose(name, dict.fromkeys(self._state.stored(), ""))
+        return resolve_name(name, dict.fromkeys(self._state.stored(), ""))
 
     def _record(self, name: str) -> Record:
         return self._state.existing(self._full_name(name))
 
 
-def _require_possible(spec: FunctionSpec) -> None:
+def _require_supported(spec: FunctionSpec) -> None:
     non_default_fields = spec.non_defaults()
     for setting in SETTINGS.values():
-        if setting.without_swarm and setting.field in non_default_fields:
-            _refuse(setting.option, setting.without_swarm)
+        if setting.swarm_only_hint and setting.field in non_default_fields:
+            _raise_unsupported(setting.option, setting.swarm_only_hint)
 
 
 def _require_caddy(options: UpOptions, environ: Mapping[str, str]) -> None:
@@ -404,5 +425,5 @@ def _require_caddy(options: UpOptions, environ: Mapping[str, str]) -> None:
         )
 
 
-def _refuse(option: str, hint: str = _NO_IMAGES_HINT) -> NoReturn:
+def _raise_unsupported(option: str, hint: str = _NO_IMAGES_HINT) -> NoReturn:
     raise Unsupported("local", option, hint=hint)

@@ -31,7 +31,7 @@ def ensure_keys(state: StateDirectory) -> None:
     if not (state.gateway_key.exists() and any(key.for_others for key in keys.all())):
         state.write(state.gateway_key, _client_key(state))
         keys.remove(GATEWAY)
-        keys.add(gateway_key(public_half(state.gateway_key)))
+        keys.add(gateway_key(read_public_key(state.gateway_key)))
 
 
 def ensure_function_key(state: StateDirectory, name: str) -> None:
@@ -43,7 +43,7 @@ def make_function_key(state: StateDirectory, name: str) -> None:
     state.write(state.function_key(name), _client_key(state, serves=True))
 
 
-def public_half(file: Path) -> str:
+def read_public_key(file: Path) -> str:
     """Return the public key in a key file. Raises `Unauthorized` if the file is invalid."""
     return read(str(file), "CLIENT_PUBLIC")["CLIENT_PUBLIC"]
 

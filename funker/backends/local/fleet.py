@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from funker.backends.errors import NoController
 from funker.backends.labelled_store import KeyStore
 from funker.backends.local import agent_api
-from funker.backends.local.controller_keys import public_half
+from funker.backends.local.controller_keys import read_public_key
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
 from funker.backends.local.store import FileStore
 from funker.backends.models import DeployedFunction
@@ -31,7 +31,7 @@ class LocalFleet:
     def __init__(self, state: StateDirectory) -> None:
         self._state = state
         self._edition = -1
-        self._seen: dict[str, Record] = {}
+        self._records: dict[str, Record] = {}
         self._observed: dict[str, _Observation] = {}
         #: Caches each function's public key, with the key file's identity (inode, mtime).
         self._keys: dict[str, tuple[tuple[int, int], str]] = {}
@@ -50,10 +50,10 @@ class LocalFleet:
         }
         # If a newer release has changed a function, its old replicas keep running on the old
         # record.
-        self._seen = {
-            name: entry if isinstance(entry, Record) else self._seen[name]
+        self._records = {
+            name: entry if isinstance(entry, Record) else self._records[name]
             for name, entry in stored.items()
-            if isinstance(entry, Record) or name in self._seen
+            if isinstance(entry, Record) or name in self._records
         }
         self._keys = {name: key for name, key in self._keys.items() if name in stored}
         return [observation.function for observation in self._observed.values()]
@@ -63,9 +63,9 @@ class LocalFleet:
 
     def keys(self) -> list[Key]:
         keys = KeyStore(FileStore(self._state)).all()
-        for name, record in self._seen.items():
+        for name, record in self._records.items():
             with contextlib.suppress(Unauthorized):  # the agent is about to create the key
-                public = self._public_half(name)
+                public = self._public_key(name)
                 valid_keys = dict.fromkeys((public, *record.retired))
                 keys += [
                     function_key(name, public_key, record.spec.may_call)
@@ -73,15 +73,15 @@ class LocalFleet:
                 ]
         return keys
 
-    def _public_half(self, name: str) -> str:
+    def _public_key(self, name: str) -> str:
         path = self._state.function_key(name)
         try:
             file_stat = path.stat()
         except OSError:
-            return public_half(path)  # raises a typed error
+            return read_public_key(path)  # raises a typed error
         identity = file_stat.st_ino, file_stat.st_mtime_ns
         if name not in self._keys or self._keys[name][0] != identity:
-            self._keys[name] = identity, public_half(path)
+            self._keys[name] = identity, read_public_key(path)
         return self._keys[name][1]
 
     def wait(self, seconds: float) -> None:
@@ -94,18 +94,18 @@ class LocalFleet:
             remaining_s = seconds - (time.monotonic() - started)
             time.sleep(min(max(remaining_s, 0.0), _RETRY_DELAY_S))
 
-    def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
+    def scale(self, replica_counts: Mapping[str, int]) -> dict[str, FunkerError]:
         errors: dict[str, FunkerError] = {}
-        for name, replicas in numbers.items():
+        for name, replicas in replica_counts.items():
 
             def choose(record: Record, replicas: int = replicas) -> Record:
-                observed = self._seen.get(record.spec.name, record)
+                observed = self._records.get(record.spec.name, record)
                 if observed.revision != record.revision and replicas < record.spec.replicas:
                     return record  # redeployed since the autoscaler's decision
                 return record.scaled(replicas) if record.autoscaled else record
 
             try:
-                change(self._state, name, choose)
+                update_record(self._state, name, choose)
             except FunkerError as error:
                 errors[name] = error
         notify_agent(self._state)
@@ -115,14 +115,14 @@ class LocalFleet:
         """Do nothing: the agent never stops trying to start a replica."""
         return False
 
-    def put_back(self, name: str, version: str) -> bool:  # noqa: ARG002 - required by `Fleet`
+    def restore_version(self, name: str, version: str) -> bool:  # noqa: ARG002 - required by `Fleet`
         """Do nothing: a new version serves only after a successful start."""
         return False
 
 
-def change(state: StateDirectory, name: str, update: Callable[[Record], Record]) -> None:
+def update_record(state: StateDirectory, name: str, update: Callable[[Record], Record]) -> None:
     """Update a function's record under the lock. The caller must notify the agent."""
-    with state.changing():
+    with state.write_lock():
         record = state.existing(name)
         changed = update(record)
         if changed == record:

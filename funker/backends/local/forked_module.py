@@ -91,7 +91,7 @@ def _run(
     os.environ.clear()
     os.environ.update(environment)
     _set_command_line("python3", "-m", module)
-    threading.Thread(target=_watch, daemon=True).start()
+    threading.Thread(target=_exit_with_agent, daemon=True).start()
     sys.argv = [module]
     runpy.run_module(module, run_name="__main__", alter_sys=True)
 
@@ -107,7 +107,7 @@ def _set_command_line(*words: str) -> None:
             memory.write(line[: end - start].ljust(end - start, b"\0"))
 
 
-def _watch() -> None:
+def _exit_with_agent() -> None:
     agent = multiprocessing.parent_process()
     assert agent is not None
     agent.join()

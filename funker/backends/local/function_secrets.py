@@ -43,26 +43,27 @@ def require(state: StateDirectory, spec: FunctionSpec) -> None:
             raise MissingResource(f"there is no {kind} {path.name}", hint=hint)
 
 
-def made(state: StateDirectory, *, of_deployers: bool = False) -> list[str]:
+def list_names(state: StateDirectory, *, deployer_owned: bool = False) -> list[str]:
     """Return the sorted names of user-created secrets: all, or only the deployer-owned ones."""
-    with state.errors():
+    with state.translate_errors():
         names = {path.name for path in state.contents("secret").glob("*")}
     return sorted(
         name
         for name in names
-        if _NAME.fullmatch(name) and (not of_deployers or _mark(state, name).name in names)
+        if _NAME.fullmatch(name)
+        and (not deployer_owned or _deployer_marker(state, name).name in names)
     )
 
 
 def read(state: StateDirectory, name: str) -> bytes | None:
     """Return the value of a user-created secret, or None if it doesn't exist."""
-    if name not in made(state):
+    if name not in list_names(state):
         return None
-    with state.errors():
+    with state.translate_errors():
         return (state.contents("secret") / name).read_bytes()
 
 
-def holders(state: StateDirectory, name: str) -> list[Record]:
+def functions_using(state: StateDirectory, name: str) -> list[Record]:
     """Return the functions that use the secret."""
     records = state.records().values()
     return [
@@ -71,7 +72,7 @@ def holders(state: StateDirectory, name: str) -> list[Record]:
 
 
 def put(
-    state: StateDirectory, name: str, value: bytes, *, replace: bool, of_deployers: bool = False
+    state: StateDirectory, name: str, value: bytes, *, replace: bool, deployer_owned: bool = False
 ) -> None:
     """Store a secret. Raises `NameTaken` or `SpecError`."""
     if not _NAME.fullmatch(name):
@@ -80,28 +81,28 @@ def put(
     file = state.contents("secret") / name
     if file.exists() and not replace:
         raise NameTaken(f"there is a secret {name} already", hint="`--replace` changes it.")
-    with state.errors():  # remove the marker first: the new value may be an operator's
-        _mark(state, name).unlink(missing_ok=True)
+    with state.translate_errors():  # remove the marker first: the new value may be an operator's
+        _deployer_marker(state, name).unlink(missing_ok=True)
     state.write(file, value)
-    if of_deployers:
-        state.write(_mark(state, name), "")
+    if deployer_owned:
+        state.write(_deployer_marker(state, name), "")
 
 
 def remove(state: StateDirectory, name: str) -> None:
     """Remove a secret. Raises `MissingResource`, or `NameTaken` if a function uses it."""
-    if name not in made(state):
+    if name not in list_names(state):
         raise MissingResource(f"there is no secret {name}")
-    if records := holders(state, name):
+    if records := functions_using(state, name):
         raise NameTaken(
             f"{records[0].spec.name} has the secret {name}",
             hint="Redeploy the function without the secret first.",
         )
-    with state.errors():
-        for file in (_mark(state, name), state.contents("secret") / name):
+    with state.translate_errors():
+        for file in (_deployer_marker(state, name), state.contents("secret") / name):
             file.unlink(missing_ok=True)
 
 
-def _mark(state: StateDirectory, name: str) -> Path:
+def _deployer_marker(state: StateDirectory, name: str) -> Path:
     return state.contents("secret") / f".{name}.of-deployers"
 
 

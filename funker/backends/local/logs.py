@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Literal
 
-from funker.backends.log_lines import unwrapped
+from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
 from funker.protocol.defaults import MAX_LOG_LINE_BYTES
 from funker.protocol.messages import strip_partial_utf8
@@ -31,7 +31,7 @@ ERROR_TAIL_LINES = 20
 Stream = Literal["stdout", "stderr"]
 
 
-class Lines:
+class LineSplitter:
     """Splits data from a pipe into lines."""
 
     def __init__(self) -> None:
@@ -44,11 +44,11 @@ class Lines:
             self._rest = b""
             return [rest] if rest else []
         *lines, rest = (self._rest + data).split(b"\n")
-        *complete, self._rest = _pieces(rest)
-        return [chunk for line in lines for chunk in _pieces(line)] + complete
+        *complete, self._rest = _split_long_line(rest)
+        return [chunk for line in lines for chunk in _split_long_line(line)] + complete
 
 
-def _pieces(line: bytes) -> list[bytes]:
+def _split_long_line(line: bytes) -> list[bytes]:
     """Split a line into chunks that fit the line length limit, at UTF-8 character boundaries."""
     chunks = []
     while len(line) > MAX_LOG_LINE_BYTES:
@@ -57,7 +57,7 @@ def _pieces(line: bytes) -> list[bytes]:
     return [*chunks, line]
 
 
-class Journal:
+class LogWriter:
     """Writes the log files. Only the agent has an instance."""
 
     def __init__(self, directory: Path) -> None:
@@ -76,17 +76,17 @@ class Journal:
             if file.tell() > MAX_LOG_BYTES:
                 self._close(function)
                 path = path_of(self._directory, function)
-                path.replace(_rolled(path))
+                path.replace(_rotated_path(path))
 
-    def begin(self, function: str) -> None:
+    def create_log(self, function: str) -> None:
         """Create the function's log, so that readers can open the file before the first line."""
         with contextlib.suppress(OSError):
             self._open(function)
 
-    def forget(self, function: str) -> None:
+    def remove_log(self, function: str) -> None:
         self._close(function)
         path = path_of(self._directory, function)
-        for log_file in (path, _rolled(path)):
+        for log_file in (path, _rotated_path(path)):
             with contextlib.suppress(OSError):
                 log_file.unlink(missing_ok=True)
 
@@ -106,7 +106,7 @@ class Journal:
             file.close()
 
 
-def _rolled(path: Path) -> Path:
+def _rotated_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.1")
 
 
@@ -121,7 +121,7 @@ def read(path: Path, *, follow: bool, tail: int | None, since: float | None) -> 
 
     Opens the log eagerly, so the caller gets all lines even if the log is removed afterwards.
     """
-    return _lines(path, _opened(path), follow=follow, tail=tail, since=since)
+    return _lines(path, _open_if_exists(path), follow=follow, tail=tail, since=since)
 
 
 def tail(directory: Path, function: str, lines: int, *, since: float) -> str:
@@ -135,21 +135,21 @@ def _lines(
     path: Path, file: IO[bytes] | None, *, follow: bool, tail: int | None, since: float | None
 ) -> Iterator[LogLine]:
     try:
-        all_lines = _older(path) + (file.readlines() if file else [])
+        all_lines = _rotated_lines(path) + (file.readlines() if file else [])
         lines = [line for line in all_lines if since is None or _time(line) >= since]
         for line in lines[len(lines) - tail if tail is not None and tail < len(lines) else 0 :]:
-            yield from _line(line)
+            yield from _parse_line(line)
         while follow:
             line = file.readline() if file else b""
             if line.endswith(b"\n"):
-                yield from _line(line)
+                yield from _parse_line(line)
                 continue
             if file and line:  # an incomplete line
                 file.seek(-len(line), os.SEEK_CUR)
-            latest_file = _opened(path)
-            if file and not latest_file and not _rolled(path).exists():
+            latest_file = _open_if_exists(path)
+            if file and not latest_file and not _rotated_path(path).exists():
                 return  # the function was removed
-            if latest_file and (not file or not _same(latest_file, file)):
+            if latest_file and (not file or not _is_same_file(latest_file, file)):
                 if file:
                     file.close()
                 file = latest_file
@@ -162,19 +162,19 @@ def _lines(
             file.close()
 
 
-def _opened(path: Path) -> IO[bytes] | None:
+def _open_if_exists(path: Path) -> IO[bytes] | None:
     with contextlib.suppress(FileNotFoundError):
         return path.open("rb")
     return None
 
 
-def _older(path: Path) -> list[bytes]:
+def _rotated_lines(path: Path) -> list[bytes]:
     with contextlib.suppress(FileNotFoundError):
-        return _rolled(path).read_bytes().splitlines(keepends=True)
+        return _rotated_path(path).read_bytes().splitlines(keepends=True)
     return []
 
 
-def _same(first: IO[bytes], second: IO[bytes]) -> bool:
+def _is_same_file(first: IO[bytes], second: IO[bytes]) -> bool:
     return os.path.sameopenfile(first.fileno(), second.fileno())
 
 
@@ -184,12 +184,12 @@ def _time(line: bytes) -> float:
     return 0.0
 
 
-def _line(line: bytes) -> Iterator[LogLine]:
+def _parse_line(line: bytes) -> Iterator[LogLine]:
     fields = line.decode(errors="replace").rstrip("\n").split(" ", 3)
     if len(fields) == 4:  # otherwise the line was truncated by a full disk
         timestamp, stream, replica, text = fields
         name, _, task = replica.rpartition(".")
-        yield unwrapped(
+        yield parse_structured_line(
             LogLine(
                 text=text,
                 stream="stderr" if stream == "stderr" else "stdout",

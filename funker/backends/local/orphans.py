@@ -18,7 +18,7 @@ from funker.backends.local.state import StateDirectory
 POLL_INTERVAL_S = 0.05
 
 
-class LeftoverProcesses:
+class OrphanedProcesses:
     """The processes that a previous agent left behind.
 
     Idle replicas exit on their own immediately, busy ones once the router has fetched their result.
@@ -26,8 +26,8 @@ class LeftoverProcesses:
     """
 
     def __init__(self, state: StateDirectory) -> None:
-        self._left: dict[str, tuple[ProcessFiles, float]] = {}
-        self._final = False
+        self._remaining: dict[str, tuple[ProcessFiles, float]] = {}
+        self._is_final_shutdown = False
         now = time.monotonic()
         for entry in state.run.glob("*"):
             name = entry.name.removesuffix(".lock")
@@ -35,22 +35,22 @@ class LeftoverProcesses:
             grace = float(files.stored_pids().get("grace", 0.0))
             if "." not in name:  # a controller process
                 grace = GRACE_PERIOD_S
-            self._left[name] = files, now + grace
+            self._remaining[name] = files, now + grace
         self.check()
 
     def __len__(self) -> int:
-        return len(self._left)
+        return len(self._remaining)
 
     def check(self) -> None:
         """Remove the files of exited processes, and kill processes past their grace period."""
-        for name, (files, kill_at) in list(self._left.items()):
-            if files.has_ended():
+        for name, (files, kill_at) in list(self._remaining.items()):
+            if files.has_exited():
                 files.clear()
-                del self._left[name]
+                del self._remaining[name]
                 continue
             leaders = _leaders(files)
             # A replica without a worker is only waiting for a router to fetch a result.
-            is_useless = self._final and "worker" not in leaders
+            is_useless = self._is_final_shutdown and "worker" not in leaders
             # A worker without its replica can't deliver a result.
             is_useless = is_useless or ("pid" not in leaders and "worker" in leaders)
             if is_useless or time.monotonic() >= kill_at:
@@ -59,15 +59,15 @@ class LeftoverProcesses:
 
     def terminate(self) -> None:
         """Send SIGTERM to all processes. Results are dropped, because no new router will start."""
-        self._final = True
-        for files, _ in self._left.values():
+        self._is_final_shutdown = True
+        for files, _ in self._remaining.values():
             if (pid := _leaders(files).get("pid")) is not None:
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.kill(pid, signal.SIGTERM)
 
-    def wait(self, *, but_busy: bool = False) -> None:
+    def wait(self, *, skip_draining: bool = False) -> None:
         """Wait until all processes have exited. `skip_draining` ignores those that serve calls."""
-        while any(not (but_busy and _finishes_calls(name)) for name in self._left):
+        while any(not (skip_draining and _finishes_calls(name)) for name in self._remaining):
             time.sleep(POLL_INTERVAL_S)
             self.check()
 

@@ -21,7 +21,7 @@ from funker.progress_log import report_progress
 from funker.spec import FunctionSpec
 
 
-def try_out(
+def run_preflight(
     state: StateDirectory,
     spec: FunctionSpec,
     *,
@@ -40,7 +40,7 @@ def try_out(
         status = agent_api.send_request(
             state, "try", spec=spec.model_dump(mode="json"), **request_fields
         )
-        _watch(state, spec.name, id, status, stable_s)
+        _wait_until_stable(state, spec.name, id, status, stable_s)
     except NoController as error:
         raise Unverified(spec.name, error.message, hint=error.hint) from error
     except DeployFailed as error:
@@ -51,7 +51,7 @@ def try_out(
             agent_api.send_request(state, "end_trial", id=id)
 
 
-def _watch(
+def _wait_until_stable(
     state: StateDirectory, name: str, id: str, status: agent_api.Status, stable_s: float
 ) -> None:
     stable_at = math.inf

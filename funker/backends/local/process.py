@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from funker.backends.local.logs import Journal, Lines, Stream
+from funker.backends.local.logs import LineSplitter, LogWriter, Stream
 from funker.backends.local.state import StateDirectory
 
 #: Bytes per read, equal to the capacity of a pipe.
@@ -48,7 +48,7 @@ class ReplicaProcess:
         self.grace = grace
         self.kill_at = float("inf")
         self.worker = 0
-        self._worker_birth = ""
+        self._worker_start_time = ""
         self.is_disconnected = False
         self._received = b""
         self._files = ProcessFiles(state, self.name)
@@ -92,7 +92,7 @@ class ReplicaProcess:
             self.popen.stdout.fileno(): "stdout",
             self.popen.stderr.fileno(): "stderr",
         }
-        self._lines = {fd: Lines() for fd in self.streams}
+        self._lines = {fd: LineSplitter() for fd in self.streams}
         for fd in self.streams:
             os.set_blocking(fd, False)
 
@@ -112,23 +112,23 @@ class ReplicaProcess:
             message: dict[str, Any] = json.loads(line)
             if "worker" in message:
                 self.worker = int(message["worker"])
-                self._worker_birth = birth(self.worker)
+                self._worker_start_time = process_start_time(self.worker)
                 self._files.store_pids(self.pid, self.worker, self.grace)
             messages.append(message)
         return messages
 
-    def log_output(self, fd: int, journal: Journal) -> bool:
+    def log_output(self, fd: int, log_writer: LogWriter) -> bool:
         """Move output from a pipe to the log. Return False when the replica has closed the pipe."""
         try:
             data = os.read(fd, _READ_BYTES)
         except BlockingIOError:
             return True
-        self._log(fd, data, journal)
+        self._log(fd, data, log_writer)
         return bool(data)
 
-    def _log(self, fd: int, data: bytes, journal: Journal) -> None:
+    def _log(self, fd: int, data: bytes, log_writer: LogWriter) -> None:
         lines = self._lines[fd].feed(data)
-        journal.write(self.function, self.name, self.streams[fd], lines)
+        log_writer.write(self.function, self.name, self.streams[fd], lines)
 
     def terminate(self) -> None:
         """Send SIGTERM, so that the replica finishes its calls and exits."""
@@ -141,10 +141,10 @@ class ReplicaProcess:
 
     def _kill_worker(self) -> None:
         """Kill the worker's process group, unless its PID has been reused."""
-        if birth(self.worker) in ("", self._worker_birth):
+        if process_start_time(self.worker) in ("", self._worker_start_time):
             kill_group(self.worker)
 
-    def ended(self) -> str | None:
+    def poll_exit(self) -> str | None:
         """Return how the replica crashed: empty after a clean exit, None if it is still running."""
         status = self.popen.poll()
         if status is None:
@@ -153,7 +153,7 @@ class ReplicaProcess:
             return f"was killed by {signal.Signals(-status).name}"
         return f"exited with status {status}" if status else ""
 
-    def clean_up(self, journal: Journal) -> ProcessFiles:
+    def clean_up(self, log_writer: LogWriter) -> ProcessFiles:
         """Clean up after the replica has exited, and log its remaining output.
 
         Returns the files for the caller to remove.
@@ -163,8 +163,8 @@ class ReplicaProcess:
         for fd in self.streams:
             with contextlib.suppress(BlockingIOError):
                 while data := os.read(fd, _READ_BYTES):
-                    self._log(fd, data, journal)
-            self._log(fd, b"", journal)
+                    self._log(fd, data, log_writer)
+            self._log(fd, b"", log_writer)
         for stream in (self.popen.stdout, self.popen.stderr):
             assert stream is not None
             stream.close()
@@ -210,7 +210,7 @@ class ProcessFiles:
             return {}
         return stored
 
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether all processes that hold this lock have exited."""
         try:
             with self.lock.open("r+") as file:
@@ -245,7 +245,7 @@ def remove_tree(directory: Path) -> None:
     shutil.rmtree(directory, onerror=make_writable_and_retry)
 
 
-def birth(pid: int) -> str:
+def process_start_time(pid: int) -> str:
     """Return the start time of a process, or an empty string if unknown.
 
     PIDs are reused, so it takes the PID and the start time to identify a process.

@@ -64,7 +64,7 @@ class _Slot:
     #: Consecutive failed starts.
     failures: int = 0
     #: The earliest time of the next start.
-    due: float = 0.0
+    next_start_at: float = 0.0
 
 
 @dataclass(slots=True)
@@ -72,11 +72,11 @@ class Pool:
     """All replicas of one function. Times are seconds on one monotonic clock."""
 
     target: str = ""
-    wanted: int = 0
+    desired: int = 0
     #: The revision that was rolled back.
     rolled_back: str = ""
     #: The last revision that had a ready replica.
-    proven: str = ""
+    last_good: str = ""
     #: Slots in which the target has been ready.
     settled: set[int] = field(default_factory=set)
     failure: Failure | None = None
@@ -87,18 +87,18 @@ class Pool:
     #: IDs of replicas with outdated environment variables.
     _outdated: set[str] = field(default_factory=set)
 
-    def want(self, revision: str, replicas: int, rolled_back: str = "") -> None:
+    def set_target(self, revision: str, replicas: int, rolled_back: str = "") -> None:
         self.rolled_back = rolled_back
-        if self.proven == rolled_back:
-            self.proven = ""
+        if self.last_good == rolled_back:
+            self.last_good = ""
         if revision != self.target:
             self.target = revision
             self.settled = {
-                replica.slot for replica in self._of(revision) if replica.state == "ready"
+                replica.slot for replica in self._replicas_of(revision) if replica.state == "ready"
             }
             self.failure = None
             self._slots.clear()
-        self.wanted = replicas
+        self.desired = replicas
         self.settled = {slot for slot in self.settled if slot <= replicas}
 
     def retry(self) -> None:
@@ -123,15 +123,15 @@ class Pool:
                 continue
             if replica.revision == self.rolled_back != self.target:
                 plan.append(Stop(replica.id, "its version was rolled back"))
-            elif replica.slot > self.wanted:
-                plan.append(Stop(replica.id, f"scaled down to {self.wanted}"))
+            elif replica.slot > self.desired:
+                plan.append(Stop(replica.id, f"scaled down to {self.desired}"))
             elif is_stale:
                 plan.append(Stop(replica.id, "it can't load its handler and is replaced"))
         by_slot: dict[int, list[Replica]] = {}
         for replica in self.replicas.values():
             if replica.state != "stopping" and replica.revision != self.rolled_back:
                 by_slot.setdefault(replica.slot, []).append(replica)
-        for slot in range(1, self.wanted + 1):
+        for slot in range(1, self.desired + 1):
             plan += self._plan_slot(slot, by_slot.get(slot, []), now)
         return plan
 
@@ -143,9 +143,9 @@ class Pool:
             if self._is_current(replica) and replica.state != "stopping"
         }
         start_times = (
-            state.due
+            state.next_start_at
             for slot, state in self._slots.items()
-            if slot not in occupied_slots and state.due > now
+            if slot not in occupied_slots and state.next_start_at > now
         )
         return min(start_times, default=float("inf"))
 
@@ -163,10 +163,10 @@ class Pool:
         if replica.state != "stopping":
             replica.state = "ready"
         if replica.revision == self.target:
-            self.proven = self.target
+            self.last_good = self.target
             self.failure = None
             self._slots.pop(replica.slot, None)
-            if replica.slot <= self.wanted:
+            if replica.slot <= self.desired:
                 self.settled.add(replica.slot)
 
     def failed(self, id: str, message: str, traceback: str, *, killed: bool = False) -> None:
@@ -181,30 +181,34 @@ class Pool:
             if replica.revision == self.target:
                 self.failure = replica.failure
 
-    def exited(self, id: str, how: str, now: float) -> None:
+    def exited(self, id: str, reason: str, now: float) -> None:
         """Record a replica's exit. `reason` is empty unless the replica crashed."""
         replica = self.replicas.pop(id)
         self._retry_now.discard(id)
         if replica.state == "stopping" or replica.revision != self.target:
             return
         if replica.ready_at is not None and (
-            not how or now - replica.ready_at >= MIN_STABLE_UPTIME_S
+            not reason or now - replica.ready_at >= MIN_STABLE_UPTIME_S
         ):
             return
-        self.start_failed(replica.slot, how or "exited before it was ready", now, replica.failure)
+        self.start_failed(
+            replica.slot, reason or "exited before it was ready", now, replica.failure
+        )
 
-    def start_failed(self, slot: int, how: str, now: float, failure: Failure | None = None) -> None:
+    def start_failed(
+        self, slot: int, reason: str, now: float, failure: Failure | None = None
+    ) -> None:
         """Record that a replica of the target exited before it was ready, or couldn't start."""
         state = self._slots.setdefault(slot, _Slot())
         state.failures += 1
         if state.failures > 1:
-            state.due = now + min(
+            state.next_start_at = now + min(
                 INITIAL_BACKOFF_S * 2 ** min(state.failures - 2, 16), MAX_BACKOFF_S
             )
         if state.failures >= MAX_FAILED_STARTS and self.failure is None:
-            self.failure = failure or Failure(self.target, f"its process {how}")
+            self.failure = failure or Failure(self.target, f"its process {reason}")
 
-    def _of(self, revision: str) -> list[Replica]:
+    def _replicas_of(self, revision: str) -> list[Replica]:
         return [replica for replica in self.replicas.values() if replica.revision == revision]
 
     def _is_current(self, replica: Replica) -> bool:
@@ -221,8 +225,8 @@ class Pool:
             return [Stop(replica.id, "a newer one is ready in its slot") for replica in older]
         plan: list[Start | Stop] = []
         state = self._slots.get(slot)
-        if not current and (state is None or state.due <= now):
+        if not current and (state is None or state.next_start_at <= now):
             plan.append(Start(slot, self.target, f"slot {slot} is empty"))
-        if not older and slot not in self.settled and self.proven not in ("", self.target):
-            plan.append(Start(slot, self.proven, "the new version isn't ready in its slot"))
+        if not older and slot not in self.settled and self.last_good not in ("", self.target):
+            plan.append(Start(slot, self.last_good, "the new version isn't ready in its slot"))
         return plan

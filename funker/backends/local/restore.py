@@ -17,7 +17,7 @@ from pathlib import Path
 
 from funker.backends.local.builder import snapshot
 from funker.backends.local.state import StateDirectory
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 from funker.protocol.errors import FunkerError
 from funker_runtime.parent_pipe import open_parent_pipe
 
@@ -37,7 +37,7 @@ def environment(environ: Mapping[str, str]) -> dict[str, str]:
 def main() -> None:
     state = StateDirectory.of(os.environ)
     try:
-        with shown_by(_print):
+        with progress_handler(_print):
             snapshot.restore(state, sys.argv[1], environ=os.environ)
     except FunkerError as error:
         _print(error)

@@ -12,15 +12,15 @@ from dataclasses import replace
 
 from funker.backends import restarts
 from funker.backends.base import Permit
-from funker.backends.deployment import Written, old_version_serves, with_replicas
+from funker.backends.deployment import WriteResult, with_old_version_hint, with_replicas
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Removed, Unverified
 from funker.backends.labelled_store import VersionStore
 from funker.backends.local import agent_api, logs
 from funker.backends.local.builder import snapshot
 from funker.backends.local.control_plane.lifecycle import wait_for_replica
-from funker.backends.local.controller_keys import make_function_key, public_half
+from funker.backends.local.controller_keys import make_function_key, read_public_key
 from funker.backends.local.fleet import notify_agent
-from funker.backends.local.preflight import try_out
+from funker.backends.local.preflight import run_preflight
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
 from funker.progress_log import report_progress
@@ -58,7 +58,7 @@ class LocalRollout:
     def new_spec(self) -> FunctionSpec:
         return self._spec
 
-    def write(self) -> Written:
+    def write(self) -> WriteResult:
         """Write the function's file unless it is unchanged, and notify the agent.
 
         Raises `NoController`, `ImageMissing`, `StateUnusable` or `Removed`.
@@ -69,7 +69,7 @@ class LocalRollout:
         before, after = self._put()
         notify_agent(self._state, retry=self._spec.name)
         missing = ", ".join(code_snapshot.packages)
-        return Written(
+        return WriteResult(
             outcome="created" if not before else "unchanged" if before is after else "updated",
             replicas=after.spec.replicas,
             restarted=before is None or before.revision != after.revision,
@@ -88,16 +88,16 @@ class LocalRollout:
             wait_for_replicas(self._state, self._after)
         except KeyboardInterrupt:
             if self._after != self._before:  # the version isn't verified yet
-                self.put_back()
+                self.revert()
             raise
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         """Restore the previous file, but keep the autoscaler's replica count."""
         assert self._after is not None
         name = self._spec.name
-        with self._state.changing():
+        with self._state.write_lock():
             current = self._state.record(name)
-            if current is None or not current.continues(self._after):
+            if current is None or not current.is_unchanged_since(self._after):
                 return False
             if self._before is None:
                 self._state.drop(name)
@@ -116,14 +116,14 @@ class LocalRollout:
             return False
         if replace(before, spec=spec).revision == before.revision:
             return False
-        with old_version_serves(spec.name, VersionStore(FileStore(self._state))):
-            try_out(self._state, spec)
+        with with_old_version_hint(spec.name, VersionStore(FileStore(self._state))):
+            run_preflight(self._state, spec)
         return True
 
     def _put(self) -> tuple[Record | None, Record]:
         """Write the record. Return the old and the new one: the same object if nothing changed."""
         now = time.time()
-        with self._permit(), self._state.changing():
+        with self._permit(), self._state.write_lock():
             before = self._before = self._state.record(self._spec.name)
             if before is None and self._is_update:
                 raise Removed(self._spec.name)
@@ -157,11 +157,11 @@ class LocalRestart:
         return self._before.spec.name
 
     def verify(self, *, stable_s: float) -> None:
-        try_out(self._state, self._before.spec, variables=self._variables, stable_s=stable_s)
+        run_preflight(self._state, self._before.spec, variables=self._variables, stable_s=stable_s)
         self.is_verified = True
 
     def write(self) -> None:
-        with self._state.changing():
+        with self._state.write_lock():
             if (record := self._state.record(self.name)) is None:
                 raise Removed(self.name)
             self._before = record
@@ -172,10 +172,10 @@ class LocalRestart:
     def wait(self) -> None:
         wait_for_replicas(self._state, self.after)
 
-    def put_back(self) -> bool:
-        with self._state.changing():
+    def revert(self) -> bool:
+        with self._state.write_lock():
             current = self._state.record(self.name)
-            if current is None or not current.continues(self.after):
+            if current is None or not current.is_unchanged_since(self.after):
                 return False
             self._state.put(replace(current, rotated=self._before.rotated))
         notify_agent(self._state)
@@ -190,8 +190,8 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
     name = record.spec.name
     last_reported = -1
     was_ready = False
-    for status in _news(state):
-        current = _still(state, record)
+    for status in _status_updates(state):
+        current = _require_unchanged(state, record)
         function_status = status["functions"].get(name)
         if function_status is None or function_status["revision"] != record.revision:
             continue
@@ -222,7 +222,7 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
             break
     if record.spec.replicas:
         old_names = {replica["replica"] for replica in other_replicas}
-        wait_for_replica(state, name, instead_of=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
+        wait_for_replica(state, name, old_replicas=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:
@@ -235,9 +235,9 @@ def rotate_key(state: StateDirectory, name: str) -> str:
     restart = LocalRestart(state, state.existing(name))
     try:
         restarts.verify_all([restart])
-        with state.changing():
+        with state.write_lock():
             record = state.existing(name)
-            old_public_key = public_half(state.function_key(name))
+            old_public_key = read_public_key(state.function_key(name))
             # This order keeps every replica's key valid, even if this process is killed midway.
             state.put(replace(record, retired=(*record.retired, old_public_key)))
             make_function_key(state, name)
@@ -246,14 +246,14 @@ def rotate_key(state: StateDirectory, name: str) -> str:
         error.add_hint(f"{name} keeps its old key.")
         raise
     record = restart.after
-    for status in _news(state):
-        _still(state, record)
+    for status in _status_updates(state):
+        _require_unchanged(state, record)
         replicas = status["functions"].get(name, {}).get("replicas", [])
         if all(replica["revision"] == record.revision for replica in replicas):
             break
         report_progress(f"{name}: draining the replicas with the old key")
-    with state.changing():
-        state.put(replace(_still(state, record), retired=()))
+    with state.write_lock():
+        state.put(replace(_require_unchanged(state, record), retired=()))
     notify_agent(state)
     return old_public_key
 
@@ -263,7 +263,7 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
 
     Raises `NoController`.
     """
-    for status in _news(state):
+    for status in _status_updates(state):
         remaining = status["functions"].get(name, {}).get("replicas", [])
         if not remaining or state.record(name) is not None:
             return
@@ -272,10 +272,10 @@ def wait_for_removal(state: StateDirectory, name: str) -> None:
         )
 
 
-def _still(state: StateDirectory, record: Record) -> Record:
+def _require_unchanged(state: StateDirectory, record: Record) -> Record:
     """Return the current record. Raises `Overtaken` if another command has changed the function."""
     current = state.record(record.spec.name)
-    if current is None or not current.continues(record):
+    if current is None or not current.is_unchanged_since(record):
         raise Overtaken(
             f"{record.spec.name} was changed by another command in the meantime",
             hint="`funker inspect` shows its current state.",
@@ -283,7 +283,7 @@ def _still(state: StateDirectory, record: Record) -> Record:
     return current
 
 
-def _news(state: StateDirectory) -> Iterator[agent_api.Status]:
+def _status_updates(state: StateDirectory) -> Iterator[agent_api.Status]:
     """Yield the agent's status now, and again after each change (long poll)."""
     generation = -1
     while True:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from funker.backends import restarts
-from funker.backends.local import function_secrets, running
+from funker.backends.local import function_secrets, is_running
 from funker.backends.local.rollout import LocalRestart
 from funker.backends.local.state import Record, StateDirectory
 from funker.progress_log import report_progress
@@ -21,31 +21,31 @@ def set_secret(
     *,
     replace: bool,
     force: bool,
-    of_deployers: bool,
+    deployer_owned: bool,
 ) -> None:
     """See `Backend.set_secret`."""
 
     def put(content: bytes, *, of_deployers: bool) -> None:
-        function_secrets.put(state, name, content, replace=replace, of_deployers=of_deployers)
+        function_secrets.put(state, name, content, replace=replace, deployer_owned=of_deployers)
 
     old_value = function_secrets.read(state, name) if replace else None
-    holders = function_secrets.holders(state, name)
+    holders = function_secrets.functions_using(state, name)
     if old_value is None or old_value == value or not holders:
-        put(value, of_deployers=of_deployers)
+        put(value, of_deployers=deployer_owned)
         return
-    if not running({"FUNKER_STATE_DIR": str(state.root)}):
+    if not is_running({"FUNKER_STATE_DIR": str(state.root)}):
         report_progress(f"skipping the preflight for the new value of {name}: no controller is up")
-        put(value, of_deployers=of_deployers)
+        put(value, of_deployers=deployer_owned)
         return
-    was_deployer_owned = name in function_secrets.made(state, of_deployers=True)
-    with restarts.old_value_stays(name), _staged(state, name, value) as staged:
+    was_deployer_owned = name in function_secrets.list_names(state, deployer_owned=True)
+    with restarts.with_old_value_hint(name), _staged(state, name, value) as staged:
         changes = [
             LocalRestart(state, holder, _preflight_variables(state, holder, name, staged))
             for holder in holders
         ]
         if not force:
             restarts.verify_all(changes)
-        put(value, of_deployers=of_deployers)
+        put(value, of_deployers=deployer_owned)
         restarts.apply_all(
             changes, wait=not force, undo=lambda: put(old_value, of_deployers=was_deployer_owned)
         )
@@ -55,7 +55,7 @@ def set_secret(
 def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
     """Yield a temporary file with the new value, which only preflights read."""
     directory = state.contents("secret")
-    with state.errors():
+    with state.translate_errors():
         for leftover in directory.glob(f".{name}.staged-*"):  # from a killed command
             leftover.unlink(missing_ok=True)
     staged = directory / f".{name}.staged-{secrets.token_hex(4)}"
@@ -63,7 +63,7 @@ def _staged(state: StateDirectory, name: str, value: bytes) -> Iterator[Path]:
     try:
         yield staged
     finally:
-        with state.errors():
+        with state.translate_errors():
             staged.unlink(missing_ok=True)
 
 

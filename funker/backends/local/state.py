@@ -111,7 +111,7 @@ class Record:
     def autoscaled(self) -> bool:
         return self.spec.scale is not None and not self.pinned
 
-    def continues(self, earlier: Record) -> bool:
+    def is_unchanged_since(self, earlier: Record) -> bool:
         """Whether the function is unchanged since `earlier`, apart from autoscaling."""
         if self.autoscaled and earlier.autoscaled:
             earlier = earlier.scaled(self.spec.replicas)
@@ -191,7 +191,7 @@ class StateDirectory:
 
     def create(self) -> None:
         """Create missing directories, except those that only a running controller needs."""
-        with self.errors():
+        with self.translate_errors():
             self.root.mkdir(parents=True, exist_ok=True, mode=0o700)
             if self.root.stat().st_uid != os.getuid():
                 raise StateUnusable(
@@ -204,12 +204,12 @@ class StateDirectory:
 
     def create_for_agent(self) -> None:
         """Create the directories for sockets and scratch space. The caller holds the lock."""
-        with self.errors():
+        with self.translate_errors():
             self.run.mkdir(exist_ok=True, mode=0o700)
             _make_private(self.sockets)
 
     @contextlib.contextmanager
-    def errors(self) -> Iterator[None]:
+    def translate_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
@@ -243,14 +243,14 @@ class StateDirectory:
 
         Each call returns the same object for a function as long as its file is unchanged.
         """
-        with self.errors():
+        with self.translate_errors():
             names = sorted(path.stem for path in self.functions.glob("*.json"))
         entries = ((name, self._record(name)) for name in names)
         return {name: entry for name, entry in entries if entry is not None}
 
     def _record(self, name: str) -> Record | NotUnderstood | None:
         path = self.functions / f"{name}.json"
-        with self.errors():
+        with self.translate_errors():
             try:
                 file_stat = path.stat()
                 identity = file_stat.st_ino, file_stat.st_mtime_ns, file_stat.st_size
@@ -284,7 +284,7 @@ class StateDirectory:
         self.write(self.functions / f"{record.spec.name}.json", text)
 
     def drop(self, name: str) -> None:
-        with self.errors():
+        with self.translate_errors():
             (self.functions / f"{name}.json").unlink(missing_ok=True)
             self.function_key(name).unlink(missing_ok=True)
             self.versions(name).unlink(missing_ok=True)
@@ -299,9 +299,9 @@ class StateDirectory:
         return self.functions / f"{name}.versions"
 
     @contextlib.contextmanager
-    def changing(self) -> Iterator[None]:
+    def write_lock(self) -> Iterator[None]:
         """Hold the inter-process lock that serializes changes to functions."""
-        with self.errors():
+        with self.translate_errors():
             file = (self.functions / ".lock").open("w")
         with file:
             fcntl.flock(file, fcntl.LOCK_EX)
@@ -309,12 +309,12 @@ class StateDirectory:
 
     # The agent
 
-    def hold(self) -> IO[str]:
+    def acquire_agent_lock(self) -> IO[str]:
         """Lock the directory for this agent, until the file is closed or the process exits.
 
         Raises `AgentRunning`.
         """
-        with self.errors():
+        with self.translate_errors():
             file = self.lock.open("a+")
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -326,7 +326,7 @@ class StateDirectory:
                 f"a local controller is already up: {holder} holds {self.lock}",
                 hint="`funker down --backend local` stops it.",
             ) from None
-        with self.errors():
+        with self.translate_errors():
             file.truncate(0)
             file.write(f"process {os.getpid()}\n")
             file.flush()
@@ -336,7 +336,7 @@ class StateDirectory:
 
     def write(self, path: Path, content: str | bytes, *, mode: int = 0o600) -> None:
         """Replace a file atomically and durably. Creates the directory."""
-        with self.errors():
+        with self.translate_errors():
             path.parent.mkdir(exist_ok=True, mode=0o700)
             fd, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
             try:

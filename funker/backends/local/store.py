@@ -37,7 +37,7 @@ class FileStore:
 
     def put(self, kind: Kind, name: str, content: bytes, labels: Mapping[str, str]) -> str:
         self._state.create()
-        with self._state.changing():
+        with self._state.write_lock():
             if function := labels.get(VERSION_LABEL):
                 versions = _read_versions(self._state.versions(function))
                 if name in versions:
@@ -61,17 +61,17 @@ class FileStore:
             CONTENT_LABEL: self._contents,
             PENDING_LABEL: self._pending,
         }[label]
-        with self._state.errors():
+        with self._state.translate_errors():
             return list(find(kind, value or "*"))
 
     def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
         """Overwrite the one file that items with this label share."""
         self._state.create()
-        with self._state.changing():
+        with self._state.write_lock():
             self._state.write(self._file(kind, name, {label: value}), content)
 
     def remove(self, item: Item) -> None:
-        with self._state.changing(), self._state.errors():
+        with self._state.write_lock(), self._state.translate_errors():
             if function := item.labels.get(VERSION_LABEL):
                 versions = _read_versions(self._state.versions(function))
                 if versions.pop(item.name, None):
@@ -81,9 +81,9 @@ class FileStore:
                 file.unlink(missing_ok=True)
                 _digest_file(file).unlink(missing_ok=True)
 
-    def held(self) -> str:
+    def references_text(self) -> str:
         """Return the text of all function files, including those written by newer releases."""
-        with self._state.errors():
+        with self._state.translate_errors():
             files = self._state.functions.glob("*.json")
             return "\n".join(file.read_text("utf-8", "replace") for file in files)
 

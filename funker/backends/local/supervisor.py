@@ -23,7 +23,7 @@ from typing import Any
 from funker.backends.local import function_secrets, restore
 from funker.backends.local.builder import runtime_files, snapshot
 from funker.backends.local.controller_keys import ensure_function_key
-from funker.backends.local.logs import Journal
+from funker.backends.local.logs import LogWriter
 from funker.backends.local.process import ReplicaProcess
 from funker.backends.local.restart_policy import Failure, Pool, Start, Stop
 from funker.backends.local.state import Record, StateDirectory
@@ -57,7 +57,7 @@ class Function:
     def is_gone(self) -> bool:
         return not self.pool.replicas and not self.pool.target
 
-    def turn(self) -> tuple[int, float]:
+    def start_priority(self) -> tuple[int, float]:
         """Sort key for starts. Functions without replicas come first, as calls may be waiting."""
         return len(self.pool.replicas), self.started_at
 
@@ -92,14 +92,16 @@ class Supervisor:
         # The change counters of the agent's status; see `agent_api`.
         self._generation = 0
         self._edition = 0
-        self._seen = -1  # modification time of the functions' directory at the last scan
+        self._scanned_mtime_ns = (
+            -1
+        )  # modification time of the functions' directory at the last scan
         self._next_scan = 0.0
         #: Hashes of the snapshots in use.
-        self._used: set[str] = set()
+        self._used_snapshots: set[str] = set()
         self._next_pruning = 0.0
         self._shutting_down = False
-        self._limit = STARTS_PER_CORE * (os.cpu_count() or 1)
-        self._journal = Journal(state.logs)
+        self._max_concurrent_starts = STARTS_PER_CORE * (os.cpu_count() or 1)
+        self._log_writer = LogWriter(state.logs)
         self._cleaner = Cleaner()
 
     @property
@@ -112,55 +114,55 @@ class Supervisor:
     def shut_down(self, *, immediate: bool) -> None:
         """Stop all replicas: gracefully, or with `immediate` by killing them."""
         self._shutting_down = True
-        self.scan(now=True)
+        self.scan(force=True)
         if immediate:
             for process in self._processes.values():
                 process.kill_at = 0.0
 
     def close(self) -> None:
         """Close the logs, and wait until the files of all exited replicas are removed."""
-        self._journal.close()
+        self._log_writer.close()
         self._cleaner.finish()
 
     def wakeup(self) -> float:
         """Return when to call `scan`, `reconcile` or `reap` next, on the monotonic clock."""
         now = time.monotonic()
         deadlines = [self._next_scan, *(process.kill_at for process in self._processes.values())]
-        if len(starting := self._starting()) < self._limit:
+        if len(starting := self._starting()) < self._max_concurrent_starts:
             deadlines += [function.pool.wakeup(now) for function in self._all()]
         return min([*deadlines, *starting])
 
     # Desired state
 
-    def scan(self, *, now: bool = False) -> None:
+    def scan(self, *, force: bool = False) -> None:
         """Reload the functions' files if any has changed. Raises `StateUnusable`.
 
         Requests from commands pass `force`, which reloads unconditionally and also wakes the
         reconciler.
         """
-        if time.monotonic() < self._next_scan and not now:
+        if time.monotonic() < self._next_scan and not force:
             return
         self._next_scan = time.monotonic() + SCAN_INTERVAL_S
         self._renew_without_dependencies()
         for id, preflight in self._preflights.items():
             if self._shutting_down or not _is_alive(preflight.owner_pid):
                 self.stop_preflight(id)
-        with self._state.errors():
+        with self._state.translate_errors():
             mtime_ns = self._state.functions.stat().st_mtime_ns
-        if mtime_ns == self._seen and not now:
+        if mtime_ns == self._scanned_mtime_ns and not force:
             return
-        if now:
+        if force:
             self._edition += 1
-        self._seen = mtime_ns
+        self._scanned_mtime_ns = mtime_ns
         stored = {} if self._shutting_down else self._state.stored()
         # Replicas keep running if this release can't read their function's file.
         records = {name: entry for name, entry in stored.items() if isinstance(entry, Record)}
         for name, record in records.items():
             ensure_function_key(self._state, name)
             function = self._functions.setdefault(name, Function(name))
-            function.pool.want(record.revision, record.spec.replicas, record.given_up)
+            function.pool.set_target(record.revision, record.spec.replicas, record.given_up)
             live_revisions = {replica.revision for replica in function.pool.replicas.values()}
-            live_revisions |= {function.pool.target, function.pool.proven}
+            live_revisions |= {function.pool.target, function.pool.last_good}
             function.records = {
                 revision: old_record
                 for revision, old_record in function.records.items()
@@ -169,12 +171,12 @@ class Supervisor:
             function.records[record.revision] = record
         for name, function in self._functions.items():
             if name not in stored:
-                function.pool.want("", 0)
+                function.pool.set_target("", 0)
         used = {record.snapshot for function in self._all() for record in function.records.values()}
-        if used != self._used or time.monotonic() >= self._next_pruning:
-            self._used = used
+        if used != self._used_snapshots or time.monotonic() >= self._next_pruning:
+            self._used_snapshots = used
             self._next_pruning = time.monotonic() + snapshot.UNUSED_SNAPSHOT_TTL_S
-            self._cleaner.do(lambda: snapshot.prune(self._state, used))
+            self._cleaner.submit(lambda: snapshot.prune(self._state, used))
         self._generation += 1
 
     def _renew_without_dependencies(self) -> None:
@@ -188,7 +190,7 @@ class Supervisor:
                 function.dependencies = ()
                 function.pool.renew()
 
-    def serve_http(self, address: str) -> None:
+    def set_gateway_address(self, address: str) -> None:
         """Set the gateway's address (HOST:PORT or empty). Replicas are replaced if it changed."""
         host, _, port = address.rpartition(":")
         host = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}.get(host, host)  # noqa: S104
@@ -211,18 +213,18 @@ class Supervisor:
         records = {record.revision: record}
         variables = {**variables, "FUNKER_TRIAL": "1"}
         preflight = Preflight(spec.name, records=records, variables=variables, owner_pid=owner)
-        preflight.pool.want(record.revision, 1)
+        preflight.pool.set_target(record.revision, 1)
         self._preflights[id] = preflight
 
     def stop_preflight(self, id: str) -> None:
         if id in self._preflights:
-            self._preflights[id].pool.want("", 0)
+            self._preflights[id].pool.set_target("", 0)
 
-    def carry_out(self) -> None:
-        for function in sorted(self._all(), key=Function.turn):
+    def reconcile(self) -> None:
+        for function in sorted(self._all(), key=Function.start_priority):
             for step in function.pool.plan(time.monotonic()):
                 match step:
-                    case Start() if len(self._starting()) < self._limit:
+                    case Start() if len(self._starting()) < self._max_concurrent_starts:
                         self._start(function, step)
                     case Stop():
                         self._stop(function, step)
@@ -232,7 +234,7 @@ class Supervisor:
         if not self._shutting_down:
             for name in [name for name, function in self._functions.items() if function.is_gone]:
                 del self._functions[name]
-                self._journal.forget(name)
+                self._log_writer.remove_log(name)
                 self._generation += 1
 
     def _all(self) -> list[Function]:
@@ -285,7 +287,7 @@ class Supervisor:
         self._function_of[id] = function
         _log_change(process, "started", start.reason)
         function.started_at = time.monotonic()
-        self._journal.begin(function.name)
+        self._log_writer.create_log(function.name)
         function.pool.started(id, start)
         for fd in process.streams:
             self._selector.register(fd, selectors.EVENT_READ, self._output_reader(process, fd))
@@ -294,7 +296,7 @@ class Supervisor:
         self._generation += 1
 
     def _environment(self, pool: Pool, record: Record, image: snapshot.Snapshot) -> dict[str, str]:
-        is_candidate = pool.proven not in ("", record.revision)
+        is_candidate = pool.last_good not in ("", record.revision)
         runtime_variables = runtime_files.environment(self._runtime, image.interpreter, os.environ)
         function_variables = environment(record.spec)
         # Sandboxed calls can't write to their function's files anyway.
@@ -328,7 +330,7 @@ class Supervisor:
 
     def _output_reader(self, process: ReplicaProcess, fd: int) -> Callable[[int], None]:
         def read(_: int) -> None:
-            if not process.log_output(fd, self._journal):
+            if not process.log_output(fd, self._log_writer):
                 self._selector.unregister(fd)
 
         return read
@@ -356,7 +358,7 @@ class Supervisor:
             if now >= process.kill_at:
                 process.kill()
                 process.kill_at = now + 1.0
-            exit_reason = process.ended()
+            exit_reason = process.poll_exit()
             if exit_reason is None:
                 continue
             del self._processes[process.id]
@@ -367,7 +369,7 @@ class Supervisor:
             for descriptor in (*process.streams, process.link.fileno()):
                 with contextlib.suppress(KeyError):  # already unregistered
                     self._selector.unregister(descriptor)
-            self._cleaner.do(process.clean_up(self._journal).clear)
+            self._cleaner.submit(process.clean_up(self._log_writer).clear)
             function = self._function_of.pop(process.id)
             if isinstance(function, Preflight) and function.pool.settled:
                 function.crash = function.crash or exit_reason or "exited"
@@ -376,9 +378,9 @@ class Supervisor:
 
     # Status
 
-    def news(self) -> dict[str, int]:
+    def change_counters(self) -> dict[str, int]:
         health = {
-            name: (function.pool.wanted, function.pool.failure)
+            name: (function.pool.desired, function.pool.failure)
             for name, function in self._functions.items()
         }
         if health != self._health:
@@ -387,20 +389,22 @@ class Supervisor:
         return {"generation": self._generation, "edition": self._edition}
 
     def status(self) -> dict[str, Any]:
-        return {name: self._described(function.pool) for name, function in self._functions.items()}
+        return {
+            name: self._pool_status(function.pool) for name, function in self._functions.items()
+        }
 
     def preflight_status(self) -> dict[str, Any]:
         preflights = self._preflights.items()
         return {
-            id: self._described(preflight.pool) | {"crash": preflight.crash}
+            id: self._pool_status(preflight.pool) | {"crash": preflight.crash}
             for id, preflight in preflights
         }
 
-    def _described(self, pool: Pool) -> dict[str, Any]:
+    def _pool_status(self, pool: Pool) -> dict[str, Any]:
         failure = pool.failure
         return {
             "revision": pool.target,
-            "wanted": pool.wanted,
+            "wanted": pool.desired,
             "running": sum(replica.state == "ready" for replica in pool.replicas.values()),
             "settled": len(pool.settled),
             "failure": failure and {"message": failure.message, "traceback": failure.traceback},
@@ -437,7 +441,7 @@ class Cleaner:
         self._thread = threading.Thread(target=self._work, name="funker-cleaner", daemon=True)
         self._thread.start()
 
-    def do(self, task: Callable[[], None]) -> None:
+    def submit(self, task: Callable[[], None]) -> None:
         self._tasks.put(task)
 
     def finish(self) -> None:

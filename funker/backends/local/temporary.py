@@ -26,14 +26,14 @@ class TemporaryController:
         self.backend = Local({**environ, **self.variables, "FUNKER_KEY_FILE": ""})
         self._kill_calls = False
 
-    def hurry(self) -> None:
+    def skip_drain(self) -> None:
         """Make `stop` kill in-flight calls instead of waiting for them."""
         self._kill_calls = True
 
-    def end(self, state: StateDirectory) -> None:
+    def stop(self, state: StateDirectory) -> None:
         """Shut the controller down gracefully. Ctrl-C kills in-flight calls."""
         if self._kill_calls:
-            lifecycle.hurry(state)
+            lifecycle.begin_shutdown(state)
         try:
             lifecycle.down(state)
         except KeyboardInterrupt:
@@ -52,7 +52,7 @@ def temporary_controller(environ: Mapping[str, str]) -> Iterator[TemporaryContro
             lifecycle.up(state, environ=environ, parent=reader)
             yield controller
         finally:
-            controller.end(state)
+            controller.stop(state)
     finally:
         remove_tree(root)
         os.close(reader)

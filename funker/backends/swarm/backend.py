@@ -17,7 +17,14 @@ from funker.backends import deployment
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
+from funker.backends.models import (
+    DeployedFunction,
+    Deployment,
+    ExpectedState,
+    LogLine,
+    NodeReport,
+    PreparedImage,
+)
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
 from funker.backends.swarm.engine.client import Engine
@@ -35,7 +42,7 @@ from funker.backends.swarm.services.service_status import (
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import FunctionSpec, SpecError
-from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -64,7 +71,7 @@ class Swarm(StoreBackend):
 
     # -- images (imported lazily: the modules that build images load slowly) ------------------
 
-    def ready(self) -> None:
+    def require_ready(self) -> None:
         """Raises `NotASwarm`, `NotAManager` or `EngineUnavailable`."""
         self._engine.require_manager()
 
@@ -75,7 +82,7 @@ class Swarm(StoreBackend):
         base: str | None = None,
         registry: str | None = None,
         tag: str | None = None,
-    ) -> Prepared:
+    ) -> PreparedImage:
         """Raises `BuildError` or `PushError`."""
         from funker.backends.swarm import images
 
@@ -89,7 +96,7 @@ class Swarm(StoreBackend):
         port: int | None = None,
         base: str | None = None,
         registry: str | None = None,
-    ) -> Prepared:
+    ) -> PreparedImage:
         from funker.backends.swarm import images
 
         return images.adopt(self._engine, reference, name, port=port, base=base, registry=registry)
@@ -105,24 +112,26 @@ class Swarm(StoreBackend):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NO_DEPLOY_INFO,
-        seen: Seen | None = None,
+        about: DeployInfo = NO_DEPLOY_INFO,
+        expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:
         """Run a preflight of the new version next to the old one, then update the service."""
         with self._engine.errors():
-            running = version_update.running(self._engine, self._services.named(spec.name))
-            spec = deployment.begin(spec, running, self._versions, about=about)
+            running = version_update.running_version(self._engine, self._services.named(spec.name))
+            spec = deployment.assign_version(spec, running, self._versions, about=about)
             service = version_update.ServiceRollout(
                 self._engine, spec, subnet=self._subnet, permit=permit
             )
-            return deployment.deploy(spec, service, self._versions, network=self.network, seen=seen)
+            return deployment.deploy(
+                spec, service, self._versions, network=self.network, expected=expected
+            )
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         with self._engine.errors():
             service = version_update.ServiceRollout(self._engine, spec, subnet=self._subnet)
             before, after = service.preview()
-        return before and unnumbered(before), after
+        return before and without_version_labels(before), after
 
     def deployed(self) -> dict[str, FunctionSpec]:
         with self._engine.errors():
@@ -131,25 +140,33 @@ class Swarm(StoreBackend):
         for service in self._services.functions():
             if not stack_of(service):
                 with contextlib.suppress(SpecError):  # manually edited into an invalid spec
-                    specs[service["Spec"]["Name"]] = unnumbered(spec_of(service, networks))
+                    specs[service["Spec"]["Name"]] = without_version_labels(
+                        spec_of(service, networks)
+                    )
         return specs
 
     def versions(self, name: str) -> Sequence[Version]:
         service = self._services.function(name)
-        stored = self._versions.of(service["Spec"]["Name"])
-        return deployment.version_history(stored, version_update.running(self._engine, service))
+        stored = self._versions.history(service["Spec"]["Name"])
+        return deployment.version_history(
+            stored, version_update.running_version(self._engine, service)
+        )
 
-    def roll_back(self, version: Version, *, about: About) -> Deployment:
+    def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         """Stop all current replicas at once. Busy replicas finish their call first."""
         assert version.spec is not None
         with self._engine.errors():
-            seen = Seen(version.spec, is_exact=False)
-            running = version_update.running(self._engine, self._services.named(version.spec.name))
-            spec = deployment.begin(
+            seen = ExpectedState(version.spec, is_exact=False)
+            running = version_update.running_version(
+                self._engine, self._services.named(version.spec.name)
+            )
+            spec = deployment.assign_version(
                 version.spec, running, self._versions, about=about, back_to=version.number
             )
             service = version_update.Rollback(self._engine, spec, subnet=self._subnet)
-            return deployment.deploy(spec, service, self._versions, network=self.network, seen=seen)
+            return deployment.deploy(
+                spec, service, self._versions, network=self.network, expected=seen
+            )
 
     def functions(self) -> list[DeployedFunction]:
         functions = (deployed_function(service) for service in self._services.functions())
@@ -202,7 +219,7 @@ class Swarm(StoreBackend):
         preflight.remove_preflights(self._engine, service["Spec"]["Name"])
         # Delete the version history first. If the rest is interrupted, a new function with this
         # name must not inherit it.
-        self._versions.forget(service["Spec"]["Name"])
+        self._versions.remove_all(service["Spec"]["Name"])
         self._services.remove(service, wait=wait)
         function_keys.remove(self._engine, service["Spec"]["Name"])
 
@@ -216,8 +233,8 @@ class Swarm(StoreBackend):
         with self._engine.errors():
             self._services.unpin(service)
 
-    def secrets(self, *, of_deployers: bool = False) -> list[str]:
-        return function_secrets.names(self._engine, of_deployers=of_deployers)
+    def secrets(self, *, deployer_owned: bool = False) -> list[str]:
+        return function_secrets.names(self._engine, deployer_owned=deployer_owned)
 
     def set_secret(
         self,
@@ -226,10 +243,10 @@ class Swarm(StoreBackend):
         *,
         replace: bool = False,
         force: bool = False,
-        of_deployers: bool = False,
+        deployer_owned: bool = False,
     ) -> None:
         function_secrets.put(
-            self._engine, name, value, replace=replace, force=force, of_deployers=of_deployers
+            self._engine, name, value, replace=replace, force=force, deployer_owned=deployer_owned
         )
 
     def remove_secret(self, name: str) -> None:
@@ -261,10 +278,10 @@ class Swarm(StoreBackend):
     def https(self) -> int:
         return components.https_port(self._engine)
 
-    def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:
+    def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         from funker.backends.swarm.control_plane import stack
 
-        return stack.up(self._engine, given, reset=reset)
+        return stack.up(self._engine, overrides, reset=reset)
 
     def down(self) -> list[str]:
         from funker.backends.swarm.control_plane import stack

@@ -38,7 +38,7 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.service_status import deployed_function
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.services.tasks import why_ending, why_missing
+from funker.backends.swarm.services.tasks import crash_loop_reason, missing_replicas_reason
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 
@@ -68,31 +68,31 @@ class SwarmFleet:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._services = Services(engine)
-        self._changes = Changes(engine)
-        self._missing: dict[str, _Missing] = {}
+        self._events = EventWatcher(engine)
+        self._missing: dict[str, _MissingReplicas] = {}
         #: The observed services, by name.
-        self._seen: dict[str, Service] = {}
+        self._observed_services: dict[str, Service] = {}
         #: The names of the functions' networks by ID. The name of a removed network is empty.
         self._networks: dict[str, str] = {}
         #: Service specs of stack functions by name and version. The latest version is last.
         self._versions: dict[str, dict[str, dict[str, Any]]] = {}
         self._nodes: list[dict[str, Any]] = []
-        self._next_nodes = 0.0
+        self._next_node_refresh_at = 0.0
         self._observations: dict[str, _Observation] = {}
-        self._next_tidying = 0.0
-        self._next_pruning = time.monotonic() + _FIRST_PRUNE_DELAY_S
+        self._next_cleanup_at = 0.0
+        self._next_prune_at = time.monotonic() + _FIRST_PRUNE_DELAY_S
 
     def observe(self) -> list[DeployedFunction]:
         """Read all services at once, and the tasks of each function that lacks replicas.
 
         Also cleans up periodically after deploys that were killed.
         """
-        self._seen = services = {
+        self._observed_services = services = {
             service["Spec"]["Name"]: service for service in self._services.functions()
         }
-        self._tidy()
+        self._clean_up()
         self._read_networks(list(services.values()))
-        if any(policies_of(service).followed for service in services.values()):
+        if any(policies_of(service).active_scale for service in services.values()):
             self._read_nodes()
         self._missing = {
             name: missing for name, missing in self._missing.items() if name in services
@@ -103,8 +103,8 @@ class SwarmFleet:
         previous = self._observations
         self._observations = {
             name: previous[name]
-            if name in previous and previous[name].is_of(service, cluster_state)
-            else _Observation(service, cluster_state, self._observed(name, service))
+            if name in previous and previous[name].is_valid_for(service, cluster_state)
+            else _Observation(service, cluster_state, self._observe_function(name, service))
             for name, service in sorted(services.items())
         }
         return [observation.function for observation in self._observations.values()]
@@ -118,19 +118,20 @@ class SwarmFleet:
 
     def keys(self) -> list[Key]:
         service_keys = (
-            function_keys.in_service(service["Spec"]) for service in self._seen.values()
+            function_keys.valid_keys(service["Spec"])
+            for service in self._observed_services.values()
         )
         return [*KeyStore(SwarmStore(self._engine)).all(), *chain.from_iterable(service_keys)]
 
     def wait(self, seconds: float) -> None:
-        self._changes.wait(seconds)
+        self._events.wait(seconds)
 
-    def scale(self, numbers: Mapping[str, int]) -> dict[str, FunkerError]:
+    def scale(self, replica_counts: Mapping[str, int]) -> dict[str, FunkerError]:
         errors: dict[str, FunkerError] = {}
-        for name, replicas in numbers.items():
+        for name, replicas in replica_counts.items():
             try:
                 with self._engine.errors():
-                    service = self._seen.get(name) or self._services.existing(name)
+                    service = self._observed_services.get(name) or self._services.existing(name)
                     self._services.autoscale(service, replicas)
             except FunkerError as error:
                 errors[name] = error
@@ -139,35 +140,40 @@ class SwarmFleet:
     def revive(self, name: str) -> bool:
         with self._engine.errors():
             service = self._services.existing(name)
-            self._services.end_surplus(service)
+            self._services.stop_surplus(service)
             return self._services.revive(service)
 
-    def put_back(self, name: str, version: str) -> bool:
+    def restore_version(self, name: str, version: str) -> bool:
         spec = self._versions.get(name, {}).get(version)
-        if spec is None or name not in self._seen:
+        if spec is None or name not in self._observed_services:
             return False
         with self._engine.errors():
-            return self._services.put_back(self._seen[name], spec)
+            return self._services.restore_spec(self._observed_services[name], spec)
 
     def close(self) -> None:
-        self._changes.close()
+        self._events.close()
         self._engine.close()
 
-    def _tidy(self) -> None:
-        if time.monotonic() >= self._next_tidying:
+    def _clean_up(self) -> None:
+        if time.monotonic() >= self._next_cleanup_at:
             jobs_node.label_node_unattended(self._engine)
             remove_abandoned_preflights(self._engine)
-            function_keys.remove_unused(self._engine, self._seen, _UNUSED_KEY_MIN_AGE_S)
-            if pruning_job.clear(self._engine) and time.monotonic() >= self._next_pruning:
+            function_keys.remove_unused(
+                self._engine, self._observed_services, _UNUSED_KEY_MIN_AGE_S
+            )
+            if (
+                pruning_job.remove_if_finished(self._engine)
+                and time.monotonic() >= self._next_prune_at
+            ):
                 pruning_job.start(self._engine)
-                self._next_pruning = time.monotonic() + _PRUNE_INTERVAL_S
-            self._next_tidying = time.monotonic() + _CLEANUP_INTERVAL_S
+                self._next_prune_at = time.monotonic() + _PRUNE_INTERVAL_S
+            self._next_cleanup_at = time.monotonic() + _CLEANUP_INTERVAL_S
 
-    def _observed(self, name: str, service: Service) -> DeployedFunction:
+    def _observe_function(self, name: str, service: Service) -> DeployedFunction:
         function = deployed_function(service)
         missing_reason = ""
         if function.running < function.wanted:
-            missing_reason = self._why_missing(name, service)
+            missing_reason = self._missing_reason(name, service)
         else:
             self._missing.pop(name, None)
         funker_networks = [
@@ -180,18 +186,18 @@ class SwarmFleet:
             version=self._version(name, service),
             updating=is_updating(service),
             problem=missing_reason or function.problem,
-            failing=self._missing[name].ending if missing_reason else "",
+            failing=self._missing[name].crash_loop_reason if missing_reason else "",
         )
 
-    def _why_missing(self, name: str, service: Service) -> str:
+    def _missing_reason(self, name: str, service: Service) -> str:
         now = time.monotonic()
-        missing = self._missing.setdefault(name, _Missing(now + _MISSING_GRACE_S))
+        missing = self._missing.setdefault(name, _MissingReplicas(now + _MISSING_GRACE_S))
         if now >= missing.next_poll_at:
             with self._engine.errors():
                 tasks = self._services.tasks(service)
             missing.next_poll_at = now + _TASK_POLL_INTERVAL_S
-            missing.reason = why_missing(service["Spec"], tasks)
-            missing.ending = why_ending(tasks)
+            missing.reason = missing_replicas_reason(service["Spec"], tasks)
+            missing.crash_loop_reason = crash_loop_reason(tasks)
         return missing.reason
 
     def _version(self, name: str, service: Service) -> str:
@@ -211,10 +217,10 @@ class SwarmFleet:
         return version
 
     def _read_nodes(self) -> None:
-        if time.monotonic() >= self._next_nodes:
+        if time.monotonic() >= self._next_node_refresh_at:
             with self._engine.errors():
                 self._nodes = self._engine.api.nodes()
-            self._next_nodes = time.monotonic() + _NODE_CACHE_TTL_S
+            self._next_node_refresh_at = time.monotonic() + _NODE_CACHE_TTL_S
 
     def _read_networks(self, services: Sequence[Service]) -> None:
         used = {network_id for service in services for network_id in networks_of(service["Spec"])}
@@ -230,31 +236,31 @@ class _Observation(NamedTuple):
 
     service: Service
     #: The swarm's nodes and the names of its networks.
-    around: tuple[object, object]
+    cluster_state: tuple[object, object]
     function: DeployedFunction
 
-    def is_of(self, service: Service, cluster_state: tuple[object, object]) -> bool:
+    def is_valid_for(self, service: Service, cluster_state: tuple[object, object]) -> bool:
         """Whether observing these inputs would give the same result."""
         has_all_replicas = self.function.running >= self.function.wanted
-        return has_all_replicas and self.around == cluster_state and self.service == service
+        return has_all_replicas and self.cluster_state == cluster_state and self.service == service
 
 
 @dataclass(slots=True)
-class _Missing:
+class _MissingReplicas:
     """The cached reason why a function has fewer replicas than desired."""
 
     #: The monotonic time at which to fetch the function's tasks again.
     next_poll_at: float
     reason: str = ""
     #: Why replicas keep exiting before they are ready. Empty unless they are in a crash loop.
-    ending: str = ""
+    crash_loop_reason: str = ""
 
 
 #: Delay before a broken event stream is reopened.
 _RECONNECT_DELAY_S = 1.0
 
 
-class Changes:
+class EventWatcher:
     """Watches the engine's service and config events in a background thread, until `close`."""
 
     def __init__(self, engine: Engine) -> None:
@@ -263,7 +269,7 @@ class Changes:
         self._closing = threading.Event()
         self._lock = threading.Lock()  # guards _stream and _closing
         self._stream: Any = None
-        self._thread = threading.Thread(target=self._follow, name="funker-changes", daemon=True)
+        self._thread = threading.Thread(target=self._watch, name="funker-changes", daemon=True)
         self._thread.start()
 
     def wait(self, seconds: float) -> None:
@@ -279,7 +285,7 @@ class Changes:
                 stream.close()
         self._thread.join()
 
-    def _follow(self) -> None:
+    def _watch(self) -> None:
         while not self._closing.is_set():
             # `observe` reports an unreachable engine.
             with contextlib.suppress(BackendError):

@@ -31,7 +31,7 @@ _LEGACY_LABEL_VALUE = "true"
 _STAGED_LABEL = "funker.secret.staged"
 
 
-def made(engine: Engine) -> dict[str, list[Item]]:
+def managed_secrets(engine: Engine) -> dict[str, list[Item]]:
     """Return the secrets of `funker secret` by name. During a replacement, a name has two."""
     by_name: dict[str, list[Item]] = {}
     for item in SwarmStore(engine).items("secret", _LABEL):
@@ -42,13 +42,13 @@ def made(engine: Engine) -> dict[str, list[Item]]:
     return by_name
 
 
-def names(engine: Engine, *, of_deployers: bool) -> list[str]:
+def names(engine: Engine, *, deployer_owned: bool) -> list[str]:
     """Return the sorted names of all secrets, or only of those set with a deploy key."""
-    entries = made(engine).items()
+    entries = managed_secrets(engine).items()
     return sorted(
         name
         for name, items in entries
-        if not of_deployers or all(_DEPLOYER_LABEL in item.labels for item in items)
+        if not deployer_owned or all(_DEPLOYER_LABEL in item.labels for item in items)
     )
 
 
@@ -59,18 +59,18 @@ def put(
     *,
     replace: bool,
     force: bool = False,
-    of_deployers: bool = False,
+    deployer_owned: bool = False,
 ) -> None:
     """Create or replace a secret. See `Backend.set_secret`."""
-    old = made(engine).get(name, []) if replace else []
-    labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if of_deployers else {})
+    old = managed_secrets(engine).get(name, []) if replace else []
+    labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
     with engine.errors():
         if old:
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
             staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
             try:
                 edits = _edits(engine, old, staged)
-                with restarts.old_value_stays(name):
+                with restarts.with_old_value_hint(name):
                     if not force:
                         restarts.verify_all(edits)
                     restarts.apply_all(edits, wait=not force)
@@ -90,7 +90,7 @@ def put(
 
 def remove(engine: Engine, name: str) -> None:
     """Raises `MissingResource`, or another `BackendError` if a service uses the secret."""
-    items = made(engine).get(name)
+    items = managed_secrets(engine).get(name)
     if items is None:
         raise MissingResource(f"no secret {name} was created with `funker secret`")
     _remove(engine, items)
@@ -116,7 +116,7 @@ def _edits(engine: Engine, old: Sequence[Item], new: Item) -> list[ServiceEdit]:
     edits = []
     for service in engine.api.services() if old else ():
         edit = ServiceEdit(engine, service)
-        references = container_of({"Spec": edit.wanted}).get("Secrets") or []
+        references = container_of({"Spec": edit.desired_spec}).get("Secrets") or []
         outdated = [reference for reference in references if reference["SecretID"] in replaced]
         for reference in outdated:
             reference["SecretID"] = new.id

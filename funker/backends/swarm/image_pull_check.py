@@ -15,9 +15,9 @@ from docker.auth import resolve_repository_name
 
 from funker.backends.errors import ImageMissing, Removed
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.placement import able, hostname, node_state
+from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
 from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
-from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
+from funker.backends.swarm.services.temporary_service import global_job_spec, poll_tasks, running
 from funker.progress_log import report_progress
 
 #: The controller's global service. It runs on every node that can pull the controller's image.
@@ -32,7 +32,9 @@ _PULL_SERVICE = "funker-pull"
 _PULL_TIMEOUT_S = 600.0
 
 
-def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label: str) -> str:
+def pull_warning(
+    engine: Engine, desired_spec: Mapping[str, Any], *, local_node_id: str, label: str
+) -> str:
     """Return a warning about the nodes that can't pull a service's image, or an empty string.
 
     `local_node_id` is the node that already has the image. `label` is set on the temporary service.
@@ -43,15 +45,17 @@ def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label
         return ""
     nodes = engine.api.nodes()
     unverified = {
-        node["ID"]: hostname(node) for node in able(template, nodes) if node["ID"] != here
+        node["ID"]: hostname(node)
+        for node in eligible_nodes(template, nodes)
+        if node["ID"] != local_node_id
     }
     if unverified:
         filters = {"name": [f"{_ANCHOR_SERVICE}.", f"{name}."], "desired-state": "running"}
-        for node in proven(template, engine.api.tasks(filters=filters)):
+        for node in nodes_using_registry(template, engine.api.tasks(filters=filters)):
             unverified.pop(node, None)
     if not unverified:
         return ""
-    spec = _check(
+    spec = _check_job_spec(
         desired_spec, [node["ID"] for node in nodes if node["ID"] not in unverified], label
     )
 
@@ -62,7 +66,7 @@ def lacking(engine: Engine, desired_spec: Mapping[str, Any], *, here: str, label
 
     try:
         with running(engine, spec) as service:
-            tasks = tasks_when(engine, service, have_pulled_or_failed, _CHECK_TIMEOUT_S)
+            tasks = poll_tasks(engine, service, have_pulled_or_failed, _CHECK_TIMEOUT_S)
     except Removed:  # by another deploy
         return ""
     problems = {str(task["NodeID"]): error_of(task) for task in tasks if has_no_image(task)}
@@ -85,7 +89,7 @@ def pull_on_nodes(
         return
     nodes = engine.api.nodes()
     names = {node["ID"]: hostname(node) for node in nodes}
-    spec = once_per_node(
+    spec = global_job_spec(
         _PULL_SERVICE,
         labels,
         ContainerSpec={"Image": image, "Command": ["true"]},
@@ -100,7 +104,7 @@ def pull_on_nodes(
     hostnames = ", ".join(sorted(names[node] for node in names if node in node_ids))
     report_progress(f"pulling {image.partition('@')[0]} on {hostnames}")
     with running(engine, spec) as service:
-        tasks = tasks_when(engine, service, lambda tasks: not still_pulling(tasks), _PULL_TIMEOUT_S)
+        tasks = poll_tasks(engine, service, lambda tasks: not still_pulling(tasks), _PULL_TIMEOUT_S)
     problems = dict.fromkeys(still_pulling(tasks), f"no result after {_PULL_TIMEOUT_S:g}s")
     problems |= {task["NodeID"]: error_of(task) for task in tasks if state_of(task) == "rejected"}
     if problems:
@@ -112,7 +116,7 @@ def pull_on_nodes(
         )
 
 
-def proven(template: Mapping[str, Any], tasks: Iterable[Task]) -> set[str]:
+def nodes_using_registry(template: Mapping[str, Any], tasks: Iterable[Task]) -> set[str]:
     """Return the IDs of the nodes that run an image from the same registry as `template`."""
     registry = _registry(template)
     return {
@@ -127,7 +131,7 @@ def _registry(template: Mapping[str, Any]) -> str:
     return str(resolve_repository_name(image)[0]) if "@" in image else ""
 
 
-def _check(
+def _check_job_spec(
     desired_spec: Mapping[str, Any], excluded_nodes: Sequence[str], label: str
 ) -> dict[str, Any]:
     """Return the spec of a global job that pulls the image on all nodes but `excluded_nodes`."""
@@ -135,7 +139,7 @@ def _check(
     placement = dict(template.get("Placement") or {})
     exclusions = [f"node.id!={node}" for node in excluded_nodes]
     placement["Constraints"] = [*(placement.get("Constraints") or []), *exclusions]
-    return once_per_node(
+    return global_job_spec(
         f"funker-reach-{secrets.token_hex(4)}",
         {label: desired_spec["Name"]},
         ContainerSpec={"Image": template["ContainerSpec"]["Image"], "Command": ["true"]},

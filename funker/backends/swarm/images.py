@@ -10,12 +10,12 @@ from typing import Any
 import docker.errors
 
 from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
-from funker.backends.models import Prepared
+from funker.backends.models import PreparedImage
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.service_reader import Service, container_of
 from funker.images import builder, web_image
 from funker.images.builder import Image
-from funker.images.registry import push, pushed_before
+from funker.images.registry import find_pushed, push
 from funker.images.runtime import version_in_image
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress
@@ -44,17 +44,17 @@ def prepare(
     base: str | None,
     registry: str | None,
     tag: str | None,
-) -> Prepared:
+) -> PreparedImage:
     """Build and push a source's image, unless the registry already has an image of this source."""
     docker = engine.client
-    planned = builder.planned(source, base=base, docker=docker)
+    planned = builder.plan_build(source, base=base, docker=docker)
     version = planned.plan.tag.rpartition(":")[2]
     if source.has_custom_dockerfile:  # the image's user can only be read from a local copy
         version = ""
     if registry and version and not tag:
-        pushed_image = pushed_before(source.name, registry, version, docker=docker)
+        pushed_image = find_pushed(source.name, registry, version, docker=docker)
         if pushed_image:
-            return Prepared(
+            return PreparedImage(
                 image=pushed_image, image_name=planned.plan.tag, platform=planned.platform
             )
     image = None
@@ -71,7 +71,7 @@ def prepare(
     image = image or builder.build_planned(planned, docker=docker)
     if tag is not None:
         image = builder.tagged(image, tag, docker=docker)
-    return _pushed(engine, image, registry, version)
+    return _push_if_needed(engine, image, registry, version)
 
 
 def adopt(
@@ -82,7 +82,7 @@ def adopt(
     port: int | None,
     base: str | None,
     registry: str | None,
-) -> Prepared:
+) -> PreparedImage:
     """Prepare an existing image for a deploy. A web server's image gets the runtime added.
 
     As with `docker service create`, a newer image with the same name in the registry takes
@@ -95,27 +95,27 @@ def adopt(
             with contextlib.suppress(ImageMissing):
                 cached = _pull(engine, reference)
         if cached is None:  # a function's image, which the nodes can pull
-            return Prepared(image=reference, image_name=reference)
+            return PreparedImage(image=reference, image_name=reference)
     local = cached or _pull(engine, reference)
-    details, by_digest = _described(engine, reference, local)
+    details, by_digest = _inspect(engine, reference, local)
     if cached and by_digest and not has_digest and _has_newer(engine, cached.tag, details):
         local = _pull(engine, cached.tag)
-        details, by_digest = _described(engine, reference, local)
+        details, by_digest = _inspect(engine, reference, local)
     server = web_image.build(details, function, port, docker=engine.client, base=base)
     if server is not None:
-        return _pushed(engine, server, registry)
-    options = web_image.options(details["Config"], port)
-    image = replace(local, name=function or local.name, remedies=options)
+        return _push_if_needed(engine, server, registry)
+    options = web_image.startup_options(details["Config"], port)
+    image = replace(local, name=function or local.name, startup_hints=options)
     if has_digest or (by_digest and not registry):
         return _prepared(replace(image, tag=reference), reference if has_digest else by_digest)
-    return _pushed(engine, image, registry)
+    return _push_if_needed(engine, image, registry)
 
 
-def _described(engine: Engine, reference: str, local: Image) -> tuple[Mapping[str, Any], str]:
+def _inspect(engine: Engine, reference: str, local: Image) -> tuple[Mapping[str, Any], str]:
     """Inspect an image. Returns its details and its `pullable_reference`."""
     with engine.errors():
         details: Mapping[str, Any] = engine.api.inspect_image(local.id)
-    return details, pullable(engine, reference, details)
+    return details, pullable_reference(engine, reference, details)
 
 
 def _has_newer(engine: Engine, tag: str, image: Mapping[str, Any]) -> bool:
@@ -127,14 +127,14 @@ def _has_newer(engine: Engine, tag: str, image: Mapping[str, Any]) -> bool:
     return f"{repository_of(tag)}@{newest}" not in image["RepoDigests"]
 
 
-def pullable(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
+def pullable_reference(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
     """Return the image's `name@digest` if nodes can pull it, or else an empty string.
 
     `image` is the result of inspecting the image. The containerd image store gives every image such
     a reference, pushed or not, with the image ID as the digest. In that case the registry is
     queried.
     """
-    repository = repository_of(familiar(reference))
+    repository = repository_of(familiar_name(reference))
     names: Sequence[str] = image.get("RepoDigests") or []
     name = next((name for name in names if name.startswith(f"{repository}@")), "")
     if not name.endswith(f"@{image['Id']}"):
@@ -149,7 +149,7 @@ def pullable(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
     return name
 
 
-def for_nodes(engine: Engine, image: str, services: Iterable[Service]) -> str:
+def reference_for_nodes(engine: Engine, image: str, services: Iterable[Service]) -> str:
     """Return the image's `name@digest` if nodes can pull it, or else its ID.
 
     If one of the `services` already runs this image, returns the reference that the service uses.
@@ -164,7 +164,7 @@ def for_nodes(engine: Engine, image: str, services: Iterable[Service]) -> str:
     names = [str(details["Id"]), *(details.get("RepoDigests") or [])]
     running = (str(container_of(service)["Image"]) for service in services)
     in_use = next((name for name in running if name in names), "")
-    return in_use or pullable(engine, image, details) or names[0]
+    return in_use or pullable_reference(engine, image, details) or names[0]
 
 
 def push_existing(engine: Engine, reference: str, registry: str) -> str:
@@ -177,7 +177,7 @@ def push_existing(engine: Engine, reference: str, registry: str) -> str:
     return push(local, registry, docker=engine.client)
 
 
-def familiar(reference: str) -> str:
+def familiar_name(reference: str) -> str:
     """Return Docker's familiar form of an image name, without `docker.io/library/`."""
     name = reference.removeprefix("index.docker.io/").removeprefix("docker.io/")
     return name.removeprefix("library/")
@@ -196,7 +196,7 @@ def _find(engine: Engine, reference: str) -> Image | None:
         return None if details is None else _as_image(details, reference)
     with engine.errors():
         images = engine.api.images()
-    reference = familiar(reference)
+    reference = familiar_name(reference)
     tagged = repository_of(reference) != reference
     exact = reference if tagged else f"{reference}:latest"
     names = {reference, f"funker/{reference}"}
@@ -243,13 +243,18 @@ def _as_image(image: Mapping[str, Any], name: str) -> Image:
     return _image(str(image["Id"]), name, image["Config"].get("Labels") or {})
 
 
-def _pushed(engine: Engine, image: Image, registry: str | None, version: str = "") -> Prepared:
+def _push_if_needed(
+    engine: Engine, image: Image, registry: str | None, version: str = ""
+) -> PreparedImage:
     if not registry:
         return _prepared(image, image.id)
     return _prepared(image, push(image, registry, docker=engine.client, version=version))
 
 
-def _prepared(image: Image, reference: str) -> Prepared:
-    return Prepared(
-        image=reference, image_name=image.tag, platform=image.platform, remedies=image.remedies
+def _prepared(image: Image, reference: str) -> PreparedImage:
+    return PreparedImage(
+        image=reference,
+        image_name=image.tag,
+        platform=image.platform,
+        startup_hints=image.startup_hints,
     )

@@ -26,8 +26,8 @@ def rotate(engine: Engine, service: Service) -> str:
     services = Services(engine)
     name = service["Spec"]["Name"]
     edit = ServiceEdit(engine, service)
-    spec = edit.wanted
-    valid = [key.public for key in function_keys.in_service(spec)]
+    spec = edit.desired_spec
+    valid = [key.public for key in function_keys.valid_keys(spec)]
     if not valid:
         raise MissingResource(
             f"{name} has no key of its own",
@@ -37,7 +37,7 @@ def rotate(engine: Engine, service: Service) -> str:
     is_new_rotation = len(valid) == 1
     if is_new_rotation:
         function_keys.remove(engine, name, keep=key_reference["SecretID"])
-    new = function_keys.ensure(engine, name, _router_key(engine), another=is_new_rotation)[0]
+    new = function_keys.ensure(engine, name, _router_key(engine), add_second=is_new_rotation)[0]
     public = function_keys.label([new])
     old = next(key for key in valid if key != public)
     key_reference["SecretID"] = new.id

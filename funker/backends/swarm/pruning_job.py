@@ -29,7 +29,7 @@ from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
 from funker.backends.swarm.services.temporary_service import (
     ONE_OFF_RESOURCES,
     available_name,
-    once_per_node,
+    global_job_spec,
 )
 from funker.images.unused_images import hashes
 
@@ -46,7 +46,7 @@ def start(engine: Engine) -> bool:
     """Start the pruning job, and return whether it was started. Only one runs at a time."""
     with engine.errors():
         reconciler = components.services_by_component(engine).get("reconciler")
-        needed = "\n".join(sorted(_needed(engine)))
+        needed = "\n".join(sorted(_images_in_use(engine)))
         if reconciler is None or len(needed) > _MAX_CONFIG_BYTES:
             return False
         labels = {STACK_LABEL: stack_of(reconciler)}
@@ -57,7 +57,7 @@ def start(engine: Engine) -> bool:
     return bool(config)
 
 
-def clear(engine: Engine) -> bool:
+def remove_if_finished(engine: Engine) -> bool:
     """Remove a finished pruning job. Returns False if the job is still running."""
     services = Services(engine)
     with engine.errors():
@@ -90,7 +90,7 @@ def _belongs_to_job(spec: Mapping[str, Any]) -> bool:
     return has_name and STACK_LABEL in (spec.get("Labels") or {})
 
 
-def _needed(engine: Engine) -> set[str]:
+def _images_in_use(engine: Engine) -> set[str]:
     versions = VersionStore(SwarmStore(engine)).all_text()
     return hashes(json.dumps(engine.api.services())) | hashes(versions)
 
@@ -103,7 +103,7 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
         variable for variable in container["Env"] if variable.startswith("FUNKER_IMAGES_KEEP=")
     ]
     file = {"Name": _IN_USE_LIST_PATH, "UID": "0", "GID": "0", "Mode": 0o444}
-    return once_per_node(
+    return global_job_spec(
         NAME,
         reconciler["Spec"]["Labels"],
         ContainerSpec={

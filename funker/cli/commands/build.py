@@ -55,8 +55,10 @@ def build(
     """Build a function's image and print the image name."""
     from funker.spec import FunctionConfig
 
-    output_format = options.chosen(format, json, default=Format.NAME)
-    flags = options.given(name=name, port=port, handler=handler, runtime=runtime, command=command)
+    output_format = options.resolve_format(format, json, default=Format.NAME)
+    flags = options.without_none(
+        name=name, port=port, handler=handler, runtime=runtime, command=command
+    )
     if image is not None:
         if unused := [*flags.keys() - {"name", "port"}, *(["tag"] if tag else [])]:
             raise UsageError(f"--{unused[0]} and --image exclude each other")
@@ -69,7 +71,7 @@ def build(
     elif path is None:
         raise UsageError("the source is missing", hint="Usage: funker build SRC")
     else:
-        source = opened(FunctionConfig(source=path, **flags), update=update)
+        source = fetch_source(FunctionConfig(source=path, **flags), update=update)
         with output.progress():
             prepared = backend_of(ctx).prepare(source, base=base, tag=tag)
     fields = {"image": prepared.image_name, "digest": prepared.image, "platform": prepared.platform}
@@ -99,21 +101,21 @@ def push(
     json: options.Json = False,
 ) -> None:
     """Push a function's image and print its digest reference."""
-    output_format = options.chosen(format, json, default=Format.NAME)
+    output_format = options.resolve_format(format, json, default=Format.NAME)
     backend = backend_of(ctx)
     from funker.spec import FunctionConfig
 
-    local_source = opened(FunctionConfig(source=source)) if is_source(source) else None
+    local_source = fetch_source(FunctionConfig(source=source)) if is_source(source) else None
     with output.progress():
         image = backend.prepare(local_source, base=base).image if local_source else source
         pushed = backend.push(image, registry)
     output.data(render_one({"image": pushed}, output_format, key="image"))
 
 
-def opened(config: FunctionConfig, *, update: bool = False) -> Source:
+def fetch_source(config: FunctionConfig, *, update: bool = False) -> Source:
     """Open a function's source, printing progress while it is fetched."""
     from funker.deploy.pipeline import open_source
-    from funker.progress_log import shown_by
+    from funker.progress_log import progress_handler
 
-    with shown_by(output.note):
+    with progress_handler(output.note):
         return open_source(config, update=update)

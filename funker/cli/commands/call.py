@@ -23,11 +23,11 @@ from funker.cli import options, output, router_address
 from funker.cli.call_body import (
     EMPTY_PAYLOAD,
     Payload,
+    from_arguments,
     from_body,
     from_bytes,
     from_data,
-    from_words,
-    header_type,
+    parse_content_type,
 )
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
@@ -102,9 +102,9 @@ def call(
     from funker.protocol.messages import Error, Result
     from funker.spec.parse.values import parse_duration
 
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     request_body = payload(arguments or [], data, content_type)
-    durations = options.given(timeout=timeout, deadline=deadline)
+    durations = options.without_none(timeout=timeout, deadline=deadline)
     limits = {flag: parse_duration(text, field=flag) for flag, text in durations.items()}
     if stream and repeat is not None:
         raise UsageError("--stream and --repeat exclude each other")
@@ -116,10 +116,10 @@ def call(
                 call_message = new_call()
                 if stream:
                     replica = results.print_stream(
-                        connection, call_message, output_format, body=request_body.rest
+                        connection, call_message, output_format, body=request_body.chunks
                     )
                 else:
-                    outcome = connection.begin(call_message, body=request_body.rest)
+                    outcome = connection.begin(call_message, body=request_body.chunks)
                     assert isinstance(outcome, Result | Error)  # streaming wasn't requested
                     result = result_of(outcome)
                     replica = result.replica
@@ -135,7 +135,7 @@ def call(
                 results.print_result(result.body or b"", result.content_type, output_format)
             return
         request_body.require_single_message()
-        samples = _measured(
+        samples = _run_load_test(
             lambda cancel: result_of(connection.run(new_call(), cancel=cancel)),
             repeat,
             concurrency,
@@ -153,7 +153,7 @@ def _new_call(
     call = request(
         name, request_body.body, request_body.content_type, idempotent=idempotent, **limits
     )
-    return call.replace(upload=request_body.rest is not None, firm="deadline" in limits)
+    return call.replace(upload=request_body.chunks is not None, firm="deadline" in limits)
 
 
 @contextlib.contextmanager
@@ -166,7 +166,7 @@ def transport(
     option), the backend's own transport.
     """
     if address is None and (endpoint := router_address.address(router)):
-        with router_address.opened(endpoint) as routed:
+        with router_address.connect(endpoint) as routed:
             yield routed, name
         return
     if address is None:
@@ -179,7 +179,7 @@ def transport(
         with backend.transport(full_name) as transport:
             yield transport, full_name
         return
-    router_address.checked(address, "--address")
+    router_address.validate(address, "--address")
     from funker.client.caller_settings import max_body
     from funker.client.transport.direct import Direct
 
@@ -192,7 +192,7 @@ def transport(
 
 def payload(arguments: list[str], data: str | None, content_type: str | None) -> Payload:
     """Build the request body. Raises `UsageError` if arguments are combined with `-d`."""
-    explicit_type = None if content_type is None else header_type(content_type)
+    explicit_type = None if content_type is None else parse_content_type(content_type)
     if data is not None:
         if arguments:
             raise UsageError(
@@ -203,11 +203,11 @@ def payload(arguments: list[str], data: str | None, content_type: str | None) ->
             return from_body(sys.stdin.buffer, content_type=explicit_type)
         return from_data(data, content_type=explicit_type)
     if arguments:
-        json_body = from_words(arguments)
+        json_body = from_arguments(arguments)
         return json_body._replace(content_type=explicit_type or json_body.content_type)
     if _is_piped():
         piped_body = from_body(sys.stdin.buffer, content_type=explicit_type)
-        if piped_body.body or piped_body.rest:
+        if piped_body.body or piped_body.chunks:
             return piped_body
     return from_bytes(b"", content_type=explicit_type) if explicit_type else EMPTY_PAYLOAD
 
@@ -228,7 +228,7 @@ def _is_piped() -> bool:
 # -- repeated calls ----------------------------------------------------------------------------
 
 
-def _measured(
+def _run_load_test(
     make_call: Callable[[threading.Event], object],
     repeat: int,
     concurrency: int,
@@ -238,13 +238,13 @@ def _measured(
     samples: list[Sample] = []
     started = time.monotonic()
     try:
-        with output.progress(elsewhere=False) as show:
+        with output.progress(print_without_tty=False) as show:
 
             def finished(sample: Sample) -> None:
                 samples.append(sample)
                 show(f"{len(samples)} of {repeat} calls")
 
-            run(make_call, repeat=repeat, concurrency=concurrency, finished=finished)
+            run(make_call, repeat=repeat, concurrency=concurrency, on_sample=finished)
     finally:
         summary = summarise(samples, elapsed=time.monotonic() - started)
         first_error = next((sample.error for sample in samples if sample.error), None)
@@ -323,7 +323,7 @@ def run(
     *,
     repeat: int,
     concurrency: int,
-    finished: Callable[[Sample], None],
+    on_sample: Callable[[Sample], None],
 ) -> None:
     """Make `repeat` calls, `concurrency` at a time. Call `on_sample` for each, in this thread.
 
@@ -352,7 +352,7 @@ def run(
             outcome = outcomes.get()
             if isinstance(outcome, Exception):
                 raise outcome
-            finished(outcome)
+            on_sample(outcome)
     finally:
         cancel.set()
         for thread in callers:

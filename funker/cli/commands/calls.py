@@ -16,7 +16,7 @@ from funker.cli.call_history import SHORT_ID_LENGTH, open_history
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render, size
 from funker.cli.session import Session
-from funker.cli.views.call_tree import drawn
+from funker.cli.views.call_tree import draw_tree
 from funker.protocol.call_record import CallRecord
 
 #: Maximum length of a function name (Docker's limit for service names).
@@ -97,12 +97,12 @@ def calls(
     json: options.Json = False,
 ) -> None:
     """List recent calls with their outcome and latency, newest first."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     if tree is not None:
         _show_tree(ctx.obj, name, tree, router, output_format)
         return
     now = time.time()
-    start = 0.0 if since is None else options.moment(since, now=now)
+    start = 0.0 if since is None else options.parse_since(since, now=now)
     if by_minute:
         if name is None:
             raise UsageError("the function's name is missing", hint="funker calls NAME --by-minute")
@@ -134,12 +134,12 @@ def _show_tree(
     with open_history(session, name, router) as history:
         call = history.find(id)
         records = history.tree(call.id) or [call]
-        payload_sample = history.contents(call.id) if output_format is Format.TABLE else {}
+        payload_sample = history.payload_sample(call.id) if output_format is Format.TABLE else {}
     if output_format is not Format.TABLE:
         items = [record.to_json() for record in records]
         output.data(render(items, output_format, columns=_COLUMNS, key="id"))
         return
-    output.data("".join(f"{line}\n" for line in drawn(records, call.id)))
+    output.data("".join(f"{line}\n" for line in draw_tree(records, call.id)))
     sections = {
         "input": payload_sample.get("input") or payload_sample.get("query"),
         "response": payload_sample.get("answer"),
@@ -151,14 +151,14 @@ def _show_tree(
             output.data(f"\n{title}:\n{indent(text.rstrip(), '  ')}\n")
 
 
-def _computed(cpu_us: int | None) -> str:
+def _format_cpu_time(cpu_us: int | None) -> str:
     """Format CPU time. Short times get a decimal, since many calls use under a millisecond."""
     if cpu_us is None or cpu_us >= 10_000:
         return milliseconds(None if cpu_us is None else cpu_us / 1000)
     return f"{cpu_us / 1000:.1f}ms"
 
 
-def _named(function: str) -> str:
+def _display_name(function: str) -> str:
     """Truncate a function name and escape control characters. The name is untrusted input."""
     name = function if function.isprintable() else ascii(function)[1:-1]
     return name if len(name) <= MAX_NAME_LENGTH else f"{name[: MAX_NAME_LENGTH - 1]}…"
@@ -177,12 +177,12 @@ def _rollup_row(rollup: Mapping[str, Any]) -> dict[str, object]:
 def _row(record: CallRecord, *, now: float) -> dict[str, object]:
     return {
         "id": record.id[:SHORT_ID_LENGTH],
-        "function": _named(record.function),
+        "function": _display_name(record.function),
         "outcome": record.outcome,
         "queued": milliseconds(record.queue_ms),
         "start": milliseconds(record.start_ms),
         "run": milliseconds(record.run_ms),
-        "cpu": _computed(record.cpu_us),
+        "cpu": _format_cpu_time(record.cpu_us),
         "memory": size(record.memory),
         "source": f"mcp:{record.caller}"
         if record.source == "mcp"

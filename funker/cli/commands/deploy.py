@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.cli import options, output, projects
-from funker.cli.author import who
-from funker.cli.canary_watch import watch
+from funker.cli.author import deploy_metadata
+from funker.cli.canary_watch import watch_canaries
 from funker.cli.commands import build
-from funker.cli.deploy_all import deploy_all, deploy_all_by_key, done, preview
-from funker.cli.examples import example, over_http
+from funker.cli.deploy_all import deploy_all, deploy_all_by_key, describe_deployment, show_dry_run
+from funker.cli.examples import describe_url, example
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format, render_one
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from funker.backends.models import Deployment
     from funker.deploy.deployer import Deployer
     from funker.images.source.reader import Source
-    from funker.project.reader import Project, Wanted
+    from funker.project.reader import DesiredFunction, Project
     from funker.spec import FunctionConfig
-    from funker.spec.versions import About
+    from funker.spec.versions import DeployInfo
 
 
 def deploy(
@@ -139,7 +139,7 @@ def deploy(
     deploy starts from the default settings unless you add `--keep`. In a project, the settings come
     from funker.yaml.
     """
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     session: Session = ctx.obj
     arguments = [word for word in (path, *(name or ())) if word is not None]
     reject_environment_as_variable(flags.bare_variables, file)
@@ -162,15 +162,15 @@ def deploy(
             hint = "Leave it out, or deploy with access to the swarm's Docker engine."
             raise UsageError(f"{conflicting[0]} and --key exclude each other", hint=hint)
         functions = (
-            selection[0].chosen(selection[1])
+            selection[0].select(selection[1])
             if selection
             else [_function_to_deploy(arguments, settings, image=image, flags=flags)]
         )
         source_path = str(selection[0].path) if selection else functions[0].config.source
-        metadata = who(message, Path(source_path) if source_path else None)
+        metadata = deploy_metadata(message, Path(source_path) if source_path else None)
         key_deployer = KeyDeployer(
             key,
-            workshop=session.workshop,
+            open_builder=session.build_backend,
             environ=session.environ,
             about=metadata,
             is_named=not selection or bool(selection[1]),
@@ -184,7 +184,7 @@ def deploy(
                 result = key_deployer.remove_preview(selection[0].label, names_to_keep)
                 for removed_name in result["removed"]:
                     output.note(f"{removed_name} removed")
-                _introduce_environment(selection[0], result["urls"])
+                _print_environment_summary(selection[0], result["urls"])
         raise typer.Exit(code)
     from funker.spec.canary import parse_weight
 
@@ -196,43 +196,45 @@ def deploy(
             raise UsageError("--keep isn't for functions of a project", hint=hint)
         _check_pruning(project, names, prune=prune)
         prune = prune or (project.is_preview and not names)  # a preview's orphans are disposable
-        session.prefer(project.context)
+        session.prefer_context(project.context)
         backend = session.backend(subnet=subnet)
-        metadata = who(message, project.path)
+        metadata = deploy_metadata(message, project.path)
         deployer = _deployer(backend, metadata, weight, update=update, is_named=bool(names))
         orphans = deployer.orphans(project) if prune else []
-        functions = project.chosen(names)
+        functions = project.select(names)
         deployer.together = {*orphans, *(function.name for function in functions)}
         if dry_run:
-            raise typer.Exit(preview(deployer, functions, orphans, output_format))
+            raise typer.Exit(show_dry_run(deployer, functions, orphans, output_format))
         code = deploy_all(
             deployer, functions, orphans, output_format, left_out=_left_out(project, functions)
         )
         if (label := project.environment) and (label.branch or label.expires) and not code:
             from funker.deploy.deployed_environment import urls
 
-            _introduce_environment(project, urls(backend, project.label))
-        raise typer.Exit(watch(backend, deployer.canaries, weight) if deployer.canaries else code)
+            _print_environment_summary(project, urls(backend, project.label))
+        raise typer.Exit(
+            watch_canaries(backend, deployer.canaries, weight) if deployer.canaries else code
+        )
     desired = _function_to_deploy(arguments, settings, image=image, flags=flags)
     source_path = desired.config.source
-    source = build.opened(desired.config, update=update) if source_path else None
+    source = build.fetch_source(desired.config, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
-    metadata = who(message, Path(source_path) if source_path else None)
+    metadata = deploy_metadata(message, Path(source_path) if source_path else None)
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
     desired = _with_last_deploy(deployer, desired, keep=keep)
     if dry_run:
-        raise typer.Exit(preview(deployer, [desired], [], output_format))
+        raise typer.Exit(show_dry_run(deployer, [desired], [], output_format))
     with output.progress():
         deployment = deployer.deploy(desired, source)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(render_one(asdict(deployment), output_format, key="name"))
     if deployer.canaries:
-        raise typer.Exit(watch(backend, deployer.canaries, weight))
-    _introduce(deployment, desired.config, source, backend)
+        raise typer.Exit(watch_canaries(backend, deployer.canaries, weight))
+    _print_summary(deployment, desired.config, source, backend)
 
 
-def _left_out(project: Project, selected: Sequence[Wanted]) -> list[str]:
+def _left_out(project: Project, selected: Sequence[DesiredFunction]) -> list[str]:
     """Return the names of the project's functions that aren't selected."""
     names = {function.name for function in selected}
     return [function.name for function in project.functions if function.name not in names]
@@ -247,7 +249,7 @@ def _check_pruning(project: Project, names: Sequence[str], *, prune: bool) -> No
 
 def _deployer(
     backend: Backend,
-    metadata: About,
+    metadata: DeployInfo,
     weight: float,
     *,
     update: bool = False,
@@ -255,7 +257,7 @@ def _deployer(
     is_guarded: bool = True,
 ) -> Deployer:
     """Create the deployer. Raises `NoController` for a canary, which needs a controller."""
-    from funker.cli.call_body import from_words
+    from funker.cli.call_body import from_arguments
     from funker.deploy.deployer import Deployer
     from funker.deploy.smoke_tests import check
 
@@ -269,7 +271,7 @@ def _deployer(
         is_named=is_named,
         is_guarded=is_guarded,
         canary_weight=weight,
-        check=functools.partial(check, read=lambda arguments: from_words(arguments).body),
+        check=functools.partial(check, read=lambda arguments: from_arguments(arguments).body),
     )
 
 
@@ -279,7 +281,7 @@ def _function_to_deploy(
     *,
     image: str | None,
     flags: FunctionOptions,
-) -> Wanted:
+) -> DesiredFunction:
     """Return the function named on the command line, merged with its directory's settings file.
 
     Raises `UsageError`, `SpecError`, `FileError`.
@@ -293,16 +295,16 @@ def _function_to_deploy(
         )
     origin = _origin(arguments, image=image, flags=flags)
     from funker.project.merge import merged
-    from funker.project.reader import Wanted, read_function_settings
+    from funker.project.reader import DesiredFunction, read_function_settings
     from funker.spec import FunctionConfig
-    from funker.spec.export import settled
+    from funker.spec.export import with_implied_defaults
 
     file_settings = (
         {} if image else read_function_settings(origin["source"], os.environ, warn=output.warn)
     )
     settings = merged(file_settings, settings)
-    config = FunctionConfig(**{**settled(settings), **origin})
-    return Wanted(config.name, config, settings)
+    config = FunctionConfig(**{**with_implied_defaults(settings), **origin})
+    return DesiredFunction(config.name, config, settings)
 
 
 def _origin(
@@ -311,7 +313,7 @@ def _origin(
     """Return the config fields `name` and either `source` or `image`. Raises `UsageError`."""
     if image is not None:
         for name in ("runtime", "command"):
-            if name in flags.given:
+            if name in flags.values:
                 raise UsageError(f"--{name} and --image exclude each other")
         return {"image": image, "name": arguments[0] if arguments else build.basename(image)}
     from funker.images.source.git import default_name
@@ -330,18 +332,24 @@ def _origin(
     return {"source": path, "name": arguments[1] if len(arguments) > 1 else default_name(path)}
 
 
-def _with_last_deploy(deployer: Deployer, desired: Wanted, *, keep: bool) -> Wanted:
+def _with_last_deploy(
+    deployer: Deployer, desired: DesiredFunction, *, keep: bool
+) -> DesiredFunction:
     """Merge in the last deploy's options if `keep` is set, and warn about options that are lost."""
     from funker.project import last_applied
     from funker.spec import FunctionConfig
-    from funker.spec.export import settled
+    from funker.spec.export import with_implied_defaults
 
     deployed = deployer.before.get(desired.name)
     if deployed is None:
         return desired
     last_settings = last_applied.read(deployed.labels, deployed.env)
-    settings = last_applied.together(last_settings, desired.settings) if keep else desired.settings
-    if lost := last_applied.lost(last_settings, settings):
+    settings = (
+        last_applied.merge_with_previous(last_settings, desired.settings)
+        if keep
+        else desired.settings
+    )
+    if lost := last_applied.dropped_options(last_settings, settings):
         hint = "This deploy's options exclude them" if keep else "`--keep` keeps them"
         flags = ", ".join(lost)
         output.warn(f"{desired.name} loses options of its last deploy: {flags}. {hint}")
@@ -350,11 +358,11 @@ def _with_last_deploy(deployer: Deployer, desired: Wanted, *, keep: bool) -> Wan
     config = desired.config
     origin = {"name": config.name, "source": config.source, "image": config.image}
     return desired._replace(
-        settings=settings, config=FunctionConfig(**{**settled(settings), **origin})
+        settings=settings, config=FunctionConfig(**{**with_implied_defaults(settings), **origin})
     )
 
 
-def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
+def _print_environment_summary(project: Project, urls: Sequence[str]) -> None:
     """Print an environment's expiry date and URLs on stderr."""
     assert project.environment is not None
     name = project.environment.environment
@@ -366,18 +374,18 @@ def _introduce_environment(project: Project, urls: Sequence[str]) -> None:
         output.note(f"  {url}")
 
 
-def _introduce(
+def _print_summary(
     deployment: Deployment, config: FunctionConfig, source: Source | None, backend: Backend
 ) -> None:
     """Print the result of the deploy and example calls on stderr."""
     if config.port is not None:
-        output.note(f"{done(deployment, config)}. Open it:")
-        output.note(f"  {over_http(config, backend)}")
+        output.note(f"{describe_deployment(deployment, config)}. Open it:")
+        output.note(f"  {describe_url(config, backend)}")
         return
-    output.note(f"{done(deployment, config)}. Call it:")
+    output.note(f"{describe_deployment(deployment, config)}. Call it:")
     example_call = example(deployment.name, source)
     output.note(f"  {example_call.command}")
     context = f"on the network {deployment.network}" if deployment.network else "on this machine"
     output.note(f"  {example_call.python}   # in Python, {context}")
     if config.public:
-        output.note(f"  {over_http(config, backend)}")
+        output.note(f"  {describe_url(config, backend)}")

@@ -22,7 +22,7 @@ from funker.protocol.errors import FunkerError
 if TYPE_CHECKING:
     from funker.backends.models import LogLine
     from funker.images.source.reader import Source
-    from funker.project.reader import Wanted
+    from funker.project.reader import DesiredFunction
 
 #: Debounce interval: milliseconds without a change after which a batch of changes is complete.
 #: Editors write a file in several steps, and `git switch` changes many files.
@@ -33,7 +33,7 @@ _MAX_BATCH_MS = 1_600
 _INITIAL_CHECK_MS = 500
 
 
-class _Edited(NamedTuple):
+class _WatchedFunction(NamedTuple):
     """A watched function, with its source path and a callable that rereads the source."""
 
     function: Foreground
@@ -61,58 +61,60 @@ def dev(
     source is broken, the last working version keeps serving. Functions run on this machine, or with
     --backend swarm as services on the swarm.
     """
-    from funker.deploy.deployer import located
+    from funker.deploy.deployer import with_error_location
     from funker.deploy.pipeline import open_source
 
     reject_environment_as_variable(flags.bare_variables, file)
-    desired_functions = _wanted(src, name, flags, file, environment)
+    desired_functions = _functions_to_run(src, name, flags, file, environment)
     configs = [desired.config for desired in desired_functions]
-    readers = [(_local(str(config.source)), partial(open_source, config)) for config in configs]
+    readers = [
+        (_local_path(str(config.source)), partial(open_source, config)) for config in configs
+    ]
     initial_sources = [read() for _, read in readers]
     session: Session = ctx.obj
-    with foreground.opened(session, configs, initial_sources, join=True) as functions:
+    with foreground.temporary_functions(session, configs, initial_sources, join=True) as functions:
         for function, desired, source in zip(
             functions, desired_functions, initial_sources, strict=True
         ):
-            function.give(desired, source)
+            function.attach_contents(desired, source)
         watched = [
-            _Edited(function, *path_and_reader)
+            _WatchedFunction(function, *path_and_reader)
             for function, path_and_reader in zip(functions, readers, strict=True)
         ]
         for function in functions:
             _show_calls(function)
-        for function, source in _versions(watched, initial_sources):
-            was_up = function.serves
-            with located(desired_functions[functions.index(function)]):
+        for function, source in _watch_sources(watched, initial_sources):
+            was_up = function.is_serving
+            with with_error_location(desired_functions[functions.index(function)]):
                 if not _deploy(function, source):
                     continue
             if was_up:
                 output.note(f"{function.name} is up again")
             else:
-                function.introduce(source)
+                function.print_usage(source)
 
 
-def _wanted(
+def _functions_to_run(
     src: str | None,
     name: str | None,
     flags: FunctionOptions,
     file: Path | None,
     environment: str | None,
-) -> list[Wanted]:
+) -> list[DesiredFunction]:
     """Return the function, or the project's functions that have a source. Default: one replica.
 
     Raises `UsageError`, `SpecError`, `FileError`.
     """
-    from funker.project.reader import Wanted
+    from funker.project.reader import DesiredFunction
 
     if src is not None:
-        return [Wanted(name or "", foreground.config(src, name, flags), {})]
+        return [DesiredFunction(name or "", foreground.config(src, name, flags), {})]
     selection = project_of(file, environment, (), flags.settings())
     if selection is None:
         from funker.project.reader import function_settings_file
 
         if function_settings_file("."):
-            return [Wanted(name or "", foreground.config(".", name, flags), {})]
+            return [DesiredFunction(name or "", foreground.config(".", name, flags), {})]
         hint = "Usage: funker dev SRC. For a project of several functions, run `funker init`."
         raise UsageError("the source is missing", hint=hint)
     functions = selection[0].functions
@@ -120,7 +122,7 @@ def _wanted(
         output.warn(
             f"left out, because they have images instead of sources: {', '.join(image_only)}"
         )
-    if not (flags.scales or flags.given.get("replicas")):
+    if not (flags.has_autoscaling or flags.values.get("replicas")):
         functions = tuple(
             function._replace(config=function.config.changed(scale=None, replicas=1))
             for function in functions
@@ -128,7 +130,7 @@ def _wanted(
     return [function for function in functions if function.config.source is not None]
 
 
-def _local(src: str) -> Path:
+def _local_path(src: str) -> Path:
     """Return the path to watch. Raises `UsageError` for a git URL."""
     from funker.images.source.address import is_git
 
@@ -140,8 +142,8 @@ def _local(src: str) -> Path:
     return Path(src)
 
 
-def _versions(
-    watched: Sequence[_Edited], initial_sources: Sequence[Source]
+def _watch_sources(
+    watched: Sequence[_WatchedFunction], initial_sources: Sequence[Source]
 ) -> Iterator[tuple[Foreground, Source]]:
     """Yield each function with its initial source, and again whenever the source changes."""
     from watchfiles import watch
@@ -182,17 +184,17 @@ def _deploy(function: Foreground, source: Source) -> bool:
     from funker.backends.errors import NoController, Unsupported
 
     try:
-        function.deploy(source, show=_show)
+        function.deploy(source, show=_print_log_line)
     except (NoController, Unsupported):
         raise
     except FunkerError as error:
         is_fixable = error.exit_code in (exit_codes.USAGE, exit_codes.FUNCTION_FAILED)
-        if not (is_fixable or function.serves):
+        if not (is_fixable or function.is_serving):
             raise
         output.fail(error)
         serving = (
             "the last working version keeps serving"
-            if function.serves
+            if function.is_serving
             else "no version is serving yet"
         )
         output.note(f"{function.name}: {serving}; waiting for a change")
@@ -208,11 +210,11 @@ def _show_calls(function: Foreground) -> None:
             for record in function.calls():
                 foreground.show_call(record)
         except FunkerError as error:
-            if not function.ending:
+            if not function.is_stopping:
                 output.warn(f"calls aren't shown: {error.message}")
 
     threading.Thread(target=show, name="calls", daemon=True).start()
 
 
-def _show(line: LogLine) -> None:
+def _print_log_line(line: LogLine) -> None:
     logs.print_line(line, logs.one_line(line, timestamps=False))

@@ -15,12 +15,12 @@ from funker.cli import exit_codes, options, output
 from funker.cli.canary_watch import canaries_of
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render
-from funker.cli.parallel import side_by_side
+from funker.cli.parallel import parallel_map
 from funker.cli.projects import deployed_in, full_environment_name
 from funker.cli.session import Session, backend_of
 from funker.cli.views import function_status, preview_rows
-from funker.cli.views.function_status import Live
-from funker.names.lookup import choose
+from funker.cli.views.function_status import LiveStatus
+from funker.names.lookup import resolve_name
 from funker.protocol.status import FunctionStatus
 from funker.spec.environments import is_preview
 from funker.spec.function_url import urls_of
@@ -79,7 +79,7 @@ def list_functions(
     Live status needs a running controller. A preview takes one line; `-o wide` lists its functions.
     """
     default = Format.NAME if quiet else Format.TABLE
-    output_format = options.chosen(format, json, default=default, has_wide=True)
+    output_format = options.resolve_format(format, json, default=default, has_wide=True)
     backend = backend_of(ctx)
     functions = backend.functions()
     if output_format is Format.NAME:  # for scripts and shell completion, which need no status
@@ -129,7 +129,7 @@ def inspect(
     json: options.Json = False,
 ) -> None:
     """Show the details of functions, with troubleshooting hints."""
-    output_format = options.chosen(format, json, default=Format.JSON)
+    output_format = options.resolve_format(format, json, default=Format.JSON)
     if output_format is Format.TABLE:
         raise UsageError("the details don't fit into a table", hint="Use -o json or -o yaml.")
     backend = backend_of(ctx)
@@ -137,7 +137,7 @@ def inspect(
     if output_format is not Format.NAME:
         functions = [backend.find(name) for name in names]
         states = function_status.query_status(backend, functions).functions
-        items = [_merged(*pair) for pair in zip(items, states, strict=True)]
+        items = [_with_live_status(*pair) for pair in zip(items, states, strict=True)]
     for name, item in zip(names, items, strict=True):
         for text in advice_lines(item):
             output.warn(f"{name}: {text}")
@@ -189,7 +189,7 @@ def remove(
     functions = backend.functions()
     stacks = {function.name: function.stack for function in functions}
     # Resolve all names before removing anything.
-    full_names = list(dict.fromkeys(choose(name, stacks) for name in names))
+    full_names = list(dict.fromkeys(resolve_name(name, stacks) for name in names))
     output.confirm(f"Remove {', '.join(full_names)}", yes=yes)
     contents = deployed_environment.contents_of(backend, environment_functions)
     for warning in (
@@ -203,7 +203,7 @@ def remove(
     removed = {}
     code = exit_codes.OK
     with output.progress():
-        for name, error in side_by_side(full_names, backend.remove):
+        for name, error in parallel_map(full_names, backend.remove):
             if error is None:
                 removed[name] = labels[name]
                 output.data(f"{name}\n")
@@ -213,7 +213,7 @@ def remove(
     pending_deploys.forget(backend, removed)
     deployed_environment.cancel_jobs(backend, environment_functions)
     if contents:
-        backend.clear_contents(contents)
+        backend.prune_contents(contents)
     raise typer.Exit(code)
 
 
@@ -223,7 +223,7 @@ def _remove_by_key(key: str, environment_name: str, session: Session) -> None:
     if environment_name.count("/") < 2:
         hint = "Name one like `--environment shop/preview/42`."
         raise UsageError("a key can only remove entire previews", hint=hint)
-    key_deployer = KeyDeployer(key, workshop=session.workshop, environ=session.environ)
+    key_deployer = KeyDeployer(key, open_builder=session.build_backend, environ=session.environ)
     with contextlib.closing(key_deployer):
         result = key_deployer.remove_preview(environment_name)
     for warning in result["warnings"]:
@@ -240,29 +240,29 @@ def advice_lines(item: Mapping[str, Any]) -> list[str]:
     return [
         *others,
         *(
-            f"{problem}; {_where(lines)}:\n{indent(lines, '    ')}"
+            f"{problem}; {_advice_instruction(lines)}:\n{indent(lines, '    ')}"
             for problem, lines in advice.items()
         ),
     ]
 
 
-def _where(lines: str) -> str:
+def _advice_instruction(lines: str) -> str:
     return "run" if lines.startswith("docker ") else "in its stack file"
 
 
-def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
+def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str, object]:
     """Merge the backend's details of a function with its live status."""
     status = state.status or FunctionStatus()
     warnings = [*cast("list[str]", item.get("warnings", []))]
     failing = (status.failing or "").splitlines()
     live_warnings = (
-        _NO_ROUTER_WARNING if state.cut_off else "",
+        _NO_ROUTER_WARNING if state.is_unreachable else "",
         f"the function can't serve calls: {failing[0]}" if failing else "",
         status.problem if status.problem not in warnings else "",
-        state.remedy,
-        _crash_loop(state),
+        state.startup_hint,
+        _crash_loop_warning(state),
         status.rolled_back,
-        _failed(state),
+        _failed_calls_warning(state),
         state.saturated,
         _deadlock_warning(state),
         status.hint,
@@ -275,7 +275,7 @@ def _merged(item: Mapping[str, object], state: Live) -> dict[str, object]:
     return {**item, **live_fields, "warnings": warnings}
 
 
-def _deadlock_warning(state: Live) -> str:
+def _deadlock_warning(state: LiveStatus) -> str:
     """Describe the deadlock that the function is part of, with a hint. Empty if there is none."""
     message = next(
         (condition.says for condition in state.conditions if condition.kind == "circle"), ""
@@ -288,7 +288,7 @@ def _deadlock_warning(state: Live) -> str:
     )
 
 
-def _crash_loop(state: Live) -> str:
+def _crash_loop_warning(state: LiveStatus) -> str:
     """Describe the function's crash loop. Empty if there is none."""
     if state.status is None or state.status.crash_loop is None:
         return ""
@@ -296,14 +296,14 @@ def _crash_loop(state: Live) -> str:
     return f"crash loop: {state.status.crash_loop}; {logs}"
 
 
-def _failed(state: Live) -> str:
+def _failed_calls_warning(state: LiveStatus) -> str:
     """Describe the function's failed calls. Empty if there are none."""
-    if not state.failed:
+    if not state.error_summary:
         return ""
-    return f"{state.failed}; `funker calls {state.function.name} --failed` lists them"
+    return f"{state.error_summary}; `funker calls {state.function.name} --failed` lists them"
 
 
-def _warnings(states: Sequence[Live]) -> list[str]:
+def _warnings(states: Sequence[LiveStatus]) -> list[str]:
     """Return the warnings that don't fit into the table, without duplicates."""
     lines = []
     for state in states:
@@ -312,21 +312,21 @@ def _warnings(states: Sequence[Live]) -> list[str]:
         live_warnings = (
             status.problem,
             status.hint,
-            state.remedy,
-            _crash_loop(state),
+            state.startup_hint,
+            _crash_loop_warning(state),
             status.rolled_back,
-            _failed(state),
+            _failed_calls_warning(state),
             state.saturated,
         )
         lines += [f"{name}: {text}" for text in (*state.function.warnings, *live_warnings) if text]
         if deadlock := _deadlock_warning(state):
             lines.append(deadlock)
-        if state.direct:
+        if state.is_called_directly:
             lines.append(
                 f"{name}: its replicas don't join the controller, so callers reach them "
                 f"directly; `funker inspect {name}` shows details"
             )
-    if any(state.cut_off for state in states):
+    if any(state.is_unreachable for state in states):
         lines.append(_NO_ROUTER_WARNING)
     waiting = [
         state.function.name
@@ -358,22 +358,22 @@ def _urls(functions: Sequence[DeployedFunction], backend: Backend) -> dict[str, 
     }
 
 
-def _row(state: Live, *, now: float) -> dict[str, object]:
+def _row(state: LiveStatus, *, now: float) -> dict[str, object]:
     function = state.function
     recent = state.recent
     return {
         "name": function.name,
         "replicas": f"{function.running}/{function.wanted}",
         "calls": recent.calls,
-        "median": _seconds(recent.median_s),
-        "p95": _seconds(recent.p95_s),
-        "status": state.words(),
+        "median": _format_latency(recent.median_s),
+        "p95": _format_latency(recent.p95_s),
+        "status": state.status_text(),
         "image": function.image,
         "age": age(function.age(now)),
     }
 
 
-def _fields(state: Live) -> dict[str, object]:
+def _fields(state: LiveStatus) -> dict[str, object]:
     """Return the fields for JSON and YAML output. Without a controller, live fields are null."""
     function = state.function
     live_fields = state.status.to_json() if state.status else {}
@@ -393,7 +393,7 @@ def _fields(state: Live) -> dict[str, object]:
     }
 
 
-def _seconds(value: float | None) -> str:
+def _format_latency(value: float | None) -> str:
     return milliseconds(None if value is None else value * 1000)
 
 

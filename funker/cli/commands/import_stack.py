@@ -16,7 +16,7 @@ from funker.cli.session import backend_of
 from funker.spec.settings_table import Isolation
 
 if TYPE_CHECKING:
-    from funker.backends.models import Prepared
+    from funker.backends.models import PreparedImage
     from funker.spec import FunctionConfig
 
 
@@ -60,7 +60,7 @@ def import_stack(
     from funker.spec.openfaas import read_stack
 
     stack = read_stack(_read(path), lambda name: _read(path.parent / name))
-    for advice, fields in stack.left_out.items():
+    for advice, fields in stack.unsupported.items():
         output.warn(f"{', '.join(fields)}: {advice}")
     if isolation is None:
         output.note(
@@ -84,7 +84,7 @@ def import_stack(
         raise UsageError(f"can't write {out}: {error.strerror}") from None
 
 
-def _with_runtime(function: FunctionConfig, adopt: Callable[..., Prepared]) -> FunctionConfig:
+def _with_runtime(function: FunctionConfig, adopt: Callable[..., PreparedImage]) -> FunctionConfig:
     prepared = adopt(function.image, function.name)
     # A stack file can't refer to an image by ID, only by digest reference or name.
     image = prepared.image if "@" in prepared.image else prepared.image_name
@@ -94,14 +94,14 @@ def _with_runtime(function: FunctionConfig, adopt: Callable[..., Prepared]) -> F
 def _read(path: Path) -> dict[str, Any]:
     """Read a YAML file, with all values as strings. Raises `UsageError` or `FileError`."""
     from funker.project.yaml_document import Document
-    from funker.spec.parse.interpolation import substituted
+    from funker.spec.parse.interpolation import interpolate_variables
 
     missing: list[str] = []
 
     def interpolate(text: str) -> str:
-        return substituted(text, os.environ, bare=False, missing=missing.append)
+        return interpolate_variables(text, os.environ, bare=False, missing=missing.append)
 
-    content = Document(path, change=interpolate).content
+    content = Document(path, transform=interpolate).content
     for name in dict.fromkeys(missing):
         output.warn(f"{path}: the variable {name} isn't set and counts as empty")
     if not isinstance(content, dict):

@@ -53,7 +53,7 @@ def invite(
     from funker.deploy.keys import create_key
     from funker.spec.parse.values import MAX_TTL_S, parse_duration, parse_patterns
 
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S)
     backend = backend_of(ctx)
     existing_keys = backend.keys()
@@ -70,14 +70,14 @@ def invite(
     if key is not None and key.is_expired(time.time()):
         backend.remove_key(name)
         key = None
-    key = key or create_key(backend, name, call=patterns, serve=(), lasts=lifetime_s).key
+    key = key or create_key(backend, name, call=patterns, serve=(), ttl_s=lifetime_s).key
     if forbidden_app := next((app.name for app in apps if not key.may_call(app.name)), None):
         hint = f"Remove the key with `funker keys rm {name}`, and invite {name} to all apps again."
         raise UsageError(f"the key {name} exists, and may not call {forbidden_app}", hint=hint)
     links = [
         {"name": app.name, "url": f"{url}#{code}"}
         for app, url, code in zip(
-            apps, sign_in_urls, codes(backend, key, len(apps), LINK_TTL_S), strict=True
+            apps, sign_in_urls, sign_in_codes(backend, key, len(apps), LINK_TTL_S), strict=True
         )
     ]
     if output_format is Format.TABLE:
@@ -120,7 +120,7 @@ def sign_in_url_of(app: DeployedFunction, backend: Backend) -> str:
     return f"{url}/.funker/sign-in"
 
 
-def codes(backend: Backend, key: Key, count: int, lifetime_s: float) -> Sequence[str]:
+def sign_in_codes(backend: Backend, key: Key, count: int, lifetime_s: float) -> Sequence[str]:
     """Create `count` single-use sign-in codes for a key."""
     request = dashboard_api.invite_to_app(key.token, lifetime_s=lifetime_s)
     with backend.controller() as controller:

@@ -31,7 +31,7 @@ app = typer.Typer(
 _COLUMNS = columns_of("name", "call", "serve", "expires")
 
 
-def _names(ctx: typer.Context, incomplete: str) -> list[str]:
+def _complete_key_names(ctx: typer.Context, incomplete: str) -> list[str]:
     """Complete key names for the shell."""
     try:
         keys = Session.of(ctx).backend().keys()
@@ -61,7 +61,7 @@ def keys(
             init(ctx, format, json)
     elif show:
         raise UsageError("--show client is now a command: `funker keys shared`")
-    elif output_options := options.given(format=format, json=json or None):
+    elif output_options := options.without_none(format=format, json=json or None):
         ctx.default_map = {ctx.invoked_subcommand: output_options}
 
 
@@ -101,7 +101,7 @@ def create(
 
     The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP.
     """
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     from funker.deploy.keys import create_key, replace_key
     from funker.spec.parse.values import MAX_TTL_S, parse_duration
 
@@ -122,7 +122,7 @@ def create(
 
     if replace:
         new_key = replace_key(
-            backend, name, call=call, serve=serve, lasts=lifetime_s, deliver=deliver
+            backend, name, call=call, serve=serve, ttl_s=lifetime_s, deliver=deliver
         )
     else:
         new_key = create_key(
@@ -130,10 +130,10 @@ def create(
             name,
             call=call or [],
             serve=serve or [],
-            lasts=lifetime_s or 0.0,
+            ttl_s=lifetime_s or 0.0,
             deliver=deliver,
         )
-    _warn_of_function(backend, new_key.key)
+    _warn_of_name_clash(backend, new_key.key)
     if as_data({}, output_format):  # JSON and YAML output already contains the token
         return
     output.note(
@@ -142,7 +142,7 @@ def create(
     output.note(f"Its token for HTTP: {new_key.token}")
 
 
-def _warn_of_function(backend: Backend, key: Key) -> None:
+def _warn_of_name_clash(backend: Backend, key: Key) -> None:
     """Warn if a key is named after a function: jobs identify a function's key by that name."""
     try:
         is_function = backend.find(key.name).name == key.name
@@ -176,7 +176,7 @@ def list_keys(
     ctx: typer.Context, format: options.Output = None, json: options.Json = False
 ) -> None:
     """List keys and their permissions."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     keys = backend_of(ctx).keys()
     rows = [_row(key) if output_format is Format.TABLE else _fields(key) for key in keys]
     output.data(render(rows, output_format, columns=_COLUMNS))
@@ -186,7 +186,8 @@ def list_keys(
 def remove(
     ctx: typer.Context,
     names: Annotated[
-        list[str], typer.Argument(metavar="NAME", help="The keys.", autocompletion=_names)
+        list[str],
+        typer.Argument(metavar="NAME", help="The keys.", autocompletion=_complete_key_names),
     ],
 ) -> None:
     """Revoke keys. The controller rejects them from now on.
@@ -247,16 +248,16 @@ def rotate(
 @app.command()
 def init(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """Create the controller's missing keys, as `funker up` does."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     with output.progress():
         changes = backend_of(ctx).init_keys()
-    print_changes(changes, output_format, nothing="The keys exist; nothing was changed.")
+    print_changes(changes, output_format, if_unchanged="The keys exist; nothing was changed.")
 
 
 @app.command()
 def shared(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """Print the key file for stack files. The key may call and serve all functions."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     from funker.protocol.key_files import parse
 
     text = backend_of(ctx).client_key()
@@ -264,9 +265,9 @@ def shared(ctx: typer.Context, format: options.Output = None, json: options.Json
 
 
 def _fields(key: Key) -> dict[str, object]:
-    from funker.spec.parse.values import date_and_time
+    from funker.spec.parse.values import utc_datetime
 
-    expires_at = date_and_time(key.expires).isoformat(timespec="seconds")
+    expires_at = utc_datetime(key.expires).isoformat(timespec="seconds")
     return {
         "name": key.name,
         "call": list(key.call),

@@ -57,9 +57,9 @@ def logs(
     Lines that the function wrote to stderr go to stderr. With --call, all output of that call goes
     to stdout. If the logs no longer contain it, the last lines stored by the controller are shown.
     """
-    json = options.chosen(format, json, default=Format.TABLE) is Format.JSON
-    last = lines_wanted(tail)
-    start = None if since is None else options.moment(since, now=time.time())
+    json = options.resolve_format(format, json, default=Format.TABLE) is Format.JSON
+    last = parse_tail(tail)
+    start = None if since is None else options.parse_since(since, now=time.time())
     session: Session = ctx.obj
     if call_id is not None:
         incompatible_flags = {"--follow": follow, "--since": since, "--timestamps": timestamps}
@@ -93,21 +93,23 @@ def _show_call(
     lines: list[LogLine] = []
     if not router_address.address(router):
         try:
-            lines = _printed(session.backend(), name, id.lower(), record)
+            lines = _lines_from_log(session.backend(), name, id.lower(), record)
         except FunctionNotFound:  # the log was removed with the function
             if record is None:
                 raise
     if lookup_error and not lines:
         raise lookup_error
     if record and not lines:
-        lines = _remembered(record)
+        lines = _lines_from_record(record)
     for line in lines if tail is None else lines[max(0, len(lines) - tail) :]:
         output.data(as_object(line) if json else f"{line.text}\n")
-    for text in call_history.described(record, now=time.time()) if record else ():
+    for text in call_history.describe_call(record, now=time.time()) if record else ():
         output.note(text)
 
 
-def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) -> list[LogLine]:
+def _lines_from_log(
+    backend: Backend, name: str, id: str, record: CallRecord | None
+) -> list[LogLine]:
     """Return the log lines of a call. Raises `UsageError` if the id prefix is ambiguous."""
     since = None
     if record and record.at is not None and record.run_ms is not None:
@@ -125,7 +127,7 @@ def _printed(backend: Backend, name: str, id: str, record: CallRecord | None) ->
     return lines
 
 
-def _remembered(record: CallRecord) -> list[LogLine]:
+def _lines_from_record(record: CallRecord) -> list[LogLine]:
     """Return the tail of a call's output that is stored in its call record."""
     from funker.backends.models import LogLine
 
@@ -165,7 +167,7 @@ def one_line(line: LogLine, *, timestamps: bool) -> str:
     return f"{prefix}{source}    | {line.text}" if source else f"{prefix}{line.text}"
 
 
-def lines_wanted(text: str) -> int | None:
+def parse_tail(text: str) -> int | None:
     """Parse `--tail`. None means all lines."""
     if text == "all":
         return None

@@ -63,11 +63,11 @@ def mcp(
 
     session: Session = ctx.obj
     if stdio:
-        from funker.cli.mcp_bridge import pass_on
+        from funker.cli.mcp_bridge import proxy_stdio
 
-        pass_on(session.environ)
+        proxy_stdio(session.environ)
         return
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     backend = session.backend()
     functions = {function.name: read(function.labels).is_tool for function in backend.functions()}
     if not (call := parse_patterns(patterns or (), field="call")):
@@ -85,7 +85,7 @@ def mcp(
     lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S)
     created = new_key(backend, "model-", call, lifetime_s)
     name = created.key.name
-    configs = _lines(url, created.token)
+    configs = _client_configs(url, created.token)
     all_configs = "".join(
         f"# {_CLIENT_HEADINGS[client_name]}\n{config}\n\n"
         for client_name, config in configs.items()
@@ -99,7 +99,7 @@ def mcp(
     output.note(f"`funker calls` shows the model's calls, and `funker keys rm {name}` revokes it.")
 
 
-def _lines(url: str, token: str) -> dict[str, str]:
+def _client_configs(url: str, token: str) -> dict[str, str]:
     http_server = {"url": url, "headers": {"Authorization": f"Bearer {token}"}}
     stdio_server = {
         "command": sys.executable,

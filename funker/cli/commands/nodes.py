@@ -15,7 +15,7 @@ _COLUMNS = {**columns_of("name", "state", "role", "functions", "controller"), "M
 
 def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
     """List the nodes, with their functions and problems."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     items = [asdict(report) for report in backend_of(ctx).nodes()]
     if output_format is Format.TABLE:
         for item in items:

@@ -53,15 +53,15 @@ def open_page(
 
     The printed sign-in link works once, within a minute. The session lasts 12 hours.
     """
-    output_format = options.chosen(format, json, default=Format.NAME)
+    output_format = options.resolve_format(format, json, default=Format.NAME)
     backend = backend_of(ctx)
-    url = _of_app(app, backend) if app else _dashboard_link(backend)
+    url = _app_link(app, backend) if app else _dashboard_link(backend)
     output.data(render_one({"url": url}, output_format, key="url"))
     if not print_only and _has_browser():
         webbrowser.open(url)
 
 
-def _of_app(name: str, backend: Backend) -> str:
+def _app_link(name: str, backend: Backend) -> str:
     """Return an app's URL if it is public, or else a single-use sign-in link."""
     app = backend.find(name)
     if app.spec.public:
@@ -77,7 +77,7 @@ def _of_app(name: str, backend: Backend) -> str:
         for function in backend.functions()
         if host and function.http.get("host") == host
     ]
-    (code,) = invite.codes(
+    (code,) = invite.sign_in_codes(
         backend,
         new_key(backend, _SESSION_KEY_PREFIX, [app.name, *same_host], _SESSION_TTL_S).key,
         1,
@@ -95,7 +95,7 @@ def _dashboard_link(backend: Backend) -> str:
             f"the dashboard can't be at {address}: the function {owner} has this host name",
             hint="`funker up --dashboard-host HOST` gives the dashboard its own host name.",
         )
-    return f"{address}/#/sign-in/{_code(backend)}"
+    return f"{address}/#/sign-in/{_dashboard_sign_in_code(backend)}"
 
 
 def dashboard_url(backend: Backend) -> str:
@@ -113,7 +113,7 @@ def dashboard_url(backend: Backend) -> str:
     if host:
         return urls_of("", Address(host), gateway, https=https)[0]
     gateway_host, _, port = gateway.rpartition(":")
-    if not _is_here(gateway_host.strip("[]")):
+    if not _is_local_address(gateway_host.strip("[]")):
         output.note(
             f"The dashboard is only reachable from {gateway_host} itself. Forward it with "
             f"`ssh -L {port}:localhost:{port} {gateway_host}`, or give it a host name with "
@@ -122,7 +122,7 @@ def dashboard_url(backend: Backend) -> str:
     return f"http://localhost:{port}"
 
 
-def _is_here(address: str) -> bool:
+def _is_local_address(address: str) -> bool:
     """Whether an IP address belongs to this machine, tested by binding a socket to it."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family) as probe:
@@ -143,10 +143,10 @@ def new_key(backend: Backend, prefix: str, call: Sequence[str], lifetime_s: floa
         if is_generated and key.is_expired(time.time()):
             backend.remove_key(key.name)
     name = f"{prefix}{_user()}-{secrets.token_hex(3)}"
-    return create_key(backend, name, call=call, serve=(), lasts=lifetime_s)
+    return create_key(backend, name, call=call, serve=(), ttl_s=lifetime_s)
 
 
-def _code(backend: Backend) -> str:
+def _dashboard_sign_in_code(backend: Backend) -> str:
     """Create a dashboard key, and return the code that the browser exchanges for its token."""
     created = new_key(backend, _SESSION_KEY_PREFIX, ("*", JOBS, FLEET), _SESSION_TTL_S)
     request = dashboard_api.invite(created.token)

@@ -53,15 +53,17 @@ def config(
 
         output.data(as_json(project_schema()))
         return
-    selection = project_of(file, environment, (), options.given(registry=registry, base=base))
+    selection = project_of(
+        file, environment, (), options.without_none(registry=registry, base=base)
+    )
     if selection is None:
         hint = "`funker init` writes one."
         raise UsageError("there is no funker.yaml here or in a directory above", hint=hint)
     project, _ = selection
-    functions = project.chosen(tuple(names or ()))
+    functions = project.select(tuple(names or ()))
     if compose:
         session: Session = ctx.obj
-        session.prefer(project.context)
+        session.prefer_context(project.context)
         from funker.backends.stack_file import stack_file
         from funker.deploy.deployer import Deployer
 
@@ -74,10 +76,12 @@ def config(
                 output.warn(f"{function.name}: stack files have no `tmpfs-mode`, so it is left out")
         output.data(stack_file(configs))
         return
-    from funker.spec.export import written
+    from funker.spec.export import export_settings
 
     content: dict[str, Any] = {"name": project.name} if project.name else {}
-    content["functions"] = {function.name: written(function.config) for function in functions}
+    content["functions"] = {
+        function.name: export_settings(function.config) for function in functions
+    }
     output.data(as_json(content) if json else as_yaml(content))
 
 
@@ -92,7 +96,7 @@ def init(
     The file lists the functions below the directory, and deployed functions that belong to no
     project.
     """
-    from funker.project.scaffold import first_file
+    from funker.project.scaffold import scaffold_project
 
     file = directory / "funker.yaml"
     if file.exists():
@@ -102,7 +106,7 @@ def init(
     except FunkerError as error:
         output.note(f"deployed functions are left out: {error.message}")
         running = {}
-    content = first_file(directory, running)
+    content = scaffold_project(directory, running)
     if not content["functions"]:
         hint = "`funker new hello` creates one."
         raise UsageError(f"there are no functions in {directory.absolute()}", hint=hint)

@@ -43,11 +43,11 @@ def replay(
     """
     from funker.client.call_encoding import request, result_of
 
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     job = send_request(ctx, None, jobs_admin_api.replay(id))
     backend = ctx.obj.backend()
     config = config_of(backend, job, env or [], timeout or _DEFAULT_TIMEOUT)
-    with foreground.opened(ctx.obj, [config], [None], join=True) as (function,):
+    with foreground.temporary_functions(ctx.obj, [config], [None], join=True) as (function,):
         _deploy(function, job)
         call = request(
             function.name,

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.author import who
+from funker.cli.author import deploy_metadata
 from funker.cli.canary_watch import canaries_of
-from funker.cli.deploy_all import done, shown
+from funker.cli.deploy_all import describe_deployment, format_value
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
 
@@ -34,7 +34,7 @@ def versions(
     Each deploy that changes a function creates a version, and the last ten are kept. Scaling
     doesn't create one.
     """
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     history = backend_of(ctx).versions(name)
     from funker.spec.versions import rolled_back_numbers
 
@@ -66,7 +66,7 @@ def diff(
 ) -> None:
     """Show the differences between two versions of a function."""
     history = backend_of(ctx).versions(name)
-    from funker.deploy.deployer import compared
+    from funker.deploy.deployer import diff_specs
     from funker.spec.versions import rollback_target
 
     new = rollback_target(name, history, after or (history[0].number if history else None))
@@ -74,8 +74,8 @@ def diff(
     old = rollback_target(name, history, before or (older[0] if older else None))
     assert old.spec is not None
     assert new.spec is not None
-    for path, old_value, new_value in compared(old.spec, new.spec):
-        output.data(f"{path}: {shown(old_value)} → {shown(new_value)}\n")
+    for path, old_value, new_value in diff_specs(old.spec, new.spec):
+        output.data(f"{path}: {format_value(old_value)} → {format_value(new_value)}\n")
 
 
 def rollback(
@@ -100,19 +100,19 @@ def rollback(
         output.data(f"{name}\n")
         output.note(f"{', '.join(canaries)} gets no more calls; {name} stays as it is")
         return
-    from funker.backends.route_conflicts import require_free
+    from funker.backends.route_conflicts import require_free_address
     from funker.spec.versions import rollback_target
 
     target = rollback_target(name, backend.versions(name), version)
     assert target.spec is not None
-    require_free(target.spec, backend.functions())
+    require_free_address(target.spec, backend.functions())
     with output.progress():
-        deployment = backend.roll_back(target, about=who(message))
+        deployment = backend.roll_back(target, about=deploy_metadata(message))
     _abort_canaries(backend, deployment.name, message)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(f"{deployment.name}\n")
-    output.note(f"{done(deployment, target.spec)}, as in version {target.number}")
+    output.note(f"{describe_deployment(deployment, target.spec)}, as in version {target.number}")
 
 
 def _abort_canaries(backend: Backend, name: str, message: str | None) -> list[str]:
@@ -122,7 +122,7 @@ def _abort_canaries(backend: Backend, name: str, message: str | None) -> list[st
     canaries = canaries_of([backend.find(name).name], backend.functions())
     for canary in canaries:
         if canary_info := read_canary(backend.deployed()[canary].labels):
-            backend.reject(canary_info.spec, who(message or "canary aborted"))
+            backend.reject(canary_info.spec, deploy_metadata(message or "canary aborted"))
         backend.remove(canary)
     return canaries
 

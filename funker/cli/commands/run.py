@@ -51,8 +51,8 @@ def run(
         raise UsageError("--call and -r exclude each other", hint="--call makes only one call.")
     request_body = None if data is None else call_body.from_data(data).require_single_message()
     config = foreground.config(src, name, flags)
-    source = build.opened(config, update=update)
-    with foreground.opened(ctx.obj, [config], [source], join=False) as (function,):
+    source = build.fetch_source(config, update=update)
+    with foreground.temporary_functions(ctx.obj, [config], [source], join=False) as (function,):
         if not restart and request_body is None:
             function.require_controller()
         if request_body is not None:  # stdout is reserved for the result
@@ -60,7 +60,7 @@ def run(
             _call(function, request_body)
             return
         function.deploy(source, show=lambda line: print_line(line, line.text))
-        function.introduce(source)
+        function.print_usage(source)
         code = _serve(function, restart=restart)
     raise typer.Exit(code)
 

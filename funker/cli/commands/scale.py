@@ -25,7 +25,7 @@ def scale(
         typer.Argument(
             metavar="NAME=N",
             help="A function and its number of replicas. NAME=auto resumes autoscaling.",
-            autocompletion=options.functions,
+            autocompletion=options.complete_functions,
         ),
     ],
 ) -> None:
@@ -36,7 +36,7 @@ def scale(
     """
     from funker.backends.errors import NoPolicy
 
-    requested = pairs(words)
+    requested = parse_counts(words)
     backend = backend_of(ctx)
     # Resolve all names before changing anything.
     targets = [(backend.find(name), count) for name, count in requested]
@@ -69,7 +69,7 @@ def _summary(function: DeployedFunction, count: int | None) -> str:
     return f"{text}, and pinned there; `funker scale {function.name}=auto` unpins it"
 
 
-def pairs(arguments: list[str]) -> list[tuple[str, int | None]]:
+def parse_counts(arguments: list[str]) -> list[tuple[str, int | None]]:
     """Parse `add=3 sub=auto` or `add 3`. A count of None means auto. Raises `UsageError`."""
     if len(arguments) == 2 and "=" not in arguments[0] and "=" not in arguments[1]:
         arguments = ["=".join(arguments)]

@@ -13,7 +13,7 @@ import typer
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, ControllerSetting
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
-from funker.cli.function_options import option
+from funker.cli.function_options import option_parameter
 from funker.cli.output import Format, as_data
 from funker.cli.session import backend_of
 
@@ -29,7 +29,7 @@ _VALUE_PATTERNS = {
     "FUNKER_PREVIEW_HOST": (r"[a-z0-9-]+(\.[a-z0-9-]+)*", "preview.example.com"),
 }
 #: Matches the email addresses that Let's Encrypt rejects.
-_is_refused = re.compile(r".+@example\.(com|net|org)").fullmatch
+_is_rejected_email = re.compile(r".+@example\.(com|net|org)").fullmatch
 #: The Python type of an option, by the `unit` of its setting.
 _TYPES = {"text": str, "count": int, "switch": bool, "flag": bool}
 
@@ -40,21 +40,21 @@ class ControllerOptions:
     @staticmethod
     def parameters() -> list[inspect.Parameter]:
         return [
-            option(row.option, _TYPES[row.unit], _declared(row))
+            option_parameter(row.option, _TYPES[row.unit], _typer_option(row))
             for row in CONTROLLER_SETTINGS.values()
             if row.option
         ]
 
     def __init__(self, **values: Any) -> None:
         #: The given settings, by environment variable name.
-        self.given = {
+        self.values = {
             row.variable: str(int(value) if isinstance(value, bool) else value)
             for row in CONTROLLER_SETTINGS.values()
             if (value := values.get(row.option)) not in (None, "")
         }
 
 
-def _declared(row: ControllerSetting) -> Any:
+def _typer_option(row: ControllerSetting) -> Any:
     flag = f"{row.flag}/--no-{row.flag[2:]}" if row.unit == "switch" else row.flag
     return typer.Option(
         *filter(None, (flag, row.alias)),
@@ -81,8 +81,8 @@ def up(
 
     Options persist from one `up` to the next until you turn them off or add --reset.
     """
-    output_format = options.chosen(format, json, default=Format.TABLE)
-    variables = settings.given
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
+    variables = settings.values
     _check(variables)
     if "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
         variables.setdefault("FUNKER_HTTPS", "1")
@@ -90,7 +90,7 @@ def up(
     if (
         variables.get("FUNKER_HTTPS") == "1"
         and "FUNKER_ACME" not in variables
-        and _is_refused(email)
+        and _is_rejected_email(email)
     ):
         output.warn(f"Let's Encrypt refuses {email}, and then no function gets a certificate")
     backend = backend_of(ctx)
@@ -110,7 +110,7 @@ def up(
         with output.progress():
             changes = backend.up({**variables, "FUNKER_JOBS_ON": node}, reset=reset)
     print_changes(
-        changes, output_format, nothing="The controller is up already; nothing was changed."
+        changes, output_format, if_unchanged="The controller is up already; nothing was changed."
     )
     if not changes and (address := backend.gateway()):
         output.note(f"Functions have URLs: http://{address}/function/NAME")
@@ -152,14 +152,16 @@ def down(
     json: options.Json = False,
 ) -> None:
     """Stop the controller. Functions stay deployed, and serve again after `funker up`."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     output.confirm("Stop the controller; calls wait until the next `funker up`", yes=yes)
     with output.progress():
         lines = backend_of(ctx).down()
-    print_changes(lines, output_format, nothing="The controller isn't up; nothing was changed.")
+    print_changes(
+        lines, output_format, if_unchanged="The controller isn't up; nothing was changed."
+    )
 
 
-def print_changes(changes: list[str], output_format: Format, *, nothing: str) -> None:
+def print_changes(changes: list[str], output_format: Format, *, if_unchanged: str) -> None:
     """Print the changes one per line, or `if_unchanged` if there are none."""
-    text = "".join(f"{line}\n" for line in changes or [nothing])
+    text = "".join(f"{line}\n" for line in changes or [if_unchanged])
     output.data(as_data({"changes": changes}, output_format) or text)

@@ -12,7 +12,7 @@ from funker.protocol.call_record import CallRecord
 _BAR_WIDTH = 30
 
 
-def connected(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
+def calls_in_tree(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
     """Return the records that belong to the same tree as the call `id`, in any order."""
     by_id = {record.id: record for record in records}
     children: defaultdict[str, list[str]] = defaultdict(list)
@@ -32,23 +32,23 @@ def connected(records: Sequence[CallRecord], id: str) -> list[CallRecord]:
     return tree
 
 
-def drawn(records: Sequence[CallRecord], id: str) -> Iterator[str]:
+def draw_tree(records: Sequence[CallRecord], id: str) -> Iterator[str]:
     """Yield a line for each call in a tree: function name, timeline bar, duration and error.
 
     The call `id` is marked with an asterisk. Children are sorted by start time.
     """
     ids = {record.id for record in records}
     children_by_parent: defaultdict[str, list[CallRecord]] = defaultdict(list)
-    for record in sorted(records, key=_began):
+    for record in sorted(records, key=_start_time):
         parent = record.parent or ""
         children_by_parent[parent if parent in ids else ""].append(record)
     rows = [*_rows(children_by_parent, "", "")]
-    trace_start = min(map(_began, records))
-    trace_end = max(_began(record) + record.took_ms / 1000 for record in records)
+    trace_start = min(map(_start_time, records))
+    trace_end = max(_start_time(record) + record.took_ms / 1000 for record in records)
     name_width = max(len(prefix + record.function) for prefix, record in rows)
     for prefix, record in rows:
         name = f"{prefix}{record.function}".ljust(name_width)
-        bar = _bar(_began(record) - trace_start, record, max(trace_end - trace_start, 0.001))
+        bar = _bar(_start_time(record) - trace_start, record, max(trace_end - trace_start, 0.001))
         mark = "*" if record.id == id else " "
         error = ""
         if record.outcome != "ok":
@@ -57,7 +57,7 @@ def drawn(records: Sequence[CallRecord], id: str) -> Iterator[str]:
         yield f"{name} {mark} {bar} {milliseconds(record.took_ms):>7}{error}".rstrip()
 
 
-def _began(record: CallRecord) -> float:
+def _start_time(record: CallRecord) -> float:
     return (record.at or 0.0) - record.took_ms / 1000
 
 

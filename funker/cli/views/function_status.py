@@ -15,9 +15,9 @@ from funker.protocol.status import FunctionStatus, RecentCalls, RouterStatus
 from funker.telemetry.controller_conditions import (
     ControllerCondition,
     diagnose_controller,
-    silent_router,
+    router_down,
 )
-from funker.telemetry.function_conditions import Condition, broken, diagnose_functions
+from funker.telemetry.function_conditions import Condition, diagnose_functions, start_failure
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend, Controller
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 _JOB_SERVICE_TIMEOUT_S = 5.0
 
 
-class Live(NamedTuple):
+class LiveStatus(NamedTuple):
     """The live state of one function."""
 
     function: DeployedFunction
@@ -38,29 +38,29 @@ class Live(NamedTuple):
     #: Whether a rebuild would use a different runtime version.
     outdated: bool = False
     #: Whether the function accepts calls only through a router, and none is reachable.
-    cut_off: bool = False
+    is_unreachable: bool = False
 
     @property
     def recent(self) -> RecentCalls:
         return self.status.recent if self.status else RecentCalls()
 
     @property
-    def remedy(self) -> str:
+    def startup_hint(self) -> str:
         """Options that the image may need in order to start. Empty if unknown or not failing."""
         from funker.spec import startup_hints
 
-        is_broken = self.status is not None and broken(self.status)
+        is_broken = self.status is not None and start_failure(self.status)
         return startup_hints.hint(self.function.labels) if is_broken else ""
 
     @property
-    def failed(self) -> str:
+    def error_summary(self) -> str:
         """The message about failed calls, or "" if there are none."""
         return next(
             (condition.says for condition in self.conditions if condition.kind == "errors"), ""
         )
 
     @property
-    def direct(self) -> bool:
+    def is_called_directly(self) -> bool:
         """Whether callers reach the replicas directly although a router is up."""
         status = self.status
         return status is not None and status.routed is False and not status.replicas
@@ -70,13 +70,13 @@ class Live(NamedTuple):
         """Why needed replicas can't start, with a hint. Empty if they can, or in a deadlock."""
         return self.status.saturated if self.status and not self.status.circle else ""
 
-    def words(self) -> str:
+    def status_text(self) -> str:
         """Return the STATUS column, most severe first, since the end may be truncated."""
         from funker.spec.canary import weight_of
 
         function = self.function
         notes = [condition.local_message for condition in self.conditions]
-        if self.cut_off:
+        if self.is_unreachable:
             notes = ["unreachable: no router"]
         if weight := weight_of(function.labels):
             notes.insert(
@@ -86,22 +86,22 @@ class Live(NamedTuple):
             notes.append(f"pinned at {function.wanted}")
         if self.outdated:
             notes.append("outdated")
-        if self.direct:
+        if self.is_called_directly:
             notes.append("called directly")
         return "; ".join(notes) or "ok"
 
 
-class Seen(NamedTuple):
+class StatusReport(NamedTuple):
     """The status of a backend's controller and functions."""
 
     #: None if the router is unreachable.
     status: RouterStatus | None
     #: The controller's conditions.
     controller_conditions: Sequence[ControllerCondition]
-    functions: list[Live]
+    functions: list[LiveStatus]
 
 
-def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> Seen:
+def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> StatusReport:
     """Query the status of the controller and the functions. Prints warnings about problems."""
     from funker.backends.errors import NoController
 
@@ -116,7 +116,7 @@ def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> See
     except NoController:
         pass
     except FunkerError as error:  # the command can still list functions
-        controller_conditions = [silent_router(error.message)]
+        controller_conditions = [router_down(error.message)]
     if reason := backend.jobs_problem():  # the engine's diagnosis is more precise than the router's
         controller_conditions = [
             condition for condition in controller_conditions if condition.kind != "jobs"
@@ -125,13 +125,13 @@ def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> See
     for condition in controller_conditions:
         duration = f" (for {output.age(condition.age_s)})" if condition.age_s else ""
         output.warn(f"{condition.says}{duration}: {condition.remedy}")
-    states = of(
+    states = live_statuses(
         functions,
         status,
         function_conditions,
         _runtimes_without_replicas(backend, functions, status),
     )
-    return Seen(status, controller_conditions, _with_incomplete_deploys(backend, states))
+    return StatusReport(status, controller_conditions, _with_incomplete_deploys(backend, states))
 
 
 def _runtimes_without_replicas(
@@ -145,7 +145,7 @@ def _runtimes_without_replicas(
     return backend.runtime_versions(without_replicas) if without_replicas else {}
 
 
-def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]:
+def _with_incomplete_deploys(backend: Backend, states: list[LiveStatus]) -> list[LiveStatus]:
     """Add a condition to each function whose environment is only partly deployed, and warn."""
     from funker.deploy import pending_deploys
 
@@ -168,12 +168,12 @@ def _with_incomplete_deploys(backend: Backend, states: list[Live]) -> list[Live]
     return marked
 
 
-def of(
+def live_statuses(
     functions: Sequence[DeployedFunction],
     status: RouterStatus | None,
     conditions: Mapping[str, Sequence[Condition]] | None = None,
     runtimes: Mapping[str, str] = {},
-) -> list[Live]:
+) -> list[LiveStatus]:
     """Return the live state of each function.
 
     `conditions` comes from the job service; if None, they are computed here. `runtimes` maps
@@ -184,22 +184,25 @@ def of(
     statuses = status.functions if status else {}
     if conditions is None:
         states = {
-            function.name: _state(function, statuses.get(function.name)) for function in functions
+            function.name: _status_with_fallback(function, statuses.get(function.name))
+            for function in functions
         }
         conditions = diagnose_functions(states, reports=status.facts if status else ())
     return [
-        Live(
+        LiveStatus(
             function,
             state := statuses.get(function.name),
             conditions.get(function.name, ()),
             is_outdated(state.replicas if state else (), runtimes.get(function.name, "")),
-            cut_off=status is None and function.needs_router,
+            is_unreachable=status is None and function.needs_router,
         )
         for function in functions
     ]
 
 
-def _state(function: DeployedFunction, status: FunctionStatus | None) -> FunctionStatus:
+def _status_with_fallback(
+    function: DeployedFunction, status: FunctionStatus | None
+) -> FunctionStatus:
     """Return the router's status, filled in from the backend if it has no replica counts."""
     if status is not None and status.wanted is not None:
         return status

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from funker.cli.output import age
-from funker.cli.views.function_status import Live
+from funker.cli.views.function_status import LiveStatus
 from funker.spec.environments import EnvironmentLabel, read
 
 #: `funker ls` warns about environments that expire within this many seconds.
 EXPIRY_WARNING_S = 2 * 86_400
 
 
-def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
+def rows(all_states: Sequence[LiveStatus], now: float) -> list[dict[str, object]]:
     """Return a summary row for each preview, including its functions' conditions."""
     table_rows = []
     for environment, states in _environments(all_states):
@@ -40,7 +40,7 @@ def rows(all_states: Sequence[Live], now: float) -> list[dict[str, object]]:
     return table_rows
 
 
-def warnings(states: Sequence[Live], now: float) -> list[str]:
+def warnings(states: Sequence[LiveStatus], now: float) -> list[str]:
     return [
         f"{environment.qualified_name} expires in {age(environment.expires - now)} "
         "unless it is redeployed"
@@ -49,15 +49,15 @@ def warnings(states: Sequence[Live], now: float) -> list[str]:
     ]
 
 
-def _environments(states: Sequence[Live]) -> list[tuple[EnvironmentLabel, list[Live]]]:
+def _environments(states: Sequence[LiveStatus]) -> list[tuple[EnvironmentLabel, list[LiveStatus]]]:
     """Group functions by environment. Each group comes with the label that expires last."""
-    groups: dict[tuple[str, str], list[tuple[EnvironmentLabel, Live]]] = {}
+    groups: dict[tuple[str, str], list[tuple[EnvironmentLabel, LiveStatus]]] = {}
     for state in states:
         if label := read(state.function.labels):
             groups.setdefault((label.qualified_name, label.suffix), []).append((label, state))
     return [
         (
-            max((label for label, _ in pairs), key=lambda label: label.end),
+            max((label for label, _ in pairs), key=lambda label: label.expiry),
             [state for _, state in pairs],
         )
         for _, pairs in sorted(groups.items())

@@ -55,7 +55,7 @@ def print_stream(
         # Don't decode, since later chunks may not be text.
         reader = ChunkReader()
         for data in response:
-            output.data_bytes(b"".join([piece for piece, _ in reader.pieces(data)]))
+            output.data_bytes(b"".join([piece for piece, _ in reader.fragments(data)]))
         return response.head.replica
     decoder = ChunkDecoder(response.head)
     chunk = None
@@ -63,7 +63,7 @@ def print_stream(
         for data in response:
             for chunk in decoder.feed(data):
                 _print_chunk(chunk, output_format, is_item=response.head.items)
-        decoder.end()
+        decoder.put()
     finally:
         if isinstance(chunk, str) and not chunk.endswith("\n") and sys.stdout.isatty():
             output.data("\n")

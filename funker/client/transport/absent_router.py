@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 
-from funker.client.transport.direct_call import after
+from funker.client.transport.direct_call import with_remaining_deadline
 from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS
 from funker.protocol.messages import Call, Error, Result
 
@@ -35,12 +35,16 @@ def call_to_wait(
     if router.startswith("ipc://"):
         path = router.removeprefix("ipc://")
         if _is_local_controller_expected(path):
-            return after(call, spent_s)  # local replicas accept no direct calls
+            return with_remaining_deadline(call, spent_s)  # local replicas accept no direct calls
         if not os.path.exists(path):  # noqa: PTH110 - importing pathlib costs 5 ms
             return None  # the controller was stopped, so no router will come
     # `funker.fleet` calls don't wait: with deadlines of many minutes, a wrong address would go
     # unreported for too long.
-    return after(call, spent_s) if call.upload or call.function in JOB_SERVICE_FUNCTIONS else None
+    return (
+        with_remaining_deadline(call, spent_s)
+        if call.upload or call.function in JOB_SERVICE_FUNCTIONS
+        else None
+    )
 
 
 def _is_local_controller_expected(router_socket: str) -> bool:

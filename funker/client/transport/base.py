@@ -78,7 +78,7 @@ class RouterQueries:
         query = Query(number=0, what=what, function=function, id=id, limit=limit)
         return json_value(self.send_query(query))
 
-    def news(
+    def watch(
         self, what: str, *, function: str = "", limit: int = 0, wait_s: float = LONG_POLL_S
     ) -> Iterator[Any]:
         """Long-poll the router forever, yielding the current value and then each change.
@@ -119,7 +119,7 @@ class BlockingTransport(RouterQueries, Transport):
         if body is not None:
             pump = BodyPump(
                 body,
-                give=lambda data, last: self._post(BodyRead(id, data, last)),
+                send=lambda data, last: self._post(BodyRead(id, data, last)),
                 abort=lambda: self._post(CancelRequested(id)),
             )
         try:
@@ -166,7 +166,7 @@ class BlockingTransport(RouterQueries, Transport):
         cancel: threading.Event | None = None,
     ) -> Outcome | StreamReader:
         waiter = _ThreadWaiter()
-        if (close_error := self._pending.enter(key, waiter, pump)) is not None:
+        if (close_error := self._pending.register(key, waiter, pump)) is not None:
             return close_error
         deadline = time.monotonic() + self._timeout_s(event)
         timeout_code = "deadline_exceeded" if isinstance(key, str) else "router_unavailable"
@@ -199,7 +199,7 @@ class _ThreadWaiter:
         self.done = threading.Lock()
         self.done.acquire()
 
-    def end(self, outcome: Outcome | StreamReader) -> None:
+    def put(self, outcome: Outcome | StreamReader) -> None:
         self.outcome = outcome
         self.done.release()
 

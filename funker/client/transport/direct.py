@@ -18,7 +18,13 @@ import zmq
 
 from funker.client.transport import direct_call
 from funker.protocol import dns
-from funker.protocol.connection import guard, hang_up, incoming, read_monitor_events, send
+from funker.protocol.connection import (
+    close_sockets,
+    incoming,
+    read_monitor_events,
+    send,
+    set_socket_limits,
+)
 from funker.protocol.errors import PayloadTooLarge
 from funker.protocol.messages import (
     MAX_BODY,
@@ -60,7 +66,7 @@ class Direct:
         self.max_body = max_body
         self.context = zmq.Context()
         # For callers in a stack: the full name that each short name resolved to, and its expiry.
-        self._meant: dict[str, tuple[str, float]] = {}
+        self._name_cache: dict[str, tuple[str, float]] = {}
 
     def run(self, call: Call, *, cancel: threading.Event | None = None) -> Result | Error:
         """Make a call and wait for its outcome, until the call's deadline.
@@ -71,7 +77,7 @@ class Direct:
         now = time.monotonic()
         name = call.function
         stack_names = () if self.address else direct_call.names_in_stack(name, call.service)
-        cached_name, expires_at = self._meant.get(name, ("", now))
+        cached_name, expires_at = self._name_cache.get(name, ("", now))
         if stack_names and now < expires_at:
             call = call.replace(function=cached_name, service="")
             stack_names = ()
@@ -85,9 +91,9 @@ class Direct:
                 self._act(machine.on(direct_call.CallerCancelled(), time.monotonic()), links)
                 raise
         if stack_names and machine.function:
-            self._meant[name] = machine.function, time.monotonic() + NAME_CACHE_TTL_S
+            self._name_cache[name] = machine.function, time.monotonic() + NAME_CACHE_TTL_S
         elif not machine.function:
-            self._meant.pop(name, None)  # the function may be gone
+            self._name_cache.pop(name, None)  # the function may be gone
         return outcome
 
     def begin(
@@ -220,7 +226,7 @@ class _Links:
         dealer = self._direct.context.socket(zmq.DEALER)
         dealer.setsockopt(zmq.RECONNECT_IVL, RECONNECT_INTERVAL_MS)
         dealer.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_TIMEOUT_MS)
-        guard(dealer, self._direct.max_body)
+        set_socket_limits(dealer, self._direct.max_body)
         # A refused connection ends with CLOSED, an open one with DISCONNECTED.
         monitor = dealer.get_monitor_socket(
             zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | zmq.EVENT_CLOSED
@@ -238,7 +244,7 @@ class _Links:
         monitor = self._monitors.pop(address)
         for sock in (dealer, monitor):
             self._poller.unregister(sock)
-        hang_up(dealer, monitor, linger=linger)
+        close_sockets(dealer, monitor, linger=linger)
 
     def send(self, address: str, message: Message) -> None:
         """Send a message if connected. If not, `DisconnectedFrom` is about to follow."""

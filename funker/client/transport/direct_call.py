@@ -76,7 +76,7 @@ def time_budget_s(call: Call) -> float:
     return DEFAULT_CALL_DEADLINE_S if call.deadline_ms is None else call.deadline_ms / 1000
 
 
-def after(call: Call, spent_s: float) -> Call | None:
+def with_remaining_deadline(call: Call, spent_s: float) -> Call | None:
     """Return the call with `spent_s` deducted from its deadline, or None if no time is left."""
     remaining_ms = round((time_budget_s(call) - spent_s) * 1000)
     return call.replace(deadline_ms=remaining_ms) if remaining_ms > 0 else None
@@ -485,7 +485,7 @@ class DirectCall:
         if now >= self._cancel_by:
             self._fail("cancelled", "cancelled by the caller")
         elif self.state is DirectCallState.SEEKING:
-            self._seek_on(now)
+            self._continue_seeking(now)
         elif now >= self._deadline + GRACE_PERIOD_S:
             if self.state is not DirectCallState.RECONNECTING:
                 self._actions.append(SendTo(self._address, Cancel(id=self._call.id)))
@@ -499,7 +499,7 @@ class DirectCall:
         elif now >= self._last_seen_at + HEARTBEAT_TIMEOUT_S:
             self._lost(f"no heartbeat for {HEARTBEAT_TIMEOUT_S:g} s", now)
 
-    def _seek_on(self, now: float) -> None:
+    def _continue_seeking(self, now: float) -> None:
         name = self._call.function
         if not self._has_resolved and now >= min(self._started_at + NAME_TIMEOUT_S, self._deadline):
             self._fail(

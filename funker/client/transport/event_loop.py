@@ -19,20 +19,20 @@ from typing import Any, ClassVar, Self
 
 import zmq
 
-from funker.client.caller_settings import max_body, router_address, router_wait, way
+from funker.client.caller_settings import max_body, router_address, router_wait, transport_key
 from funker.client.transport import pool
 from funker.client.transport.absent_router import call_to_wait
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.base import LONG_POLL_S, json_value
 from funker.client.transport.direct_call import Tick
-from funker.client.transport.fallback import call_for_replicas, call_for_router, explained
+from funker.client.transport.fallback import call_for_replicas, call_for_router, with_root_cause
 from funker.client.transport.pending import PendingCalls
 from funker.client.transport.router_session import (
     ROUTER_WAIT_S,
     BodyRead,
     CancelRequested,
     Event,
-    Left,
+    HandedOff,
     QuerySubmitted,
     Reported,
     RouterRecorded,
@@ -41,7 +41,7 @@ from funker.client.transport.router_session import (
 )
 from funker.client.transport.stream_reader import Outcome, StreamReader
 from funker.client.transport.threaded import SessionConnection
-from funker.client.transport.upload import pieces
+from funker.client.transport.upload import split_chunks
 from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
 from funker.protocol.key_files import Keys, client_keys
 from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, Served
@@ -75,7 +75,7 @@ class LoopTransport:
         self._timer: asyncio.Handle | None = None
         #: A generator that closes the transport when the event loop shuts down. This reference
         #: keeps it from being garbage collected, which would close the transport early.
-        self.end: AsyncGenerator[None] | None = None
+        self.put: AsyncGenerator[None] | None = None
         if not (address := router_address(environ)):
             raise RouterUnavailable("no router is known here", hint="Set FUNKER_ROUTER.")
         self._address = address
@@ -123,7 +123,7 @@ class LoopTransport:
             return outcome
         direct_outcome = await run_directly(retry)
         if (retry := call_for_router(call, direct_outcome, time.monotonic() - started)) is None:
-            return explained(direct_outcome, outcome)
+            return with_root_cause(direct_outcome, outcome)
         return await self.begin_routed(retry, waits=True)
 
     async def run_routed(self, call: Call, *, waits: bool = False) -> Result | Error:
@@ -141,7 +141,7 @@ class LoopTransport:
         if body is not None:
             pump = _LoopBodyPump(
                 body,
-                give=lambda data, last: self._on(BodyRead(id, data, last)),
+                send=lambda data, last: self._on(BodyRead(id, data, last)),
                 abort=lambda: self._on(CancelRequested(id)),
             )
         try:
@@ -181,7 +181,7 @@ class LoopTransport:
         """
         if not isinstance(waiter := self._pending.unregister(id), _LoopWaiter):
             return False
-        self._on(Left(id))
+        self._on(HandedOff(id))
         return waiter.future.cancel()
 
     @property
@@ -211,7 +211,7 @@ class LoopTransport:
         text = json.dumps([report.to_json() for report in facts])
         await self._send_query(Query(number=0, what="controller", facts=text))
 
-    async def news(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
+    async def watch(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
         """Long-poll the router: yield the current value and each change, like `RouterQueries`."""
         wait_ms = round(LONG_POLL_S * 1000)
         query = Query(number=0, what=what, function=function, limit=limit, wait_ms=wait_ms)
@@ -227,7 +227,7 @@ class LoopTransport:
         """
         while not self.is_closed:
             with contextlib.suppress(CallError):  # retry with the next router
-                async for status in self.news("status"):
+                async for status in self.watch("status"):
                     yield RouterStatus.from_json(status)
                     await asyncio.sleep(MIN_STATUS_INTERVAL_S)
             await asyncio.sleep(MIN_STATUS_INTERVAL_S)
@@ -259,7 +259,7 @@ class LoopTransport:
     ) -> Any:
         """Wait for the outcome of a call or query, or for the reader of a streamed result."""
         waiter = _LoopWaiter(self._loop)
-        if (close_error := self._pending.enter(key, waiter, pump)) is not None:
+        if (close_error := self._pending.register(key, waiter, pump)) is not None:
             return close_error
         try:
             self._on(event)
@@ -336,7 +336,7 @@ class _LoopWaiter:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.future: asyncio.Future[Outcome | StreamReader] = loop.create_future()
 
-    def end(self, outcome: Outcome | StreamReader) -> None:
+    def put(self, outcome: Outcome | StreamReader) -> None:
         if not self.future.done():  # otherwise the coroutine was cancelled
             self.future.set_result(outcome)
 
@@ -345,11 +345,11 @@ class _LoopBodyPump:
     """The equivalent of `BodyPump` that runs in a task."""
 
     def __init__(
-        self, chunks: Chunks, *, give: Callable[[bytes, bool], None], abort: Callable[[], None]
+        self, chunks: Chunks, *, send: Callable[[bytes, bool], None], abort: Callable[[], None]
     ) -> None:
         self.error: Exception | None = None
         self._chunks = chunks
-        self._give = give
+        self._send = send
         self._abort = abort
         self._window_updates: asyncio.Queue[int] = asyncio.Queue()
         self._task = asyncio.get_running_loop().create_task(self._run())
@@ -366,12 +366,12 @@ class _LoopBodyPump:
         chunks = self._chunks
         try:
             async for chunk in chunks if isinstance(chunks, AsyncIterable) else _read(chunks):
-                for data in pieces([chunk]):
+                for data in split_chunks([chunk]):
                     while offset >= window_end:
                         window_end = await self._window_updates.get()
-                    self._give(data, False)
+                    self._send(data, False)
                     offset += len(data)
-            self._give(b"", True)
+            self._send(b"", True)
         except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
             self._abort()
@@ -426,14 +426,14 @@ async def begin(call: Call, *, body: Chunks | None = None) -> Result | Error | A
 
     `body` supplies the body of a call with `upload`.
     """
-    key = (asyncio.get_running_loop(), way(os.environ))
+    key = (asyncio.get_running_loop(), transport_key(os.environ))
     if key not in _transports:
         for old in [old for old in _transports if old[0].is_closed()]:
             _close(old)  # the loop was closed without finalizing its async generators
         new_transport = _transports[key] = LoopTransport() if router_address(os.environ) else None
         if new_transport is not None:
-            new_transport.end = _close_with_the_loop(key)
-            await anext(new_transport.end)
+            new_transport.put = _close_with_the_loop(key)
+            await anext(new_transport.put)
     transport = _transports[key]
     return await (run_directly if transport is None else transport.begin)(call, body=body)
 

@@ -16,7 +16,7 @@ from funker.client.caller_settings import max_body, router_address, router_wait
 from funker.client.transport.absent_router import found_no_router
 from funker.client.transport.base import RouterQueries, Transport
 from funker.client.transport.direct import Direct
-from funker.client.transport.direct_call import after
+from funker.client.transport.direct_call import with_remaining_deadline
 from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.client.transport.stream_reader import StreamReader
 from funker.client.transport.threaded import Routed
@@ -32,7 +32,7 @@ class RoutedOrDirect(RouterQueries, Transport):
         self._routed = routed
         self._max_body = max_body
         self._direct: Direct | None = None
-        self._making = threading.Lock()
+        self._direct_lock = threading.Lock()
 
     def begin(
         self,
@@ -51,9 +51,9 @@ class RoutedOrDirect(RouterQueries, Transport):
             return outcome
         if (retry := call_for_replicas(call, outcome, time.monotonic() - started)) is None:
             return outcome
-        direct_outcome = self._replicas().run(retry, cancel=cancel)
+        direct_outcome = self._direct_transport().run(retry, cancel=cancel)
         if (retry := call_for_router(call, direct_outcome, time.monotonic() - started)) is None:
-            return explained(direct_outcome, outcome)
+            return with_root_cause(direct_outcome, outcome)
         return self._routed.begin(retry, cancel=cancel, waits=True)
 
     def send_query(self, query: Query) -> Reply:
@@ -65,8 +65,8 @@ class RoutedOrDirect(RouterQueries, Transport):
         if self._direct is not None:
             self._direct.close()
 
-    def _replicas(self) -> Direct:
-        with self._making:
+    def _direct_transport(self) -> Direct:
+        with self._direct_lock:
             if self._direct is None:
                 self._direct = Direct(max_body=self._max_body)
             return self._direct
@@ -97,7 +97,7 @@ def call_for_replicas(call: Call, outcome: Result | Error, spent_s: float) -> Ca
         return None
     if is_reserved(call.function):
         return None  # a service of the same name on the network isn't the built-in function
-    return after(call, spent_s)
+    return with_remaining_deadline(call, spent_s)
 
 
 def call_for_router(call: Call, outcome: Result | Error, spent_s: float) -> Call | None:
@@ -107,10 +107,10 @@ def call_for_router(call: Call, outcome: Result | Error, spent_s: float) -> Call
     """
     if not (isinstance(outcome, Error) and outcome.code == "unauthorized" and outcome.retry_safe):
         return None
-    return after(call, spent_s)
+    return with_remaining_deadline(call, spent_s)
 
 
-def explained(outcome: Result | Error, router_outcome: Result | Error) -> Result | Error:
+def with_root_cause(outcome: Result | Error, router_outcome: Result | Error) -> Result | Error:
     """Return a direct call's outcome, adding the router's error if that is the root cause."""
     if (
         not isinstance(outcome, Error)

@@ -16,7 +16,7 @@ from funker.protocol.messages import Error, Part
 
 
 class Waiter(Protocol):
-    def end(self, outcome: Outcome | StreamReader) -> None: ...
+    def put(self, outcome: Outcome | StreamReader) -> None: ...
 
 
 class Upload(Protocol):
@@ -45,7 +45,9 @@ class PendingCalls:
         self._readers: dict[str | int, StreamReader] = {}
         self._uploads: dict[str | int, Upload] = {}
 
-    def enter(self, key: str | int, waiter: Waiter, upload: Upload | None = None) -> Error | None:
+    def register(
+        self, key: str | int, waiter: Waiter, upload: Upload | None = None
+    ) -> Error | None:
         """Register a waiter. Returns an error instead if the connection is closed."""
         if upload is not None:
             self._uploads[key] = upload
@@ -76,18 +78,18 @@ class PendingCalls:
             if (waiter := self._waiters.pop(id, None)) is None:
                 return  # the caller is no longer waiting
             reader = self._readers[id] = self._reader(
-                part, lambda window_end: self._read_on(id, window_end)
+                part, lambda window_end: self._update_window(id, window_end)
             )
-            waiter.end(reader)
-        reader.end(part)
+            waiter.put(reader)
+        reader.put(part)
 
     def finish(self, key: str | int, outcome: Outcome) -> None:
         if (upload := self._uploads.pop(key, None)) is not None:
             upload.stop()
         if (reader := self._readers.pop(key, None)) is not None:
-            reader.end(outcome)
+            reader.put(outcome)
         elif (waiter := self._waiters.pop(key, None)) is not None:
-            waiter.end(outcome)
+            waiter.put(outcome)
 
     def close(self, error: Error) -> None:
         """Fail all pending calls and queries with this error, and reject new ones."""
@@ -95,6 +97,6 @@ class PendingCalls:
         for key in [*self._waiters, *self._readers, *self._uploads]:
             self.finish(key, error)
 
-    def _read_on(self, id: str, window_end: int | None) -> None:
+    def _update_window(self, id: str, window_end: int | None) -> None:
         if self.closed is None:
             self._post(CancelRequested(id) if window_end is None else ResultRead(id, window_end))

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from funker.client.caller_settings import max_body, way
+from funker.client.caller_settings import max_body, transport_key
 from funker.client.transport.direct import Direct
 from funker.client.transport.fallback import RoutedOrDirect, open_transport
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_made: dict[tuple[Any, ...], Any] = {}
-_making = threading.Lock()
+_instances: dict[tuple[Any, ...], Any] = {}
+_lock = threading.Lock()
 
 
 def _forked() -> None:
-    global _making
-    _making = threading.Lock()  # a parent thread may have held the old lock at the fork
+    global _lock
+    _lock = threading.Lock()  # a parent thread may have held the old lock at the fork
 
 
 os.register_at_fork(after_in_child=_forked)
@@ -36,28 +36,28 @@ def transport(address: str = "") -> RoutedOrDirect | Direct:
     """Return the transport to the replica at `address`, or else the configured transport."""
     if address:
         return direct(address)
-    return _kept(("ways", *way(os.environ)), lambda: open_transport(os.environ))
+    return _get_or_create(("ways", *transport_key(os.environ)), lambda: open_transport(os.environ))
 
 
 def direct(address: str = "") -> Direct:
     """Return the transport to the replica at `address`, or to those in the network's DNS."""
-    return _kept(("direct", address), lambda: Direct(address=address, max_body=max_body()))
+    return _get_or_create(("direct", address), lambda: Direct(address=address, max_body=max_body()))
 
 
 def threads() -> ThreadPoolExecutor:
     """Return the thread pool for the blocking calls of `aio` and `map`."""
     from concurrent.futures import ThreadPoolExecutor  # takes 8 ms, because it imports logging
 
-    return _kept(
+    return _get_or_create(
         ("threads",),
         lambda: ThreadPoolExecutor(max_workers=128, thread_name_prefix="funker-call"),
     )
 
 
-def _kept(key: tuple[object, ...], factory: Callable[[], T]) -> T:
+def _get_or_create(key: tuple[object, ...], factory: Callable[[], T]) -> T:
     key = (os.getpid(), *key)
-    with _making:
-        if key not in _made:
-            _made[key] = factory()
-        instance: T = _made[key]
+    with _lock:
+        if key not in _instances:
+            _instances[key] = factory()
+        instance: T = _instances[key]
         return instance

@@ -25,14 +25,14 @@ from typing import NamedTuple
 
 from funker.client.transport.direct_call import GRACE_PERIOD_S, Tick, time_budget_s
 from funker.protocol.defaults import MAX_STREAM_DURATION_S
-from funker.protocol.flow_control import Inflow, Outflow
+from funker.protocol.flow_control import FlowReceiver, FlowSender
 from funker.protocol.heartbeat import (
     PING_INTERVAL_S,
     SILENCE_TIMEOUT_S,
     Connected,
     ConnectionChange,
     Disconnected,
-    HungUp,
+    HandshakeAborted,
     Refused,
     SilenceTimeout,
 )
@@ -154,7 +154,7 @@ class RouterRecorded(NamedTuple):
     epoch: str
 
 
-class Left(NamedTuple):
+class HandedOff(NamedTuple):
     """Another process takes over this call with `keep_ms`. The call keeps running."""
 
     id: str
@@ -176,7 +176,7 @@ class QuerySubmitted(NamedTuple):
 
 
 Event = (
-    Submitted | BodyRead | ResultRead | Settled | RouterRecorded | Left | QuerySubmitted | MessageReceived
+    Submitted | BodyRead | ResultRead | Settled | RouterRecorded | HandedOff | QuerySubmitted | MessageReceived
     | ConnectionChange | Unsendable | CancelRequested | Reported | Tick
 )  # fmt: skip
 
@@ -259,18 +259,18 @@ class _PendingCall:
         # Whether the last timeout check fired late because this process was busy.
         self.was_late = False
         # The receiving side of a streamed result.
-        self.inflow = Inflow()
+        self.inflow = FlowReceiver()
         # The byte offset up to which the caller accepts the streamed result.
         self.window_end = call.stream
         # The body of an upload.
-        self.body = Outflow(Part(id=call.id), 0) if call.upload else None
+        self.body = FlowSender(Part(id=call.id), 0) if call.upload else None
 
     @property
-    def is_under_way(self) -> bool:
+    def is_streaming(self) -> bool:
         """Whether streaming has started in either direction, so the call can't be restarted."""
         return self.inflow.seen > 0 or (self.body is not None and self.body.window_end > 0)
 
-    def is_of_another(self, replica: str) -> bool:
+    def started_on_other_replica(self, replica: str) -> bool:
         """Whether the chunks so far came from another replica. Idempotent calls can run on two."""
         return self.inflow.seen > 0 and replica not in ("", self.accepted_by)
 
@@ -302,7 +302,7 @@ class RouterSession:
         self._many_acks = False
         self._supports_streaming = False
         # The call IDs for the next batched ACK, and when it is due.
-        self._late_acks: list[str] = []
+        self._batched_acks: list[str] = []
         self._acks_by = 0.0
         # Finished calls with `keep_ms` whose outcomes the caller hasn't settled yet.
         self._unsettled: set[str] = set()
@@ -315,7 +315,7 @@ class RouterSession:
         self._known_epochs: list[str] = []
         # Finished calls, by the epoch of each previous router that may still consider them open.
         # If the session returns to such a router, it acknowledges them first.
-        self._owed: dict[str, list[str]] = {}
+        self._owed_acks: dict[str, list[str]] = {}
         self._returned = False
         # Whether a router has replied on this connection, and the connection's first PING number.
         self._attached = False
@@ -336,12 +336,12 @@ class RouterSession:
         self._silence_timeout = SilenceTimeout()
         self._ping_at = float("inf")
         # Until when PINGs continue without open calls.
-        self._in_touch_until = float("-inf")
+        self._keepalive_until = float("-inf")
         # When to resend the calls sent before PING number `_resend_below`, and the earliest time
         # at which a failover allows that.
         self._resend_at = float("inf")
         self._resend_below = 0
-        self._elsewhere_at = float("-inf")
+        self._failover_at = float("-inf")
 
     @property
     def is_attached(self) -> bool:
@@ -379,7 +379,7 @@ class RouterSession:
             case Refused(reason):
                 self._detach(now)
                 self._on_refused(reason)
-            case HungUp():
+            case HandshakeAborted():
                 self._hang_ups = 1 + (
                     self._hang_ups if now < self._hung_up_at + ABORTED_HANDSHAKE_WINDOW_S else 0
                 )
@@ -402,9 +402,9 @@ class RouterSession:
             case RouterRecorded(epoch) if epoch != self._recorded_epoch:
                 self._recorded_epoch = epoch
                 if self._attached:
-                    self._resend_at = max(now, self._elsewhere_at)
+                    self._resend_at = max(now, self._failover_at)
                     self._resend_below = self._last_ping + 1
-            case Left(id):
+            case HandedOff(id):
                 if self._open.pop(id, None) is not None:
                     self._unsettled.add(id)  # the other process acknowledges the outcome
             case Reported(served):
@@ -412,20 +412,20 @@ class RouterSession:
             case Tick():
                 pass
         self._on_time(now)
-        if self._late_acks and (self.idle or now >= self._acks_by):
-            self._actions.append(SendToRouter(self.last_ack()))
+        if self._batched_acks and (self.idle or now >= self._acks_by):
+            self._actions.append(SendToRouter(self.take_batched_ack()))
             self._acks_by = now + ACK_BATCH_INTERVAL_S
         return self._actions
 
-    def last_ack(self) -> Ack:
+    def take_batched_ack(self) -> Ack:
         """Return one ACK for all batched acknowledgements. There must be at least one."""
-        id, *ids = self._late_acks
-        self._late_acks = []
+        id, *ids = self._batched_acks
+        self._batched_acks = []
         return Ack(id=id, ids=tuple(ids))
 
     @property
-    def has_late_acks(self) -> bool:
-        return bool(self._late_acks)
+    def has_batched_acks(self) -> bool:
+        return bool(self._batched_acks)
 
     def wakeup(self) -> float:
         """Return the latest time at which to call `on(Tick(), …)`."""
@@ -434,7 +434,7 @@ class RouterSession:
         silent_at = self._last_seen_at + self._silence_timeout.seconds
         call_at = self._checks[0][0] if self._checks else float("inf")
         query_at = min((at for _, at in self._queries.values()), default=float("inf"))
-        acks_by = self._acks_by if self._late_acks else float("inf")
+        acks_by = self._acks_by if self._batched_acks else float("inf")
         return min(call_at, query_at, self._ping_at, self._resend_at, silent_at, acks_by)
 
     def _on_submitted(self, call: Call, waits: bool, now: float) -> None:
@@ -484,9 +484,9 @@ class RouterSession:
         if self._attached:
             self._attached = False
             self._detached_since = since
-            self._late_acks = []  # resent by `_attach`
+            self._batched_acks = []  # resent by `_attach`
             for pending in self._open.values():
-                if pending.is_under_way and not pending.cancelled:
+                if pending.is_streaming and not pending.cancelled:
                     self._check_at(pending, since + STREAM_RECONNECT_TIMEOUT_S)
             # Without a router, a long poll times out as soon as any other query.
             self._queries = {
@@ -523,7 +523,7 @@ class RouterSession:
                 Accept(id=id, replica=replica)
                 | Part(id=id, replica=replica)
                 | Result(id=id, replica=replica)
-            ) if id in self._open and self._open[id].is_of_another(replica):
+            ) if id in self._open and self._open[id].started_on_other_replica(replica):
                 reason = f"{replica} has the call now, and can't resume another replica's stream"
                 self._fail(id, "replica_lost", reason)
                 self._acknowledge(id, now)
@@ -538,8 +538,8 @@ class RouterSession:
             case Part(id=id) if id in self._open:
                 self._on_chunk(self._open[id], message, now)
             case Bye(session=session) if session == self._epoch:
-                if self._late_acks:  # the router still forwards them
-                    self._actions.append(SendToRouter(self.last_ack()))
+                if self._batched_acks:  # the router still forwards them
+                    self._actions.append(SendToRouter(self.take_batched_ack()))
                 self._detach(now)
             case Busy(id=id, session=session) if id in self._open and session == self._epoch:
                 self._open[id].routers = {}
@@ -559,11 +559,11 @@ class RouterSession:
                     if isinstance(message, Result):
                         message = self._within_limit(message, finished.call)
                     if isinstance(message, Error) and (
-                        finished.is_under_way or len(finished.routers) > 1
+                        finished.is_streaming or len(finished.routers) > 1
                     ):
                         message = message.replace(retry_safe=False)
                     self._actions.append(EndCall(id, message))
-                    self._in_touch_until = now + IDLE_KEEPALIVE_S
+                    self._keepalive_until = now + IDLE_KEEPALIVE_S
                     if finished.call.keep_ms:
                         self._unsettled.add(id)
                 # Acknowledge duplicate outcomes too, because the replica waits for the ACK.
@@ -590,9 +590,9 @@ class RouterSession:
         self._fail(id, "replica_lost", "the replica shut down before the lease started", safe=True)
 
     def _on_chunk(self, pending: _PendingCall, part: Part, now: float) -> None:
-        was_streaming = pending.is_under_way
+        was_streaming = pending.is_streaming
         offset = pending.inflow.seen
-        if (new_bytes := pending.inflow.take(part)) is None:
+        if (new_bytes := pending.inflow.receive(part)) is None:
             self._request_retransmission(pending)
         elif new_bytes:
             # Only the first chunk names the replica.
@@ -608,12 +608,12 @@ class RouterSession:
     def _on_more(self, pending: _PendingCall, more: More, now: float) -> None:
         if pending.body is None:
             return
-        if not pending.is_under_way:
+        if not pending.is_streaming:
             self._on_stream_started(pending, now)
-        if pending.body.more(more.seen, more.room):
+        if pending.body.update_window(more.seen, more.room):
             self._actions.append(AdmitBody(more.id, more.room))
         if more.again:
-            self._actions += map(SendToRouter, pending.body.again())
+            self._actions += map(SendToRouter, pending.body.unacknowledged())
 
     def _on_stream_started(self, pending: _PendingCall, now: float) -> None:
         """Lift a call's deadline once its stream has started, unless the deadline is `firm`."""
@@ -629,12 +629,15 @@ class RouterSession:
     def _request_retransmission(self, pending: _PendingCall) -> None:
         """Request retransmission from the first missing chunk, once per gap."""
         if pending.inflow.is_new_gap():
-            self._send_window_update(pending, again=True)
+            self._send_window_update(pending, retransmit=True)
 
-    def _send_window_update(self, pending: _PendingCall, *, again: bool = False) -> None:
+    def _send_window_update(self, pending: _PendingCall, *, retransmit: bool = False) -> None:
         if self._attached:
             more = More(
-                id=pending.call.id, seen=pending.inflow.seen, room=pending.window_end, again=again
+                id=pending.call.id,
+                seen=pending.inflow.seen,
+                room=pending.window_end,
+                again=retransmit,
             )
             self._actions.append(SendToRouter(more))
 
@@ -667,13 +670,13 @@ class RouterSession:
         """Remove a finished call and return it. Returns None if the call isn't open."""
         pending = self._open.pop(id, None)
         for epoch in pending.left if pending is not None else ():
-            self._owed.setdefault(epoch, []).append(id)
+            self._owed_acks.setdefault(epoch, []).append(id)
         return pending
 
     def _acknowledge(self, id: str, now: float) -> None:
         if self._many_acks and self._attached:
-            self._late_acks.append(id)
-            if len(self._late_acks) == MAX_ACK_BATCH_SIZE:
+            self._batched_acks.append(id)
+            if len(self._batched_acks) == MAX_ACK_BATCH_SIZE:
                 self._acks_by = now
         else:
             self._actions.append(SendToRouter(Ack(id=id)))
@@ -691,9 +694,9 @@ class RouterSession:
         self._supports_streaming = pong.parts
         moved = pong.epoch != self._epoch
         if moved:
-            self._move(pong.epoch, previous_pong_at, now)
+            self._switch_router(pong.epoch, previous_pong_at, now)
         if moved or not pong.known or not self._attached:
-            self._resend_at = max(now, self._elsewhere_at)
+            self._resend_at = max(now, self._failover_at)
             self._resend_below = pong.number
         self._stamp = pong.stamp
         if not pong.known:
@@ -706,9 +709,9 @@ class RouterSession:
         if not self.idle and now - self._echoed_at > MAX_ECHO_AGE_S and self._resend_at > now:
             self._ping(now)
 
-    def _move(self, epoch: str, last_pong_at: float, now: float) -> None:
+    def _switch_router(self, epoch: str, last_pong_at: float, now: float) -> None:
         if self._epoch:
-            self._elsewhere_at = max(self._elsewhere_at, last_pong_at + FAILOVER_DELAY_S)
+            self._failover_at = max(self._failover_at, last_pong_at + FAILOVER_DELAY_S)
         for pending in self._open.values():
             if pending.sent:
                 pending.left |= {self._epoch}
@@ -719,10 +722,10 @@ class RouterSession:
             *(previous for previous in self._known_epochs if previous != epoch),
             epoch,
         ][-MAX_KNOWN_EPOCHS:]
-        for id in self._owed.pop(epoch, ()):
+        for id in self._owed_acks.pop(epoch, ()):
             self._acknowledge(id, now)
-        self._owed = {
-            epoch: ids for epoch, ids in self._owed.items() if epoch in self._known_epochs
+        self._owed_acks = {
+            epoch: ids for epoch, ids in self._owed_acks.items() if epoch in self._known_epochs
         }
 
     def _attach(self, now: float) -> None:
@@ -749,7 +752,7 @@ class RouterSession:
     def _send_call(self, pending: _PendingCall, now: float) -> None:
         if pending.call.keep_ms and self._recorded_epoch != self._epoch:
             return  # sent after `RouterRecorded`
-        if pending.is_under_way and not self._supports_streaming:
+        if pending.is_streaming and not self._supports_streaming:
             message = f"{self._router} is an earlier release, which can't stream results"
             self._actions.append(SendToRouter(Cancel(id=pending.call.id)))
             self._fail(pending.call.id, "router_unavailable", message)
@@ -773,7 +776,7 @@ class RouterSession:
                     missing_ms=max(0, round(missing_s * 1000)),  # since the silence began
                     routers=dict(pending.routers),
                     stream=pending.window_end if self._supports_streaming else 0,
-                    seen=pending.inflow.seen or int(pending.is_under_way),
+                    seen=pending.inflow.seen or int(pending.is_streaming),
                 )
             )
         )
@@ -815,11 +818,12 @@ class RouterSession:
                     self._check(pending, now)
         for number in [number for number, (_, at) in self._queries.items() if at <= now]:
             self._fail_query(
-                number, self._no_router(now) if not self._attached else self._query_timeout_error()
+                number,
+                self._no_router_error(now) if not self._attached else self._query_timeout_error(),
             )
         if self.idle:
             self._resend_at = float("inf")
-            self._keep_in_touch(now)
+            self._keep_alive(now)
             return
         if now >= self._resend_at:
             self._resend(now)
@@ -831,9 +835,9 @@ class RouterSession:
         elif now >= self._ping_at:
             self._ping(now)
 
-    def _keep_in_touch(self, now: float) -> None:
+    def _keep_alive(self, now: float) -> None:
         """Send PINGs for a while after the last call."""
-        if now >= self._in_touch_until:
+        if now >= self._keepalive_until:
             self._ping_at = float("inf")
         elif now >= self._ping_at:
             self._ping(now)
@@ -843,7 +847,7 @@ class RouterSession:
         id = pending.call.id
         if pending.cancelled:
             self._fail(id, "cancelled", "cancelled by the caller")
-        elif pending.is_under_way and now < pending.deadline:
+        elif pending.is_streaming and now < pending.deadline:
             if self._attached:
                 self._check_at(pending, pending.deadline)
             else:
@@ -858,10 +862,10 @@ class RouterSession:
             message = f"{self._router} had the call, but no router responded before the deadline"
             self._fail(id, "router_unavailable", message, hint=NO_ROUTER_HINT)
         else:
-            error = self._no_router(now)
+            error = self._no_router_error(now)
             self._fail(id, error.code, error.message, hint=error.hint, safe=True)
 
-    def _no_router(self, now: float) -> Error:
+    def _no_router_error(self, now: float) -> Error:
         if (
             self._hang_ups >= MAX_ABORTED_HANDSHAKES
             and now < self._hung_up_at + ABORTED_HANDSHAKE_WINDOW_S

@@ -32,14 +32,14 @@ class ChunkDecoder:
         try:
             return [*self._decoded(self._reader.chunks(data))]
         except (ValueError, RecursionError) as error:
-            raise _unreadable(error) from None
+            raise _decode_error(error) from None
 
-    def end(self) -> None:
+    def put(self) -> None:
         """Finish decoding. Raises `ProtocolError` if the stream ends mid-character."""
         try:
             self._text.decode(b"", final=True)
         except ValueError as error:
-            raise _unreadable(error) from None
+            raise _decode_error(error) from None
 
     def _decoded(self, chunks: list[bytes]) -> Iterator[Any]:
         for chunk in chunks:
@@ -76,7 +76,7 @@ class Stream:
         try:
             for data in outcome:
                 yield from decoder.feed(data)
-            decoder.end()
+            decoder.put()
         finally:
             outcome.close()
 
@@ -91,7 +91,7 @@ class Stream:
             async for data in outcome:
                 for chunk in decoder.feed(data):
                     yield chunk
-            decoder.end()
+            decoder.put()
         finally:
             outcome.close()
 
@@ -101,7 +101,7 @@ def _unstreamed_chunks(outcome: Result | Error) -> list[Any]:
     return value if isinstance(outcome, Result) and outcome.items else [value]
 
 
-def _unreadable(error: Exception) -> ProtocolError:
+def _decode_error(error: Exception) -> ProtocolError:
     return ProtocolError(
         f"a chunk of the result can't be decoded: {error}",
         hint="a program that writes binary data needs"

@@ -41,22 +41,22 @@ class StreamReader:
         self._update_window = update_window
         self._read = 0
         self._window_end = WINDOW_BYTES
-        self._is_over = False
+        self._is_closed = False
         self._queue: queue.SimpleQueue[Part | Outcome] = queue.SimpleQueue()
 
-    def end(self, came: Part | Outcome) -> None:
+    def put(self, item: Part | Outcome) -> None:
         """Enqueue the next chunk, or the call's outcome."""
-        self._queue.put(came)
+        self._queue.put(item)
 
     def close(self) -> None:
         """Cancel the call, unless the stream is complete."""
-        if not self._is_over:
-            self._is_over = True
+        if not self._is_closed:
+            self._is_closed = True
             self._update_window(None)
 
     def __iter__(self) -> Iterator[bytes]:
         try:
-            while (data := self._taken(self._next())) is not None:
+            while (data := self._consume(self._next())) is not None:
                 yield data
         finally:
             self.close()
@@ -66,7 +66,7 @@ class StreamReader:
             with contextlib.suppress(queue.Empty):
                 return self._queue.get(timeout=INTERRUPT_POLL_INTERVAL_S)
 
-    def _taken(self, item: Part | Outcome) -> bytes | None:
+    def _consume(self, item: Part | Outcome) -> bytes | None:
         """Consume an item: return a chunk's bytes, or None at the end. Raises a `CallError`."""
         if isinstance(item, Part):
             data = item.body or b""
@@ -75,7 +75,7 @@ class StreamReader:
                 self._window_end = self._read + WINDOW_BYTES
                 self._update_window(self._window_end)
             return data
-        self._is_over = True
+        self._is_closed = True
         if isinstance(item, Error):
             raise item.exception()
         assert isinstance(item, Result)

@@ -113,8 +113,8 @@ class SessionConnection:
 
     def close(self) -> None:
         """Flush and close. Waits for the flush only if there is a router."""
-        if self._session.has_late_acks:
-            self.connection.send(self._session.last_ack())
+        if self._session.has_batched_acks:
+            self.connection.send(self._session.take_batched_ack())
         self.connection.close(linger=LINGER_MS if self._session.is_attached else 0)
 
 
@@ -144,7 +144,7 @@ class Routed(BlockingTransport):
         self._wake, self._waker = socket.socketpair()
         self._wake.setblocking(False)
         self._waker.setblocking(False)
-        self._thread = threading.Thread(target=self._live, name="funker-router", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="funker-router", daemon=True)
         self._thread.start()
 
     def begin(
@@ -190,7 +190,7 @@ class Routed(BlockingTransport):
 
     # In the I/O thread
 
-    def _live(self) -> None:
+    def _run(self) -> None:
         reason = "the connection was closed"
         try:
             self._serve()

@@ -21,17 +21,17 @@ class BodyPump:
         self,
         chunks: Iterable[bytes],
         *,
-        give: Callable[[bytes, bool], None],
+        send: Callable[[bytes, bool], None],
         abort: Callable[[], None],
     ) -> None:
         #: The exception that reading the body raised.
         self.error: Exception | None = None
         self._chunks = chunks
-        self._give = give
+        self._send = send
         self._abort = abort
         self._window_end = 0
         self._changed = threading.Condition()
-        self._is_over = False
+        self._is_stopped = False
         self._thread: threading.Thread | None = None
 
     def admit(self, window_end: int) -> None:
@@ -45,26 +45,28 @@ class BodyPump:
 
     def stop(self) -> None:
         with self._changed:
-            self._is_over = True
+            self._is_stopped = True
             self._changed.notify()
 
     def _run(self) -> None:
         offset = 0
         try:
-            for data in pieces(self._chunks):
+            for data in split_chunks(self._chunks):
                 with self._changed:
-                    self._changed.wait_for(lambda at=offset: at < self._window_end or self._is_over)  # type: ignore[misc]
-                if self._is_over:
+                    self._changed.wait_for(
+                        lambda at=offset: at < self._window_end or self._is_stopped
+                    )  # type: ignore[misc]
+                if self._is_stopped:
                     return
-                self._give(data, False)
+                self._send(data, False)
                 offset += len(data)
-            self._give(b"", True)
+            self._send(b"", True)
         except Exception as error:  # noqa: BLE001 - re-raised to the caller
             self.error = error
             self._abort()
 
 
-def pieces(chunks: Iterable[bytes]) -> Iterator[bytes]:
+def split_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Split chunks so that each fits into a message."""
     for chunk in chunks:
         for start in range(0, len(chunk), CHUNK_BYTES):
@@ -87,11 +89,11 @@ def read(value: Any, limit: int) -> tuple[bytes, Iterator[bytes] | None]:
         buffered.append(bytes(chunk))
         size += len(chunk)
         if size > limit:
-            return b"", itertools.chain(_emptied(buffered), chunks)
+            return b"", itertools.chain(_drain(buffered), chunks)
     return b"".join(buffered), None
 
 
-def _emptied(chunks: list[bytes]) -> Iterator[bytes]:
+def _drain(chunks: list[bytes]) -> Iterator[bytes]:
     chunks.reverse()
     while chunks:
         yield chunks.pop()

@@ -30,13 +30,13 @@ def credential(http: Request) -> str:
     return credential_of(http.headers.get("authorization", ""))
 
 
-def refusal_of(http: Request) -> str:
+def cross_site_error(http: Request) -> str:
     """Return the error message for a cross-site request (CSRF protection), or "" for others."""
     is_cross_site = http.headers.get("sec-fetch-site") == "cross-site"
     return "cross-site requests are not allowed" if is_cross_site else ""
 
 
-async def body_of(http: Request) -> bytes:
+async def read_body(http: Request) -> bytes:
     """Read a request's complete body. Raises `PayloadTooLarge`."""
     body = bytearray()
     async for chunk in http.stream():

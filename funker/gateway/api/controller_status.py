@@ -9,7 +9,7 @@ from starlette.routing import Route
 from funker.gateway.request.headers import credential_of
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import RouterStatus
-from funker.telemetry.controller_conditions import diagnose_controller, silent_router
+from funker.telemetry.controller_conditions import diagnose_controller, router_down
 
 
 async def controller(request: Request) -> Response:
@@ -21,7 +21,7 @@ async def controller(request: Request) -> Response:
         reply = await request.app.state.router.query("controller", credential=credential)
         conditions = diagnose_controller(RouterStatus.from_json(reply))
     except RouterUnavailable as error:
-        conditions = [silent_router(error.message)]
+        conditions = [router_down(error.message)]
     return JSONResponse([condition.to_json() for condition in conditions])
 
 

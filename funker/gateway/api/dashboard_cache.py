@@ -21,13 +21,13 @@ class DashboardCache:
         self._clock = clock
         self._entries: dict[_Key, tuple[float, Result]] = {}
 
-    def find(self, call: Call) -> Result | None:
+    def get(self, call: Call) -> Result | None:
         if call.function != DASHBOARD_FUNCTION:
             return None
         expires_at, result = self._entries.get(_key(call), (0.0, None))
         return result if self._clock() < expires_at else None
 
-    def keep(self, call: Call, outcome: object) -> None:
+    def put(self, call: Call, outcome: object) -> None:
         """Cache a result of `funker.page` if it has a `max-age`, and evict expired entries."""
         if (
             call.function != DASHBOARD_FUNCTION

@@ -21,7 +21,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from funker.gateway.request.cache_refresh import FunctionList
+from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.routes import host_of
 
 FILES = Path(__file__).parents[2] / "dashboard"
@@ -46,9 +46,9 @@ _import_map = re.compile(r'<script type="importmap">(.*?)</script>', re.DOTALL)
 
 class _File(NamedTuple):
     content: bytes
-    packed: bytes
-    kind: str
-    tag: str
+    gzipped: bytes
+    content_type: str
+    etag: str
 
 
 @cache
@@ -84,21 +84,21 @@ def policy(host: str) -> str:
 
 async def serve_file(request: Request) -> Response:
     """Serve the dashboard's index page or one of its files."""
-    refresher: FunctionList = request.app.state.functions
+    refresher: FunctionCacheRefresher = request.app.state.functions
     hosts = refresher.cache.hosts
     name = request.path_params.get("file", INDEX)
     file = _files().get(name)
     if file is None or not hosts.is_dashboard(host_of(request.scope["headers"])):
         raise HTTPException(404)
-    headers = {**_COMMON_HEADERS, "etag": file.tag, "vary": "accept-encoding"}
+    headers = {**_COMMON_HEADERS, "etag": file.etag, "vary": "accept-encoding"}
     if name == INDEX:
         headers["content-security-policy"] = policy(request.headers.get("host", ""))
-    if request.headers.get("if-none-match") == file.tag:
+    if request.headers.get("if-none-match") == file.etag:
         return Response(status_code=304, headers=headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
         headers["content-encoding"] = "gzip"
-        return Response(file.packed, headers=headers, media_type=file.kind)
-    return Response(file.content, headers=headers, media_type=file.kind)
+        return Response(file.gzipped, headers=headers, media_type=file.content_type)
+    return Response(file.content, headers=headers, media_type=file.content_type)
 
 
 ROUTES = [Route("/", serve_file), Route("/page/{file:path}", serve_file)]

@@ -22,7 +22,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from funker.client import jobs_api
-from funker.gateway.api.builtin_calls import body_of, call_builtin, refusal_of, status_of
+from funker.gateway.api.builtin_calls import call_builtin, cross_site_error, read_body, status_of
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, media_type
 
@@ -75,10 +75,10 @@ def _attribute(header: str) -> str:
 
 async def publish(request: Request) -> Response:
     """Store events for their subscribers."""
-    if reason := refusal_of(request):
-        return _refused(403, "unauthorized", reason)
+    if reason := cross_site_error(request):
+        return _error_response(403, "unauthorized", reason)
     try:
-        body = await body_of(request)
+        body = await read_body(request)
         type = request.path_params.get("type", "")
         events = read_events(request.headers, body, type=type)
         if key := request.headers.get("idempotency-key"):
@@ -92,12 +92,12 @@ async def publish(request: Request) -> Response:
         result = await call_builtin(request, jobs_api.publish(events, environment=environment))
         return JSONResponse(result, 202)
     except ValueError as error:
-        return _refused(400, "bad_event", str(error))
+        return _error_response(400, "bad_event", str(error))
     except CallError as error:
-        return _refused(status_of(error), error.code, error.message, error.hint)
+        return _error_response(status_of(error), error.code, error.message, error.hint)
 
 
-def _refused(status: int, error: str, message: str, hint: str = "") -> Response:
+def _error_response(status: int, error: str, message: str, hint: str = "") -> Response:
     return JSONResponse({"error": error, "message": message, "hint": hint}, status)
 
 

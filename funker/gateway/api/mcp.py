@@ -14,16 +14,16 @@ from funker.client.call_encoding import request
 from funker.client.caller_settings import max_body
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.api.tool_list import ToolList
+from funker.gateway.api.tool_list import ToolCache
 from funker.gateway.http.cycle import RequestCycle
-from funker.gateway.http.response import text
+from funker.gateway.http.response import text_response
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import host_of
 from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused
-from funker.mcp.tool_schema import mistakes
+from funker.mcp.tool_schema import validation_errors
 from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
@@ -49,7 +49,7 @@ class Mcp:
         self._router = router
         self._cache = cache
         self._timeout_s = timeout_s
-        self.tools = ToolList(router)
+        self.tools = ToolCache(router)
 
     async def __call__(self, cycle: RequestCycle) -> None:
         """Handle one JSON-RPC message."""
@@ -89,7 +89,7 @@ class Mcp:
             payload = message.response(
                 error={"code": messages.INTERNAL_ERROR, "message": error_message}
             )
-        await cycle.respond(*text(status, json.dumps(payload), headers, kind=JSON))
+        await cycle.respond(*text_response(status, json.dumps(payload), headers, content_type=JSON))
 
     def _check(self, method: str, request_headers: Mapping[bytes, bytes]) -> None:
         if method != "POST":  # checked before the token, or clients would start OAuth discovery
@@ -105,20 +105,20 @@ class Mcp:
         self, message: Message, credential: str, cycle: RequestCycle
     ) -> dict[str, Any] | None:
         """Return the result of a request, or None if it has been sent as an event stream."""
-        tools = await self.tools.of(credential, is_new=message.method == "tools/list")
+        tools = await self.tools.get(credential, bypass_cache=message.method == "tools/list")
         if message.method == "tools/list":
-            return {"tools": [tool.described for tool in tools.values()], **messages.CACHE_HINTS}
+            return {"tools": [tool.definition for tool in tools.values()], **messages.CACHE_HINTS}
         if message.method != "tools/call":
-            return messages.about(message)
+            return messages.lifecycle_result(message)
         name = str(message.params.get("name"))
         arguments = message.params.get("arguments") or {}
         tool = tools.get(name)
-        if tool is None or any(mistakes(arguments, tool.described["inputSchema"])):
+        if tool is None or any(validation_errors(arguments, tool.definition["inputSchema"])):
             # The cached tool may predate a deploy.
-            tool = (await self.tools.of(credential, is_new=True)).get(name)
+            tool = (await self.tools.get(credential, bypass_cache=True)).get(name)
             if tool is None:
                 raise Refused(messages.INVALID_PARAMS, f"Unknown tool: {name}")
-            errors = mistakes(arguments, tool.described["inputSchema"])
+            errors = validation_errors(arguments, tool.definition["inputSchema"])
             if first_errors := [*itertools.islice(errors, _MAX_VALIDATION_ERRORS)]:
                 return tool_calls.failure(*first_errors, "Nothing was done. Correct the arguments.")
         try:
@@ -133,20 +133,20 @@ class Mcp:
             stream=WINDOW_BYTES,
             traceparent=request_headers.get(b"traceparent", b"").decode("latin-1"),
         )
-        return await _Running(message, cycle).result(self._router, call)
+        return await _ToolCall(message, cycle).result(self._router, call)
 
 
-class _Running:
+class _ToolCall:
     """A running tool call. The response becomes an event stream at the first progress update."""
 
     def __init__(self, message: Message, cycle: RequestCycle) -> None:
         self._message = message
         self._cycle = cycle
-        self._token = message.meta.get("progressToken")
-        self._signs = 0
+        self._progress_token = message.meta.get("progressToken")
+        self._progress_count = 0
 
     async def result(self, router: LoopTransport, call: Call) -> dict[str, Any] | None:
-        heartbeat_task = asyncio.create_task(self._show_life(call.function))
+        heartbeat_task = asyncio.create_task(self._send_heartbeats(call.function))
         try:
             outcome = await router.begin_routed(call)
             if isinstance(outcome, AsyncStreamReader):
@@ -156,7 +156,7 @@ class _Running:
         finally:
             heartbeat_task.cancel()
         result = tool_calls.tool_result(outcome)
-        if not self._signs:
+        if not self._progress_count:
             return result
         await self._cycle.end(_event(self._message.result(result)))
         return None
@@ -172,26 +172,30 @@ class _Running:
                     raise PayloadTooLarge(f"the result has more than {max_body()} bytes")
                 for chunk in chunk_reader.chunks(data):
                     chunks.append(chunk)
-                    if self._token is not None:
-                        await self._sign(chunk[:1000].decode(errors="replace"))
+                    if self._progress_token is not None:
+                        await self._send_progress(chunk[:1000].decode(errors="replace"))
         finally:
             reader.close()
         head = reader.head
         body = b"[%b]" % b",".join(chunks) if head.items else b"".join(chunks)
         return Result(id=head.id, content_type=head.content_type, http=head.http, body=body)
 
-    async def _show_life(self, function: str) -> None:
+    async def _send_heartbeats(self, function: str) -> None:
         while True:
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
-            await self._sign(f"{function} is running")
+            await self._send_progress(f"{function} is running")
 
-    async def _sign(self, message: str) -> None:
-        self._signs += 1
-        progress = {"progressToken": self._token, "progress": self._signs, "message": message}
-        if self._signs == 1:
+    async def _send_progress(self, message: str) -> None:
+        self._progress_count += 1
+        progress = {
+            "progressToken": self._progress_token,
+            "progress": self._progress_count,
+            "message": message,
+        }
+        if self._progress_count == 1:
             await self._cycle.begin(200, _EVENT_STREAM_HEADERS)
         notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
-        await self._cycle.write(b":\n\n" if self._token is None else _event(notification))
+        await self._cycle.write(b":\n\n" if self._progress_token is None else _event(notification))
 
 
 def _event(message: Mapping[str, Any]) -> bytes:

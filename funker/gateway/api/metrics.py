@@ -88,11 +88,11 @@ class RouterCollector(Collector):
         yield replicas
         yield queued
         yield crashes
-        yield from self._controllers()
+        yield from self._controller_metrics()
         if self._openfaas:
             yield from self._openfaas_metrics()
 
-    def _controllers(self) -> Iterator[Metric]:
+    def _controller_metrics(self) -> Iterator[Metric]:
         status = self._status
         yield self._conditions_gauge()
         yield GaugeMetricFamily(

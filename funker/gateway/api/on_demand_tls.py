@@ -14,7 +14,7 @@ import re
 import socket
 from collections.abc import AsyncIterator
 
-from funker.gateway.request.cache_refresh import FunctionList
+from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 
 #: Timeout for reading Caddy's request.
 _READ_TIMEOUT_S = 10.0
@@ -25,17 +25,17 @@ _domain = re.compile(rb"GET /\?domain=([\w.-]{1,253}) ").match
 class CertificateNames:
     """Allows the host names of functions and of the dashboard, and `localhost`."""
 
-    def __init__(self, refresher: FunctionList) -> None:
-        self._functions = refresher
+    def __init__(self, refresher: FunctionCacheRefresher) -> None:
+        self._refresher = refresher
 
     async def status_for(self, name: str) -> int:
         """Return 200 if `name` is allowed, 404 if not, or 503 if the router is unavailable."""
         # `localhost` is for URLs like https://localhost/function/add.
-        if name in ("localhost", self._functions.cache.dashboard_host):
+        if name in ("localhost", self._refresher.cache.dashboard_host):
             return 200
-        if name not in self._functions.cache.hosts and not await self._functions.read_again():
+        if name not in self._refresher.cache.hosts and not await self._refresher.refresh():
             return 503
-        return 200 if name in self._functions.cache.hosts else 404
+        return 200 if name in self._refresher.cache.hosts else 404
 
     async def handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Handle one request, and close the connection."""
@@ -49,7 +49,9 @@ class CertificateNames:
 
 
 @contextlib.asynccontextmanager
-async def serving(listener: socket.socket | None, refresher: FunctionList) -> AsyncIterator[None]:
+async def serving(
+    listener: socket.socket | None, refresher: FunctionCacheRefresher
+) -> AsyncIterator[None]:
     """Serve Caddy's checks on `listener` inside the context. Does nothing if it is None."""
     if listener is None:
         yield

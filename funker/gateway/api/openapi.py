@@ -14,7 +14,7 @@ from starlette.routing import Route
 from funker import __version__
 from funker.gateway.api.builtin_calls import credential
 from funker.gateway.api.openfaas import NAMESPACE, OPERATIONS, Operation
-from funker.gateway.api.tool_list import Tool, ToolList
+from funker.gateway.api.tool_list import Tool, ToolCache
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON
@@ -37,7 +37,7 @@ def description() -> dict[str, Any]:
     """Build the OpenAPI document from the definitions that serve the API."""
     schemas: dict[str, Any] = {"Error": _ERROR}
     paths: dict[str, Any] = {
-        "/function/{name}": {method: _call(method) for method in _METHODS},
+        "/function/{name}": {method: _call_operation(method) for method in _METHODS},
         **_async_functions(),
     }
     for operation in OPERATIONS:
@@ -59,7 +59,7 @@ def description() -> dict[str, Any]:
     }
 
 
-def _call(method: str) -> dict[str, Any]:
+def _call_operation(method: str) -> dict[str, Any]:
     any_content: dict[str, Any] = {"*/*": {"schema": {}}}
     error_content = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
     operation: dict[str, Any] = {
@@ -101,7 +101,7 @@ def _async_functions() -> dict[str, Any]:
             ("Idempotency-Key", "Repeated requests with this key create only one job"),
         )
     ]
-    submit = _call("post")
+    submit = _call_operation("post")
     submit["summary"] = "Call a function later, as a job"
     submit["parameters"] += headers
     submit["responses"]["202"] = {"description": "The job is stored: `Location` has its URL"}
@@ -111,7 +111,7 @@ def _async_functions() -> dict[str, Any]:
             "content": error_content,
         }
     }
-    result = _call("get")
+    result = _call_operation("get")
     wait = {"name": "wait", "in": "query", "schema": {"type": "string"}, "example": "30s"}
     result |= {"summary": "Get the job's result", "parameters": [id, wait]}
     result["responses"] |= (
@@ -179,17 +179,17 @@ def _schema(annotation: Any, schemas: dict[str, Any], *, mode: Any) -> dict[str,
     return schema
 
 
-def _function(tool: Tool) -> dict[str, Any]:
-    summary, _, details = tool.described["description"].partition("\n")
+def _function_operation(tool: Tool) -> dict[str, Any]:
+    summary, _, details = tool.definition["description"].partition("\n")
     kind = JSON
-    schema = tool.described["inputSchema"]
+    schema = tool.definition["inputSchema"]
     if any(parameter.type in BODY_ANNOTATIONS for parameter in tool.signature.parameters or ()):
         kind = BYTES if tool.signature.takes_body else "multipart/form-data"
         if tool.signature.takes_body:
             schema = {}
     elif tool.signature.takes_body:
         (schema,) = schema["properties"].values()
-    return _call("post") | {
+    return _call_operation("post") | {
         "operationId": tool.function,
         "summary": summary,
         "description": details.strip(),
@@ -202,11 +202,13 @@ async def openapi(http: Request) -> Response:
     """Serve the OpenAPI document. With a valid token, it lists the functions that it may call."""
     document = description()
     if token_hash := credential(http):
-        tool_cache: ToolList = http.app.state.tools
+        tool_cache: ToolCache = http.app.state.tools
         with contextlib.suppress(CallError):
-            tools = await tool_cache.of(token_hash, is_new=True)
+            tools = await tool_cache.get(token_hash, bypass_cache=True)
             for tool in tools.values():
-                document["paths"][f"/function/{tool.function}"] = {"post": _function(tool)}
+                document["paths"][f"/function/{tool.function}"] = {
+                    "post": _function_operation(tool)
+                }
     return JSONResponse(document)
 
 

@@ -124,7 +124,7 @@ class FleetCaller:
         """Send a request and return its result. Raises `CallError`."""
         return await builtin_calls.call_builtin(self._request, request)
 
-    async def calls_of(self) -> Mapping[str, int]:
+    async def call_counts(self) -> Mapping[str, int]:
         """Return the number of finished calls for each function."""
         router: LoopTransport = self._request.app.state.router
         status = await router.query("status", credential=builtin_calls.credential(self._request))
@@ -199,14 +199,14 @@ def _resources(amounts: Mapping[str, Any]) -> Resources | None:
 
 async def list_functions(fleet: FleetCaller, _: None, __: Request) -> object:
     """List all functions."""
-    functions, calls = await asyncio.gather(fleet.send(fleet_api.ls()), fleet.calls_of())
+    functions, calls = await asyncio.gather(fleet.send(fleet_api.ls()), fleet.call_counts())
     return [status_of(function, calls.get(function["name"], 0)) for function in functions]
 
 
 async def describe_function(fleet: FleetCaller, _: None, request: Request) -> object:
     """Describe a function."""
     name = without_namespace(request.path_params["name"])
-    function, calls = await asyncio.gather(fleet.send(fleet_api.inspect(name)), fleet.calls_of())
+    function, calls = await asyncio.gather(fleet.send(fleet_api.inspect(name)), fleet.call_counts())
     return status_of(function, calls.get(function["name"], 0))
 
 
@@ -264,19 +264,19 @@ async def create_secret(fleet: FleetCaller, secret: Secret, _: Request) -> objec
 
 async def update_secret(fleet: FleetCaller, secret: Secret, _: Request) -> object:
     """Change the value of a secret."""
-    await _existing(fleet, secret.name)
+    await _require_secret(fleet, secret.name)
     await _set_secret(fleet, secret)
     return None
 
 
 async def delete_secret(fleet: FleetCaller, secret: SecretName, _: Request) -> object:
     """Remove a secret."""
-    await _existing(fleet, secret.name)
+    await _require_secret(fleet, secret.name)
     await fleet.send(fleet_api.remove_secret(secret.name))
     return None
 
 
-async def _existing(fleet: FleetCaller, name: str) -> None:
+async def _require_secret(fleet: FleetCaller, name: str) -> None:
     if name not in await fleet.send(fleet_api.secrets()):
         raise _Refused(404, f"the secret {name} does not exist")
 
@@ -388,7 +388,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 
 def _endpoint(operation: Operation) -> Endpoint:
     async def endpoint(request: Request) -> Response:
-        if reason := builtin_calls.refusal_of(request):
+        if reason := builtin_calls.cross_site_error(request):
             return _text(403, reason)
         if request.query_params.get("namespace", "") not in get_args(Namespace):
             return _text(400, f"namespace: the only one is {NAMESPACE}")
@@ -398,7 +398,7 @@ def _endpoint(operation: Operation) -> Endpoint:
         except _Refused as error:
             return _text(error.status, str(error))
         except CallError as error:
-            return _failed(error)
+            return _error_response(error)
         if isinstance(result, Response):
             return result
         if operation.response_type is None:
@@ -410,7 +410,7 @@ def _endpoint(operation: Operation) -> Endpoint:
 
 async def _body(request: Request, model: type[B]) -> B:
     try:
-        return model.model_validate_json(await builtin_calls.body_of(request), strict=True)
+        return model.model_validate_json(await builtin_calls.read_body(request), strict=True)
     except ValidationError as error:
         first_error = error.errors()[0]
         location = ".".join(map(str, first_error["loc"]))
@@ -423,7 +423,7 @@ def _as_json(value: object) -> object:
     return [_as_json(item) for item in value] if isinstance(value, list) else value
 
 
-def _failed(error: CallError) -> Response:
+def _error_response(error: CallError) -> Response:
     # `retry_safe` means that the router refused the call, not `funker.fleet`.
     if error.code == "unauthorized" and error.retry_safe:
         response = _text(401, "invalid credentials")

@@ -9,7 +9,7 @@ import time
 
 from funker.admin import dashboard_api
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.http.response import Response, refusal
+from funker.gateway.http.response import Response, error_response
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import host_of
 from funker.gateway.request.sessions import CLEAR_COOKIE, Sessions
@@ -30,7 +30,7 @@ async def handle_sign_in(request: Request, router: LoopTransport, sessions: Sess
     if request.target.path.endswith("/sign-out"):
         page = html_pages.sign_in(request, 200, "You are signed out.")
         return page._replace(headers=[*page.headers, CLEAR_COOKIE])
-    if (token_or_code := request.sent.get(_SIGN_IN_HEADER)) is None:
+    if (token_or_code := request.client_headers.get(_SIGN_IN_HEADER)) is None:
         return html_pages.sign_in(request, 200, "Sign in to open this app.")
     try:
         token_hash = await _credential(token_or_code.decode("latin-1"), request, router)
@@ -43,10 +43,12 @@ async def handle_sign_in(request: Request, router: LoopTransport, sessions: Sess
             raise call_error(**reply)
     except CallError as error:
         fields = {"error": error.code, "message": error.message}
-        return refusal(STATUS.get(error.code, 500), fields)
+        return error_response(STATUS.get(error.code, 500), fields)
     headers = [(b"cache-control", b"no-store")]
     if token_or_code:
-        headers.append(sessions.cookie(token_hash, host_of(request.sent.items()), time.time()))
+        headers.append(
+            sessions.cookie(token_hash, host_of(request.client_headers.items()), time.time())
+        )
     return Response(204, headers, b"")
 
 

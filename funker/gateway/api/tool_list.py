@@ -21,32 +21,32 @@ class Tool(NamedTuple):
     function: str
     signature: parameters.Signature
     #: The tool's entry in the result of `tools/list`.
-    described: dict[str, Any]
+    definition: dict[str, Any]
 
 
-class ToolList:
+class ToolCache:
     def __init__(self, router: LoopTransport) -> None:
         self._router = router
-        self._kept: dict[str, tuple[float, dict[str, Tool]]] = {}
+        self._entries: dict[str, tuple[float, dict[str, Tool]]] = {}
 
-    async def of(self, credential: str, *, is_new: bool = False) -> dict[str, Tool]:
+    async def get(self, credential: str, *, bypass_cache: bool = False) -> dict[str, Tool]:
         """Return the tools by name. Raises `CallError`, also for an unknown token."""
-        fetched_at, tools = self._kept.get(credential, (-CACHE_TTL_S, {}))
-        if is_new or time.monotonic() > fetched_at + CACHE_TTL_S:
-            request = dashboard_api.tools(bypass_cache=is_new)
+        fetched_at, tools = self._entries.get(credential, (-CACHE_TTL_S, {}))
+        if bypass_cache or time.monotonic() > fetched_at + CACHE_TTL_S:
+            request = dashboard_api.tools(bypass_cache=bypass_cache)
             call = request.call(deadline=CALL_TIMEOUT_S).replace(credential=credential)
             listed = [
                 _tool(**fields) for fields in request.result(await self._router.run_routed(call))
             ]
-            tools = {tool.described["name"]: tool for tool in listed}
-            if len(self._kept) >= MAX_CACHE_ENTRIES:
-                self._kept = {}
-            self._kept[credential] = time.monotonic(), tools
+            tools = {tool.definition["name"]: tool for tool in listed}
+            if len(self._entries) >= MAX_CACHE_ENTRIES:
+                self._entries = {}
+            self._entries[credential] = time.monotonic(), tools
         return tools
 
 
 def _tool(name: str, label: str, is_idempotent: bool, **_: object) -> Tool:
     signature = parameters.read({parameters.LABEL: label})
     return Tool(
-        name, signature, tool_schema.described(name, signature, is_idempotent=is_idempotent)
+        name, signature, tool_schema.tool_definition(name, signature, is_idempotent=is_idempotent)
     )

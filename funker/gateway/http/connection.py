@@ -17,8 +17,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from funker.gateway.http.parser import Head, Refusal, RequestReader
-from funker.gateway.http.response import text
+from funker.gateway.http.parser import Head, Refusal, RequestParser
+from funker.gateway.http.response import text_response
 from funker.gateway.http.serializer import ResponseSerializer
 from funker.gateway.http.types import Header
 
@@ -95,60 +95,60 @@ class IncomingRequest:
 
     __slots__ = (
         "_chunks",
+        "buffered_size",
         "connection",
-        "framing",
         "head",
-        "held",
         "is_body_complete",
         "is_response_complete",
+        "serializer",
         "size",
     )
 
     def __init__(self, head: Head, connection: ClientConnection) -> None:
         self.head = head
         self.connection = connection
-        self.framing = ResponseSerializer(head)
+        self.serializer = ResponseSerializer(head)
         self.is_body_complete = False
         self.is_response_complete = False
         #: Body bytes received so far.
         self.size = 0
         #: Body bytes that the handler hasn't taken yet.
-        self.held = 0
+        self.buffered_size = 0
         self._chunks: list[bytes] = []
 
-    def add(self, data: bytes) -> None:
+    def append_body(self, data: bytes) -> None:
         self._chunks.append(data)
         self.size += len(data)
-        self.held += len(data)
+        self.buffered_size += len(data)
 
-    def take(self) -> bytes:
+    def take_body(self) -> bytes:
         """Remove and return the buffered part of the body."""
-        if not self.held:
+        if not self.buffered_size:
             return b""
         data = b"".join(self._chunks)
         self._chunks.clear()
-        self.held = 0
+        self.buffered_size = 0
         self.connection.update_reading()
         return data
 
-    def begin(self, status: int, headers: list[Header], reason: bytes = b"") -> bytes:
+    def begin_response(self, status: int, headers: list[Header], reason: bytes = b"") -> bytes:
         """Return the response's status line and headers. The caller must write them."""
         server = self.connection.server
         # A client that waits for `100 Continue` may or may not send its body after the response, so
         # the connection can't be reused.
         is_body_uncertain = not self.is_body_complete and not self.size and self.awaits_continue
         if server.is_draining or is_body_uncertain:
-            self.framing.keeps_alive = False
-        return self.framing.begin(status, headers, date=server.date, reason=reason)
+            self.serializer.keeps_alive = False
+        return self.serializer.begin(status, headers, date=server.date, reason=reason)
 
     def write(self, data: bytes) -> None:
         transport = self.connection.transport
         if data and not transport.is_closing():
             transport.write(data)
 
-    def end(self, data: bytes) -> None:
+    def end_response(self, data: bytes) -> None:
         """Write the last bytes of the response, and proceed to the next request."""
-        self.write(data + self.framing.end())
+        self.write(data + self.serializer.end())
         self.connection.on_response_complete(self)
 
     @property
@@ -164,57 +164,57 @@ class ClientConnection(asyncio.Protocol):
     """The asyncio protocol of a client connection. Call `on_tick` once a second."""
 
     transport: Any
-    _reader: RequestReader
+    _parser: RequestParser
 
     def __init__(self, server: ServerState) -> None:
         self.server = server
         #: Whether the write buffer is full because the client reads too slowly.
-        self.is_slow = False
+        self.is_write_paused = False
         # Requests without a complete response, oldest first.
         self._requests: deque[IncomingRequest] = deque()
         # The handler of the oldest request.
         self._handler: RequestHandler | None = None
         # The most recent request, whose body may still be arriving.
         self._latest: IncomingRequest | None = None
-        self._refusal: Refusal | None = None
+        self._request_error: Refusal | None = None
         self._is_reading = True
         self._is_half_closed = False
-        self._lingers_until = math.inf
+        self._linger_deadline = math.inf
         # Whether a request has arrived since the last tick.
-        self._is_used = False
+        self._had_request = False
         # When the connection is closed if it stays idle.
-        self._unused_by = math.inf
+        self._idle_deadline = math.inf
         # When the connection is aborted unless the client reads more.
-        self._send_by = math.inf
+        self._write_deadline = math.inf
         # The size of the write buffer at the last tick.
-        self._unread = 0
+        self._last_unsent_bytes = 0
 
     # Transport callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
         peer = transport.get_extra_info("peername")
-        self._reader = RequestReader(self, peer[0] if peer else "", time.monotonic())
+        self._parser = RequestParser(self, peer[0] if peer else "", time.monotonic())
         self.server.connections.add(self)
         if len(self.server.connections) > self.server.max_connections:
             self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        if self._lingers_until != math.inf or self._refusal is not None:
+        if self._linger_deadline != math.inf or self._request_error is not None:
             return
         try:
-            self._reader.feed(data, time.monotonic())
+            self._parser.feed(data, time.monotonic())
         except Refusal as error:
-            self._refuse(error)
+            self._reject(error)
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection open if its complete requests still await responses."""
         is_waiting = self._latest is not None and self._latest.is_body_complete and self._requests
-        if not is_waiting or self._lingers_until != math.inf or self._requests[0].head.upgrade:
+        if not is_waiting or self._linger_deadline != math.inf or self._requests[0].head.upgrade:
             return False
         self._is_half_closed = True
         # A full close looks like a half-close. Only writing tells them apart, by causing a reset.
-        self.transport.write(self._requests[0].framing.probe())
+        self.transport.write(self._requests[0].serializer.probe())
         asyncio.get_running_loop().call_later(PROBE_DELAY_S, self._check_reset)
         return True
 
@@ -224,13 +224,13 @@ class ClientConnection(asyncio.Protocol):
         self._disconnect_handler()
 
     def pause_writing(self) -> None:
-        self.is_slow = True
+        self.is_write_paused = True
         if self._handler is not None:
             self._handler.pause_response()
 
     def resume_writing(self) -> None:
-        self.is_slow = False
-        self._send_by = math.inf
+        self.is_write_paused = False
+        self._write_deadline = math.inf
         if self._handler is not None:
             self._handler.resume_response()
 
@@ -238,7 +238,7 @@ class ClientConnection(asyncio.Protocol):
 
     def on_head(self, head: Head) -> None:
         self._latest = request = IncomingRequest(head, self)
-        self._is_used = True
+        self._had_request = True
         self._requests.append(request)
         if len(self._requests) == 1:
             self.start_handler(self.server.handler_for(request))
@@ -251,17 +251,17 @@ class ClientConnection(asyncio.Protocol):
         request = self._latest
         assert request is not None
         if not request.is_response_complete:
-            request.add(data)
-            self._on_more(request)
+            request.append_body(data)
+            self._notify_handler(request)
 
     def on_complete(self) -> None:
         request = self._latest
         assert request is not None
         request.is_body_complete = True
         if not request.is_response_complete:
-            self._on_more(request)
+            self._notify_handler(request)
 
-    def _on_more(self, request: IncomingRequest) -> None:
+    def _notify_handler(self, request: IncomingRequest) -> None:
         if self._handler is not None and request is self._requests[0]:
             self._handler.on_body()
         self.update_reading()
@@ -270,7 +270,7 @@ class ClientConnection(asyncio.Protocol):
         """Apply backpressure: pause reading while requests are queued or the buffer is full."""
         requests = self._requests
         should_read = not requests or (
-            len(requests) == 1 and requests[0].held <= BODY_HIGH_WATER_MARK
+            len(requests) == 1 and requests[0].buffered_size <= BODY_HIGH_WATER_MARK
         )
         if should_read != self._is_reading and not self._is_half_closed:
             self._is_reading = should_read
@@ -291,32 +291,32 @@ class ClientConnection(asyncio.Protocol):
         self._requests.popleft()
         request.is_response_complete = True
         self._handler = None
-        request.take()
+        request.take_body()
         if self.transport.is_closing():
             return
-        if not request.framing.keeps_alive or self.server.is_closing:
-            self._end()
+        if not request.serializer.keeps_alive or self.server.is_closing:
+            self._close()
         elif self._requests:
             self.start_handler(self.server.handler_for(self._requests[0]))
-        elif self._refusal is not None:
-            self._send_refusal(self._refusal)
+        elif self._request_error is not None:
+            self._send_error(self._request_error)
         elif self._is_half_closed:
             self.transport.close()
         self.update_reading()
 
-    def break_off(self, request: IncomingRequest) -> None:
+    def abort_response(self, request: IncomingRequest) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
         self._requests.clear()
         self._handler = None
-        if request.framing.ends_with_connection:
+        if request.serializer.is_close_delimited:
             self.transport.get_extra_info("socket").setsockopt(
                 socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET
             )
         self.transport.close()
 
-    def _refuse(self, error: Refusal) -> None:
+    def _reject(self, error: Refusal) -> None:
         """Reject a malformed or stalled request, after responding to all earlier requests."""
-        self._refusal = error
+        self._request_error = error
         latest = self._latest
         if latest is not None and not latest.is_body_complete:  # the error is in its body
             if latest.is_response_complete:
@@ -324,17 +324,17 @@ class ClientConnection(asyncio.Protocol):
                 return
             if self._requests.pop() is latest and not self._requests:
                 self._disconnect_handler()
-                if latest.framing.is_begun:
-                    self.break_off(latest)
+                if latest.serializer.is_started:
+                    self.abort_response(latest)
                     return
         if not self._requests:
-            self._send_refusal(error)
+            self._send_error(error)
 
-    def _send_refusal(self, error: Refusal) -> None:
-        status, headers, body = text(error.status, str(error))
+    def _send_error(self, error: Refusal) -> None:
+        status, headers, body = text_response(error.status, str(error))
         serializer = ResponseSerializer(Head("GET", keeps_alive=False))
         self.transport.write(serializer.begin(status, headers, date=self.server.date) + body)
-        self._end()
+        self._close()
 
     def _disconnect_handler(self) -> None:
         handler = self._handler
@@ -344,13 +344,13 @@ class ClientConnection(asyncio.Protocol):
 
     # Closing and timeouts
 
-    def _end(self) -> None:
+    def _close(self) -> None:
         """Close the connection, lingering if the client may still be sending."""
-        if self._reader.is_over or self._is_half_closed:
+        if self._parser.is_finished or self._is_half_closed:
             self.transport.close()
         else:
             self._requests.clear()
-            self._lingers_until = time.monotonic() + LINGER_S
+            self._linger_deadline = time.monotonic() + LINGER_S
             self.transport.write_eof()
 
     def shutdown(self) -> None:
@@ -368,7 +368,7 @@ class ClientConnection(asyncio.Protocol):
 
     def on_tick(self, now: float) -> None:
         """Check timeouts, and close the connection if the client is disconnected or too slow."""
-        if now > self._lingers_until:
+        if now > self._linger_deadline:
             self.transport.abort()
             return
         if self._handler is not None:
@@ -377,11 +377,11 @@ class ClientConnection(asyncio.Protocol):
             return  # WebSockets have no timeouts
         if self._is_half_closed:
             self._check_reset()
-        elif self._lingers_until == math.inf and self._refusal is None:
+        elif self._linger_deadline == math.inf and self._request_error is None:
             try:
-                self._reader.check_timeout(now, is_reading=self._is_reading)
+                self._parser.check_timeout(now, is_reading=self._is_reading)
             except Refusal as error:
-                self._refuse(error)
+                self._reject(error)
         self._check_idle_timeout(now)
         self._check_write_timeout(now)
 
@@ -394,18 +394,18 @@ class ClientConnection(asyncio.Protocol):
                 self.transport.abort()
 
     def _check_idle_timeout(self, now: float) -> None:
-        if self._requests or self._is_used or not self._reader.is_idle:
-            self._is_used = False
-            self._unused_by = now + KEEP_ALIVE_TIMEOUT_S
-        elif now > self._unused_by:
+        if self._requests or self._had_request or not self._parser.is_idle:
+            self._had_request = False
+            self._idle_deadline = now + KEEP_ALIVE_TIMEOUT_S
+        elif now > self._idle_deadline:
             self.transport.close()
 
     def _check_write_timeout(self, now: float) -> None:
         unsent_bytes = self.transport.get_write_buffer_size()
-        if not unsent_bytes or unsent_bytes < self._unread:
-            self._send_by = math.inf
-        elif self._send_by == math.inf:
-            self._send_by = now + WRITE_TIMEOUT_S
-        elif now > self._send_by:
+        if not unsent_bytes or unsent_bytes < self._last_unsent_bytes:
+            self._write_deadline = math.inf
+        elif self._write_deadline == math.inf:
+            self._write_deadline = now + WRITE_TIMEOUT_S
+        elif now > self._write_deadline:
             self.transport.abort()
-        self._unread = unsent_bytes
+        self._last_unsent_bytes = unsent_bytes

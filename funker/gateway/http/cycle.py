@@ -10,7 +10,7 @@ from urllib.parse import unquote
 from starlette.types import ASGIApp, Message
 
 from funker.gateway.http.connection import IncomingRequest, RequestHandler
-from funker.gateway.http.response import text
+from funker.gateway.http.response import text_response
 from funker.gateway.http.types import Header
 
 log = logging.getLogger(__name__)
@@ -34,16 +34,16 @@ class RequestCycle(RequestHandler):
     ) -> None:
         self.head = incoming.head
         #: Names of headers to remove from the response.
-        self.dropped: frozenset[bytes] = frozenset()
+        self.stripped_headers: frozenset[bytes] = frozenset()
         #: Whether the response has ended, the client has disconnected, or the request was rerouted.
-        self.is_over = False
+        self.is_finished = False
         self._incoming = incoming
-        self._framing = incoming.framing
+        self._serializer = incoming.serializer
         self._handle = handle
         self._reroute = reroute
-        self._news = asyncio.Event()
+        self._body_available = asyncio.Event()
         self._is_writable = asyncio.Event()
-        if not incoming.connection.is_slow:
+        if not incoming.connection.is_write_paused:
             self._is_writable.set()
         self._task: asyncio.Task[None] | None = None
 
@@ -53,10 +53,10 @@ class RequestCycle(RequestHandler):
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     def on_body(self) -> None:
-        self._news.set()
+        self._body_available.set()
 
     def on_disconnect(self) -> None:
-        self.is_over = True
+        self.is_finished = True
         self.stop()
 
     def pause_response(self) -> None:
@@ -76,10 +76,12 @@ class RequestCycle(RequestHandler):
             pass
         except Exception:
             log.exception("%s %s failed", self.head.method, self.head.path.decode("latin-1"))
-            if not (self.is_over or self._framing.is_begun):
-                await self.respond(*text(500, "Internal gateway error. See the gateway's log."))
-        if not self.is_over:
-            self.break_off()
+            if not (self.is_finished or self._serializer.is_started):
+                await self.respond(
+                    *text_response(500, "Internal gateway error. See the gateway's log.")
+                )
+        if not self.is_finished:
+            self.abort()
 
     # Called by the coroutine
 
@@ -87,17 +89,17 @@ class RequestCycle(RequestHandler):
         """Wait for the next chunk of the body. Return it, and whether more follows."""
         incoming = self._incoming
         if not (incoming.size or incoming.is_body_complete) and incoming.awaits_continue:
-            self._incoming.write(self._framing.interim(100, b"Continue", []))
-        while not (incoming.held or incoming.is_body_complete):
-            self._news.clear()
-            await self._news.wait()
-        return incoming.take(), not incoming.is_body_complete
+            self._incoming.write(self._serializer.interim(100, b"Continue", []))
+        while not (incoming.buffered_size or incoming.is_body_complete):
+            self._body_available.clear()
+            await self._body_available.wait()
+        return incoming.take_body(), not incoming.is_body_complete
 
     async def respond(self, status: int, headers: Sequence[Header], body: bytes) -> None:
         """Send a complete response."""
         response_head = self._begin(status, headers)
         if len(body) <= WRITE_CHUNK_BYTES:
-            self._end(response_head + self._framing.chunk(body))
+            self._end(response_head + self._serializer.chunk(body))
             return
         self._incoming.write(response_head)
         for offset in range(0, len(body), WRITE_CHUNK_BYTES):
@@ -110,31 +112,31 @@ class RequestCycle(RequestHandler):
     async def write(self, data: bytes) -> None:
         """Send a chunk of the body, waiting first if the write buffer is full."""
         await self._is_writable.wait()
-        self._incoming.write(self._framing.chunk(data))
+        self._incoming.write(self._serializer.chunk(data))
 
     async def end(self, data: bytes = b"") -> None:
-        self._end(self._framing.chunk(data))
+        self._end(self._serializer.chunk(data))
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
-        self.is_over = True
-        self._incoming.connection.break_off(self._incoming)
+        self.is_finished = True
+        self._incoming.connection.abort_response(self._incoming)
 
-    def pass_on(self) -> bool:
+    def try_reroute(self) -> bool:
         """Pass the request to another handler. False if there is none. Call before `read`."""
         if (handler := self._reroute(self._incoming)) is None:
             return False
-        self.is_over = True
+        self.is_finished = True
         self._incoming.connection.start_handler(handler)
         return True
 
     def _begin(self, status: int, headers: Sequence[Header]) -> bytes:
-        allowed_headers = [header for header in headers if header[0] not in self.dropped]
-        return self._incoming.begin(status, allowed_headers)
+        allowed_headers = [header for header in headers if header[0] not in self.stripped_headers]
+        return self._incoming.begin_response(status, allowed_headers)
 
     def _end(self, data: bytes) -> None:
-        self.is_over = True
-        self._incoming.end(data)
+        self.is_finished = True
+        self._incoming.end_response(data)
 
 
 #: A coroutine function that handles a request.

@@ -76,17 +76,17 @@ class Listener:
         server.close()
         for connection in list(self._state.connections):
             connection.shutdown()
-        if not await self._have_ended(deadline - time.monotonic()):
+        if not await self._wait_closed(deadline - time.monotonic()):
             log.warning(
                 "graceful shutdown timed out, so %d requests fail", len(self._state.connections)
             )
             for connection in list(self._state.connections):
                 connection.stop()
-            await self._have_ended(FORCED_SHUTDOWN_TIMEOUT_S)
+            await self._wait_closed(FORCED_SHUTDOWN_TIMEOUT_S)
         for connection in list(self._state.connections):
             connection.transport.abort()
 
-    async def _have_ended(self, timeout: float) -> bool:
+    async def _wait_closed(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for all connections to close. Return whether they did."""
         deadline = time.monotonic() + timeout
         while self._state.connections and time.monotonic() < deadline:

@@ -26,7 +26,7 @@ MAX_HEAD_BYTES = 64 * 1024
 #: Matches a host name or IP address, with an optional port.
 _is_host = re.compile(rb"(?:[\w.~%!$&'()*+,;=-]*|\[[\da-fA-F:.]+\])(?::\d*)?").fullmatch
 #: Matches an absolute-form request target. The groups are the authority and the remainder.
-_absolute = re.compile(rb"https?://([^/?#]*)(.*)", re.IGNORECASE | re.DOTALL).fullmatch
+_match_absolute_url = re.compile(rb"https?://([^/?#]*)(.*)", re.IGNORECASE | re.DOTALL).fullmatch
 
 
 class Head(NamedTuple):
@@ -63,7 +63,7 @@ class ParserCallbacks(Protocol):
     def on_complete(self) -> None: ...
 
 
-class RequestReader:
+class RequestParser:
     """Parses the requests of one connection. Times are in seconds."""
 
     def __init__(self, callbacks: ParserCallbacks, client: str, now: float) -> None:
@@ -71,42 +71,42 @@ class RequestReader:
         self._client = client
         self._parser = httptools.HttpRequestParser(self)
         #: Whether the last request that the connection can carry is complete.
-        self.is_over = False
+        self.is_finished = False
         # Whether a WebSocket upgrade was requested, so that further bytes aren't parsed.
-        self._is_raw = False
+        self._is_upgraded = False
         # Whether the current request asks for an upgrade to an unsupported protocol.
-        self._is_offer = False
+        self._is_unsupported_upgrade = False
         self._keeps_alive = True
         # Whether a request has begun.
         self._has_begun = False
         # Whether its request line is incomplete.
-        self._in_line = False
+        self._in_request_line = False
         self._url = b""
         self._headers: list[Header] = []
         # The headers that affect routing and framing: Host, Transfer-Encoding and Upgrade.
-        self._decisive: list[Header] = []
+        self._framing_headers: list[Header] = []
         # Bytes received since the last body byte.
         self._head_size = 0
         # Body bytes received since `_deadline` was set.
         self._body_size = 0
         self._now = now
         # When more of the request must have arrived. Infinite between requests.
-        self._due = now + READ_TIMEOUT_S
+        self._deadline = now + READ_TIMEOUT_S
 
     @property
     def is_idle(self) -> bool:
         """Whether the connection is between two requests."""
-        return self._due == math.inf
+        return self._deadline == math.inf
 
     def feed(self, data: bytes, now: float) -> None:
         """Parse the next bytes. Raises `Refusal`."""
-        if self._is_raw:
+        if self._is_upgraded:
             self._callbacks.on_body(data)
-        if self._is_raw or self.is_over:
+        if self._is_upgraded or self.is_finished:
             return
         self._now = now
         if self.is_idle:
-            self._due = now + READ_TIMEOUT_S
+            self._deadline = now + READ_TIMEOUT_S
         self._head_size += len(data)
         self._parse(self._with_escaped_url(data))
         if self._head_size > 2 * MAX_HEAD_BYTES:  # `on_headers_complete` counts exactly
@@ -114,11 +114,11 @@ class RequestReader:
 
     def check_timeout(self, now: float, *, is_reading: bool) -> None:
         """Raise `Refusal` if the client is too slow. Time with reading paused doesn't count."""
-        if self.is_idle or self._is_raw:
+        if self.is_idle or self._is_upgraded:
             return
         if not is_reading:
-            self._due = now + READ_TIMEOUT_S
-        elif now > self._due:
+            self._deadline = now + READ_TIMEOUT_S
+        elif now > self._deadline:
             message = f"The request timed out: too little of it arrived in {READ_TIMEOUT_S:.0f} s."
             raise Refusal(408, message)
 
@@ -127,8 +127,8 @@ class RequestReader:
             self._parser.feed_data(data)
         except httptools.HttpParserUpgrade as upgrade:
             rest = data[upgrade.args[0] :]
-            if self._is_offer:
-                self._decline_offer(rest)
+            if self._is_unsupported_upgrade:
+                self._ignore_upgrade(rest)
             elif rest:
                 self._callbacks.on_body(rest)
         except httptools.HttpParserCallbackError as error:
@@ -137,16 +137,16 @@ class RequestReader:
             message = "The request has an unknown method. Use http://, not https://, on this port."
             raise Refusal(501, message) from None
         except httptools.HttpParserError as error:
-            if self.is_over:  # these bytes follow the last request
+            if self.is_finished:  # these bytes follow the last request
                 return
             raise Refusal(400, f"The request is not valid HTTP: {error}.") from None
 
-    def _decline_offer(self, rest: bytes) -> None:
+    def _ignore_upgrade(self, rest: bytes) -> None:
         """Parse the request again without its `Upgrade` header.
 
         httptools treats everything after the headers as the new protocol, including the body.
         """
-        self._is_offer = False
+        self._is_unsupported_upgrade = False
         headers = [header for header in self._headers if header[0] != b"upgrade"]
         version = self._parser.get_http_version().encode()
         lines = [b"%b %b HTTP/%b" % (self._parser.get_method(), self._url, version)]
@@ -159,10 +159,10 @@ class RequestReader:
 
         `curl` sends a URL as typed, but the parser accepts only ASCII.
         """
-        if self._has_begun and not self._in_line:
+        if self._has_begun and not self._in_request_line:
             return data
         length = data.find(b"\n") + 1
-        self._in_line = not length
+        self._in_request_line = not length
         line = data[: length or None]
         return data if line.isascii() else quote(line, printable).encode() + data[len(line) :]
 
@@ -172,7 +172,7 @@ class RequestReader:
         self._has_begun = True
         self._url = b""
         self._headers = []
-        self._decisive = []
+        self._framing_headers = []
 
     def on_url(self, url: bytes) -> None:
         self._url += url
@@ -185,7 +185,7 @@ class RequestReader:
         value = value.rstrip(b" \t")
         self._headers.append((name, value))
         if name in (b"host", b"transfer-encoding", b"upgrade"):
-            self._decisive.append((name, value))
+            self._framing_headers.append((name, value))
 
     def on_headers_complete(self) -> None:
         method = self._parser.get_method()
@@ -197,7 +197,7 @@ class RequestReader:
             and sum([len(n) + len(v) for n, v in headers]) > MAX_HEAD_BYTES
         ):
             raise self._too_large()
-        self._check(version)
+        self._validate_head(version)
         upgrade = b""
         if self._parser.should_upgrade():
             if method == b"CONNECT":
@@ -205,12 +205,12 @@ class RequestReader:
             protocol = next((value for name, value in headers if name == b"upgrade"), b"")
             # An upgrade to `h2c` would let requests bypass the gateway's checks.
             if method != b"GET" or protocol.lower() != b"websocket":
-                self._is_offer = True
+                self._is_unsupported_upgrade = True
                 return
             upgrade = protocol
-            self._is_raw = True
+            self._is_upgraded = True
         if not path.startswith(b"/") and path != b"*":
-            if not ((url := _absolute(path)) and _is_host(url[1])):
+            if not ((url := _match_absolute_url(path)) and _is_host(url[1])):
                 raise Refusal(400, "The request target must be a path or an absolute URL.")
             headers = [(b"host", url[1]), *(header for header in headers if header[0] != b"host")]
             path = url[2]
@@ -218,7 +218,7 @@ class RequestReader:
         self._headers = []
         self._head_size = 0
         self._body_size = 0
-        self._due = self._now + READ_TIMEOUT_S
+        self._deadline = self._now + READ_TIMEOUT_S
         self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
         self._callbacks.on_head(
             Head(
@@ -238,28 +238,28 @@ class RequestReader:
         self._body_size += len(data)
         if self._body_size >= MIN_BODY_PROGRESS_BYTES:
             self._body_size = 0
-            self._due = self._now + READ_TIMEOUT_S
+            self._deadline = self._now + READ_TIMEOUT_S
         self._callbacks.on_body(data)
 
     def on_message_complete(self) -> None:
-        if self._is_offer:
+        if self._is_unsupported_upgrade:
             return
         self._head_size = 0
-        self._due = math.inf
+        self._deadline = math.inf
         self._has_begun = False
-        self.is_over = not self._keeps_alive
+        self.is_finished = not self._keeps_alive
         self._callbacks.on_complete()
 
-    def _check(self, version: str) -> None:
+    def _validate_head(self, version: str) -> None:
         """Raise `Refusal` for an unsupported version, or an ambiguous host or message length."""
-        hosts = [value for name, value in self._decisive if name == b"host"]
+        hosts = [value for name, value in self._framing_headers if name == b"host"]
         if version not in ("1.0", "1.1"):
             raise Refusal(505, "Use HTTP/1.1.")
         if len(hosts) > 1 or (not hosts and version == "1.1"):
             raise Refusal(400, f"The request has {len(hosts)} Host headers instead of one.")
         if hosts and not _is_host(hosts[0]):
             raise Refusal(400, "The Host header is not a valid host name.")
-        for name, value in self._decisive:
+        for name, value in self._framing_headers:
             if name == b"transfer-encoding" and value.lower() != b"chunked":
                 raise Refusal(501, "The only supported Transfer-Encoding is chunked.")
             if name == b"transfer-encoding" and version == "1.0":

@@ -18,16 +18,19 @@ class Response(NamedTuple):
     body: bytes
 
 
-def text(
-    status: int, content: str, headers: Sequence[Header] = (), *, kind: str = TEXT
+def text_response(
+    status: int, content: str, headers: Sequence[Header] = (), *, content_type: str = TEXT
 ) -> Response:
     """Create a response whose body is `content` and a newline."""
     body = f"{content}\n".encode(errors="replace")
-    content_headers = [(b"content-type", kind.encode()), (b"content-length", b"%d" % len(body))]
+    content_headers = [
+        (b"content-type", content_type.encode()),
+        (b"content-length", b"%d" % len(body)),
+    ]
     return Response(status, [*headers, *content_headers], body)
 
 
-def refusal(
+def error_response(
     status: int,
     fields: Mapping[str, str],
     headers: Sequence[Header] = (),
@@ -36,5 +39,7 @@ def refusal(
 ) -> Response:
     """Create an error response, as JSON or as text."""
     if is_plain:
-        return text(status, "\n".join(filter(None, (fields["message"], fields["hint"]))), headers)
-    return text(status, json.dumps(fields), headers, kind=JSON)
+        return text_response(
+            status, "\n".join(filter(None, (fields["message"], fields["hint"]))), headers
+        )
+    return text_response(status, json.dumps(fields), headers, content_type=JSON)

@@ -19,12 +19,12 @@ class ResponseSerializer:
     """
 
     __slots__ = (
-        "_begins_with",
         "_has_body",
         "_head",
         "_is_chunked",
-        "ends_with_connection",
-        "is_begun",
+        "_status_prefix",
+        "is_close_delimited",
+        "is_started",
         "keeps_alive",
     )
 
@@ -33,36 +33,36 @@ class ResponseSerializer:
         #: Whether the connection can carry another request after this response.
         self.keeps_alive = head.keeps_alive
         #: Whether only closing the connection marks the end of the body.
-        self.ends_with_connection = False
-        self.is_begun = False
+        self.is_close_delimited = False
+        self.is_started = False
         self._is_chunked = False
         self._has_body = True
         # Empty if `probe` has already returned the start of the next status line.
-        self._begins_with = STATUS_LINE_PREFIX
+        self._status_prefix = STATUS_LINE_PREFIX
 
     def interim(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
         """Serialize an informational (1xx) response, such as 103 Early Hints."""
         if self._head.version == "1.0":
             return b""
-        return self._first(status, reason, headers) + b"\r\n"
+        return self._serialize_head(status, reason, headers) + b"\r\n"
 
     def begin(
         self, status: int, headers: list[Header], *, date: bytes, reason: bytes = b""
     ) -> bytes:
         """Serialize the status line and headers. `date` is the default for the `Date` header."""
-        self.is_begun = True
+        self.is_started = True
         names = [name for name, _ in headers]
         if status == 204:  # RFC 9110, 8.6
             headers = [header for header in headers if header[0] != b"content-length"]
         if b"date" not in names:
             headers = [(b"date", date), *headers]
-        lines = self._first(status, reason, headers)
+        lines = self._serialize_head(status, reason, headers)
         if status == SWITCHING_PROTOCOLS:
             return lines + b"connection: upgrade\r\nupgrade: " + self._head.upgrade + b"\r\n\r\n"
         self._has_body = status not in (204, 304) and self._head.method != "HEAD"
         if self._has_body and b"content-length" not in names:
             self._is_chunked = self._head.version != "1.0"
-            self.ends_with_connection = not self._is_chunked
+            self.is_close_delimited = not self._is_chunked
             if self._is_chunked:
                 lines += b"transfer-encoding: chunked\r\n"
         return lines + (b"\r\n" if self.keeps_alive else b"connection: close\r\n\r\n")
@@ -82,15 +82,15 @@ class ResponseSerializer:
         Writing them reveals whether the client is still connected. They are the start of the status
         line, or a leading zero of the next chunk size.
         """
-        if not self.is_begun:
-            probe = self._begins_with
-            self._begins_with = b""
+        if not self.is_started:
+            probe = self._status_prefix
+            self._status_prefix = b""
             return probe
         return b"0" if self._is_chunked else b""
 
-    def _first(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
-        prefix = self._begins_with
-        self._begins_with = STATUS_LINE_PREFIX
+    def _serialize_head(self, status: int, reason: bytes, headers: list[Header]) -> bytes:
+        prefix = self._status_prefix
+        self._status_prefix = STATUS_LINE_PREFIX
         lines = [b"%b%d %b" % (prefix, status, reason or _reason(status))]
         lines += [name + b": " + value for name, value in headers]
         return b"\r\n".join(lines) + b"\r\n"

@@ -48,20 +48,20 @@ class ColdStartPage(RequestHandler):
             *html_pages.HEADERS,
         ]
         name = self._request.target.function
-        page = html_pages.starting(name, waited_s=waited_s, start_s=self._start_s).encode()
+        page = html_pages.cold_start(name, waited_s=waited_s, start_s=self._start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
         self._incoming.write(
-            self._incoming.begin(503, headers) + self._incoming.framing.chunk(page)
+            self._incoming.begin_response(503, headers) + self._incoming.serializer.chunk(page)
         )
-        if (lease := self._pool.take(self)) is not None:
+        if (lease := self._pool.acquire(self)) is not None:
             self.admit(lease)
 
     def admit(self, lease: Lease) -> None:
         # Deferred, because releasing admits the next waiting page, which would recurse.
-        asyncio.get_running_loop().call_soon(self._pool.give_back, lease, time.monotonic())
+        asyncio.get_running_loop().call_soon(self._pool.release, lease, time.monotonic())
         self._end(html_pages.RELOAD_HTML)
 
-    def refuse(self, error: Error) -> None:
+    def reject(self, error: Error) -> None:
         name = self._request.target.function
         error_html = html_pages.error_section(name, error.code, hint_for(error, name))
         self._end(html_pages.RELOAD_HTML if error.code in _RELOAD_CODES else error_html.encode())
@@ -76,4 +76,4 @@ class ColdStartPage(RequestHandler):
 
     def _end(self, html: bytes) -> None:
         self.is_waiting = False
-        self._incoming.end(self._incoming.framing.chunk(html))
+        self._incoming.end_response(self._incoming.serializer.chunk(html))

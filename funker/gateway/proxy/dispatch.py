@@ -36,12 +36,12 @@ class Dispatcher:
         self._clients = clients
 
     def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
-        return self._proxied(incoming) or self._to_app(incoming)
+        return self._proxy_handler(incoming) or self._app_handler(incoming)
 
-    def _to_app(self, incoming: IncomingRequest) -> RequestHandler:
-        return RequestCycle(incoming, self._app, self._proxied)
+    def _app_handler(self, incoming: IncomingRequest) -> RequestHandler:
+        return RequestCycle(incoming, self._app, self._proxy_handler)
 
-    def _proxied(self, incoming: IncomingRequest) -> ProxyRequest | None:
+    def _proxy_handler(self, incoming: IncomingRequest) -> ProxyRequest | None:
         """Return a handler that proxies the request.
 
         None if the function has no web server or accepts only calls, or if the gateway responds
@@ -68,4 +68,4 @@ class Dispatcher:
         if request.is_sign_in_endpoint or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return ProxyRequest(incoming, request, self._leases, self._cache, trace, self._to_app)
+        return ProxyRequest(incoming, request, self._leases, self._cache, trace, self._app_handler)

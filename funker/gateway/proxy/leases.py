@@ -19,7 +19,7 @@ from typing import Protocol
 from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport, empty_until
-from funker.gateway.proxy.upstream import ServerAddress, ServerConnection, connect
+from funker.gateway.proxy.upstream import UpstreamAddress, UpstreamConnection, connect
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.errors import (
     CallError,
@@ -31,7 +31,7 @@ from funker.protocol.errors import (
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
 from funker.protocol.messages import Call, Error, Served
-from funker.telemetry.proxy_stats import RequestRecord, ServedRequests
+from funker.telemetry.proxy_stats import ProxyStats, RequestRecord
 
 #: How long an idle lease is kept for the next request.
 IDLE_TIMEOUT_S = 0.25
@@ -62,27 +62,27 @@ class LeaseWaiter(Protocol):
     is_waiting: bool
 
     def admit(self, lease: Lease) -> None: ...
-    def refuse(self, error: Error) -> None: ...
+    def reject(self, error: Error) -> None: ...
 
 
-class Server:
+class UpstreamState:
     """Tracks this gateway's pending requests to one upstream."""
 
     def __init__(self) -> None:
         #: When each request that has no response headers yet was sent, by lease, oldest first.
-        self.unanswered: dict[Lease, float] = {}
-        self._remedy_at = 0.0
+        self.pending: dict[Lease, float] = {}
+        self._next_unblock_at = 0.0
 
-    def is_held_up(self, now: float) -> bool:
+    def should_unblock(self, now: float) -> bool:
         """Return whether to close a keep-alive connection that may be blocking the upstream.
 
         A single-threaded server may wait on an idle connection while other requests are pending. A
         true result starts the next `UNBLOCK_INTERVAL_S`.
         """
-        oldest = next(iter(self.unanswered.values()), now)
-        if now < max(oldest + UPSTREAM_BLOCKED_AFTER_S, self._remedy_at):
+        oldest = next(iter(self.pending.values()), now)
+        if now < max(oldest + UPSTREAM_BLOCKED_AFTER_S, self._next_unblock_at):
             return False
-        self._remedy_at = now + UNBLOCK_INTERVAL_S
+        self._next_unblock_at = now + UNBLOCK_INTERVAL_S
         return True
 
 
@@ -91,26 +91,26 @@ class Lease:
 
     def __init__(self, call: Call, pool: LeasePool) -> None:
         self.call = call
-        self._function = pool
-        self.address = ServerAddress("", 0, b"")
-        self.server = Server()
+        self._pool = pool
+        self.address = UpstreamAddress("", 0, b"")
+        self.upstream = UpstreamState()
         #: Timeout for the response headers.
-        self.begin_s = 0.0
+        self.response_timeout_s = 0.0
         #: Timeout between two chunks of the response body.
-        self.pause_s = 0.0
+        self.read_timeout_s = 0.0
         #: The name of the key that authorizes the requests. Empty for anonymous clients.
         self.caller = b""
         #: The open connection to the upstream, if any.
-        self.connection: ServerConnection | None = None
+        self.connection: UpstreamConnection | None = None
         #: When the lease was granted.
-        self.begun_at = 0.0
+        self.granted_at = 0.0
         #: When its last request ended.
-        self.unused_since = 0.0
-        self.is_over = False
+        self.idle_since = 0.0
+        self.is_ended = False
         self.task: asyncio.Task[None] | None = None
         self._reader: AsyncStreamReader | None = None
         self._end = asyncio.Event()
-        self._served = ServedRequests()
+        self._stats = ProxyStats()
         self._slowest_ms = 0
 
     @property
@@ -128,9 +128,9 @@ class Lease:
         chunk_reader = ChunkReader()
         async for data in outcome:
             for grant in chunk_reader.chunks(data):
-                self._begin(**json.loads(grant))
+                self._on_granted(**json.loads(grant))
 
-    def _begin(
+    def _on_granted(
         self,
         host: str,
         port: int,
@@ -140,15 +140,15 @@ class Lease:
         **extra_fields: object,
     ) -> None:
         self.caller = str(extra_fields.get("caller") or "").encode()
-        self.address = ServerAddress(host, port, key.encode())
-        self.begin_s = timeout
-        self.pause_s = max_stream
-        self.begun_at = time.monotonic()
-        self._function.on_begun(self)
+        self.address = UpstreamAddress(host, port, key.encode())
+        self.response_timeout_s = timeout
+        self.read_timeout_s = max_stream
+        self.granted_at = time.monotonic()
+        self._pool.on_granted(self)
 
     def end(self) -> None:
         """Return the slot to the router."""
-        self.is_over = True
+        self.is_ended = True
         self.drop_connection()
         self.report()
         self._end.set()
@@ -190,19 +190,19 @@ class Lease:
         """Count a request, or keep its record if it failed, waited, or is the slowest so far."""
         is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
         if (is_notable or record.waited_ms >= LONG_WAIT_MS) and len(
-            self._served.records
+            self._stats.records
         ) < MAX_RECORDS_PER_REPORT:
             self._slowest_ms = max(record.took_ms, self._slowest_ms)
-            self._served.records.append(record)
+            self._stats.records.append(record)
         else:
-            self._served.count(record.status, record.took_ms)
+            self._stats.count(record.status, record.took_ms)
 
     def report(self) -> None:
         """Send the router the stats of the requests since the last report."""
-        if self._served:
-            body = self._served.to_json()
-            self._served = ServedRequests()
-            self._function.leases.router.report(Served(id=self.call.id, body=body))
+        if self._stats:
+            body = self._stats.to_json()
+            self._stats = ProxyStats()
+            self._pool.leases.router.report(Served(id=self.call.id, body=body))
 
 
 class LeasePool:
@@ -212,61 +212,61 @@ class LeasePool:
         self.leases = leases
         self._name = name
         self._credential = credential
-        self._free: list[Lease] = []
-        self._waiting: deque[LeaseWaiter] = deque()
+        self._idle: list[Lease] = []
+        self._waiters: deque[LeaseWaiter] = deque()
         #: Leases that were requested but not yet granted, as an ordered set.
         self._pending: dict[Lease, None] = {}
-        self.open: set[Lease] = set()
-        self._checking: asyncio.Task[None] | None = None
+        self.active: set[Lease] = set()
+        self._key_check_task: asyncio.Task[None] | None = None
 
-    def take(self, waiter: LeaseWaiter) -> Lease | None:
+    def acquire(self, waiter: LeaseWaiter) -> Lease | None:
         """Return an idle lease, or queue `waiter` and return None.
 
         A queued waiter is later notified through `admit` or `reject`.
         """
-        while self._free:
-            lease = self._free.pop()
-            if not (lease.is_over or lease.is_revoked):
+        while self._idle:
+            lease = self._idle.pop()
+            if not (lease.is_ended or lease.is_revoked):
                 return lease
             lease.end()
-        self._waiting.append(waiter)
+        self._waiters.append(waiter)
         self._request_leases()
         return None
 
     def prune_waiters(self) -> None:
         """Remove waiters that have stopped waiting, and cancel surplus lease requests."""
-        self._waiting = deque(waiter for waiter in self._waiting if waiter.is_waiting)
-        while len(self._pending) > len(self._waiting):
+        self._waiters = deque(waiter for waiter in self._waiters if waiter.is_waiting)
+        while len(self._pending) > len(self._waiters):
             lease, _ = self._pending.popitem()
             assert lease.task is not None
             lease.task.cancel()
 
-    def give_back(self, lease: Lease, now: float) -> None:
+    def release(self, lease: Lease, now: float) -> None:
         """Pass a lease on to the next request, or end it if it has expired or been revoked."""
-        is_expired = now > lease.begun_at + MAX_LEASE_AGE_S and self.leases.router.is_attached
-        if is_expired or lease.is_over or lease.is_revoked:
+        is_expired = now > lease.granted_at + MAX_LEASE_AGE_S and self.leases.router.is_attached
+        if is_expired or lease.is_ended or lease.is_revoked:
             lease.end()
             self._request_leases()
         else:
-            self._offer(lease, now)
+            self._assign(lease, now)
 
-    def on_begun(self, lease: Lease) -> None:
+    def on_granted(self, lease: Lease) -> None:
         self._pending.pop(lease, None)
-        self.open.add(lease)
-        lease.server = self.leases.server(lease.address)
-        self._offer(lease, lease.begun_at)
+        self.active.add(lease)
+        lease.upstream = self.leases.upstream_state(lease.address)
+        self._assign(lease, lease.granted_at)
 
-    def _offer(self, lease: Lease, now: float) -> None:
-        while self._waiting:
-            waiter = self._waiting.popleft()
+    def _assign(self, lease: Lease, now: float) -> None:
+        while self._waiters:
+            waiter = self._waiters.popleft()
             if waiter.is_waiting:
                 waiter.admit(lease)
                 return
-        lease.unused_since = now
-        self._free.append(lease)
+        lease.idle_since = now
+        self._idle.append(lease)
 
     def _request_leases(self) -> None:
-        while len(self._pending) < min(len(self._waiting), MAX_PENDING_LEASES):
+        while len(self._pending) < min(len(self._waiters), MAX_PENDING_LEASES):
             call = request(self._name, b"", deadline=self.leases.timeout_s)
             call = call.replace(
                 visit=True, upload=True, stream=WINDOW_BYTES, credential=self._credential
@@ -284,8 +284,8 @@ class LeasePool:
         except (ValueError, TypeError) as failure:
             error = ProtocolError(f"the replica's reply to a lease request is invalid: {failure!r}")
         finally:
-            lease.is_over = True
-            self.open.discard(lease)
+            lease.is_ended = True
+            self.active.discard(lease)
             was_granted = lease not in self._pending
             self._pending.pop(lease, None)
         if error is None:
@@ -297,13 +297,13 @@ class LeasePool:
             await asyncio.sleep(RETRY_DELAY_S)
             self._request_leases()
         else:
-            self._refuse(Error(**error.fields()))
+            self._reject_oldest(Error(**error.fields()))
 
-    def _refuse(self, error: Error) -> None:
-        while self._waiting:
-            waiter = self._waiting.popleft()
+    def _reject_oldest(self, error: Error) -> None:
+        while self._waiters:
+            waiter = self._waiters.popleft()
             if waiter.is_waiting:
-                waiter.refuse(error)
+                waiter.reject(error)
                 break
         self._request_leases()
 
@@ -314,19 +314,19 @@ class LeasePool:
         idle_timeout_s = (
             IDLE_TIMEOUT_S if self.leases.router.is_attached else ROUTERLESS_IDLE_TIMEOUT_S
         )
-        idle_leases = [lease for lease in self._free if now < lease.unused_since + idle_timeout_s]
-        for lease in self._free:
-            if now >= lease.unused_since + idle_timeout_s:
+        idle_leases = [lease for lease in self._idle if now < lease.idle_since + idle_timeout_s]
+        for lease in self._idle:
+            if now >= lease.idle_since + idle_timeout_s:
                 lease.end()
-        self._free = idle_leases
-        has_expired_lease = any([now > lease.begun_at + MAX_LEASE_AGE_S for lease in self.open])  # noqa: C419
+        self._idle = idle_leases
+        has_expired_lease = any([now > lease.granted_at + MAX_LEASE_AGE_S for lease in self.active])  # noqa: C419
         if (
             has_expired_lease
             and self._credential
-            and (self._checking is None or self._checking.done())
+            and (self._key_check_task is None or self._key_check_task.done())
         ):
-            self._checking = asyncio.create_task(self._check_key())
-        return bool(idle_leases or self._waiting or self._pending or self.open)
+            self._key_check_task = asyncio.create_task(self._check_key())
+        return bool(idle_leases or self._waiters or self._pending or self.active)
 
     async def _check_key(self) -> None:
         """Abort long-running requests, such as WebSockets, if their key has been revoked."""
@@ -334,7 +334,7 @@ class LeasePool:
             router = self.leases.router
             reply = await router.query("function", function=self._name, credential=self._credential)
             if reply.get("code") == Unauthorized.code:
-                for lease in [*self.open]:
+                for lease in [*self.active]:
                     if lease.connection is not None:
                         lease.connection.transport.abort()
         await asyncio.sleep(MAX_LEASE_AGE_S)
@@ -346,46 +346,46 @@ class Leases:
     def __init__(self, router: LoopTransport, *, timeout_s: float) -> None:
         self.router = router
         self.timeout_s = timeout_s
-        self._functions: dict[tuple[str, str], LeasePool] = {}
-        self._servers: dict[ServerAddress, Server] = {}
+        self._pools: dict[tuple[str, str], LeasePool] = {}
+        self._upstreams: dict[UpstreamAddress, UpstreamState] = {}
         self._is_ticking = False
 
-    def of(self, function: str, credential: str) -> LeasePool:
+    def pool_for(self, function: str, credential: str) -> LeasePool:
         """Return the pool for a function and credential.
 
         Unused pools are discarded, so keep the reference only for the duration of a request.
         """
         key = function, credential
-        if (pool := self._functions.get(key)) is None:
-            pool = self._functions[key] = LeasePool(self, function, credential)
+        if (pool := self._pools.get(key)) is None:
+            pool = self._pools[key] = LeasePool(self, function, credential)
             if not self._is_ticking:
                 self._is_ticking = True
                 asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)
         return pool
 
-    def server(self, address: ServerAddress) -> Server:
-        return self._servers.setdefault(address._replace(key=b""), Server())
+    def upstream_state(self, address: UpstreamAddress) -> UpstreamState:
+        return self._upstreams.setdefault(address._replace(key=b""), UpstreamState())
 
     def report(self) -> None:
         """Send the router the request stats of all active leases."""
-        for lease in self._open():
+        for lease in self._active_leases():
             lease.report()
 
     async def close(self) -> None:
         """Return all slots to the router."""
-        for lease in self._open():
+        for lease in self._active_leases():
             lease.end()
-        if tasks := [lease.task for lease in self._open() if lease.task is not None]:
+        if tasks := [lease.task for lease in self._active_leases() if lease.task is not None]:
             await asyncio.wait(tasks, timeout=CLOSE_TIMEOUT_S)
 
-    def _open(self) -> list[Lease]:
-        return [lease for pool in self._functions.values() for lease in pool.open]
+    def _active_leases(self) -> list[Lease]:
+        return [lease for pool in self._pools.values() for lease in pool.active]
 
     def _tick(self) -> None:
         now = time.monotonic()
-        self._functions = {key: pool for key, pool in self._functions.items() if pool.on_tick(now)}
-        if self._functions:
+        self._pools = {key: pool for key, pool in self._pools.items() if pool.on_tick(now)}
+        if self._pools:
             asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)
         else:
             self._is_ticking = False
-            self._servers.clear()
+            self._upstreams.clear()

@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING
 from funker.gateway.http.connection import BODY_HIGH_WATER_MARK, IncomingRequest, RequestHandler
 from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
-from funker.gateway.proxy.upstream import ServerConnection, connect
+from funker.gateway.proxy.upstream import UpstreamConnection, connect
 from funker.gateway.request.headers import hop_by_hop
-from funker.gateway.response.from_outcome import for_client, respond
-from funker.gateway.response.prefix_rewrite import kept_below_prefix
+from funker.gateway.response.from_outcome import finalize_headers, respond
+from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import NO_LEASES, RequestRecord
@@ -43,13 +43,13 @@ _COLD_START_HINT = (
     "`funker up` lets requests wait longer."
 )
 #: Pregenerated random request ids. A system call for each id would cost 2 µs.
-_labels: list[str] = []
+_request_ids: list[str] = []
 
 
-def _new_label() -> str:
-    if not _labels:
-        _labels.extend(os.urandom(16 * 128).hex(" ", 16).split())
-    return _labels.pop()
+def _new_request_id() -> str:
+    if not _request_ids:
+        _request_ids.extend(os.urandom(16 * 128).hex(" ", 16).split())
+    return _request_ids.pop()
 
 
 class ProxyRequest(RequestHandler):
@@ -68,34 +68,34 @@ class ProxyRequest(RequestHandler):
         self._as_call = as_call
         self.is_waiting = True
         self._incoming = incoming
-        self._framing = incoming.framing
+        self._serializer = incoming.serializer
         self._request = request
         self._connection = incoming.connection
         self._cache = cache
         self._trace = trace
-        self._began = self._admitted = time.monotonic()
+        self._started_at = self._admitted_at = time.monotonic()
         timeout = request.client_timeout()
         # When the wait for a lease, or for the next bytes of the response, times out.
-        self._due = self._began + (leases.timeout_s if timeout is None else timeout)
+        self._deadline = self._started_at + (leases.timeout_s if timeout is None else timeout)
         # The overall deadline from the client's `X-Timeout` header.
-        self._latest = self._due if timeout is not None else math.inf
-        self._is_chunked = b"transfer-encoding" in request.sent
+        self._client_deadline = self._deadline if timeout is not None else math.inf
+        self._is_chunked = b"transfer-encoding" in request.client_headers
         self._response_size = 0
         self._status = 0
         # Whether the complete request has been sent upstream.
-        self._is_sent = False
+        self._is_request_sent = False
         # Whether the response has ended or the client has disconnected.
-        self._is_over = False
+        self._is_finished = False
         # Response bytes that the next `flush` writes to the client.
-        self._out: list[bytes] = []
-        self._server: ServerConnection | None = None
+        self._write_buffer: list[bytes] = []
+        self._upstream: UpstreamConnection | None = None
         self._lease: Lease | None = None
-        self._connecting: asyncio.Task[None] | None = None
-        request.label = request.label or _new_label()
-        self._function = leases.of(request.target.function, request.credential)
+        self._connect_task: asyncio.Task[None] | None = None
+        request.request_id = request.request_id or _new_request_id()
+        self._pool = leases.pool_for(request.target.function, request.credential)
 
     def start(self) -> None:
-        if (lease := self._function.take(self)) is not None:
+        if (lease := self._pool.acquire(self)) is not None:
             self.admit(lease)
 
     # Acquiring a lease
@@ -103,22 +103,22 @@ class ProxyRequest(RequestHandler):
     def admit(self, lease: Lease) -> None:
         """Send the request with this lease, reusing its connection if possible."""
         self.is_waiting = False
-        self._admitted = time.monotonic()
+        self._admitted_at = time.monotonic()
         self._lease = lease
         connection = lease.connection
-        if connection is not None and connection.is_reusable and not connection.has_news():
+        if connection is not None and connection.is_reusable and not connection.is_stale():
             self._send(connection)
             return
         lease.drop_connection()
-        self._connecting = asyncio.create_task(self._connect(lease))
+        self._connect_task = asyncio.create_task(self._connect(lease))
 
-    def refuse(self, error: Error) -> None:
+    def reject(self, error: Error) -> None:
         """Handle the failure to get a lease."""
         self.is_waiting = False
         if error.code == NO_LEASES:
             self._connection.start_handler(self._as_call(self._incoming))
             return
-        self._request.label = error.id or self._request.label
+        self._request.request_id = error.id or self._request.request_id
         if error.code == DeadlineExceeded.code and self._is_starting():
             error = error.replace(
                 message=f"the app is starting: {error.message}", hint=_COLD_START_HINT
@@ -137,11 +137,9 @@ class ProxyRequest(RequestHandler):
             return False
         start_s = self._cache.function_for(request.target).status.start_s
         self.is_waiting = False
-        self._connection.start_handler(
-            ColdStartPage(self._incoming, request, self._function, start_s)
-        )
+        self._connection.start_handler(ColdStartPage(self._incoming, request, self._pool, start_s))
         # Only after the page has queued, or the pending lease request would be cancelled.
-        self._function.prune_waiters()
+        self._pool.prune_waiters()
         if self._trace is not None:
             self._trace.end(503, 0, "", "")
         return True
@@ -151,8 +149,8 @@ class ProxyRequest(RequestHandler):
             lease.connection = await connect(lease.address)
         except (OSError, TimeoutError):
             lease.cancel()
-        self._connecting = None
-        if self._is_over:
+        self._connect_task = None
+        if self._is_finished:
             self._release_lease()
         elif lease.connection is not None:
             self._send(lease.connection)
@@ -160,23 +158,25 @@ class ProxyRequest(RequestHandler):
             # Nothing has been sent, so the request can safely be retried on another replica.
             self._lease = None
             self.is_waiting = True
-            if (next_lease := self._function.take(self)) is not None:
+            if (next_lease := self._pool.acquire(self)) is not None:
                 self.admit(next_lease)
 
     # Forwarding the request
 
-    def _send(self, upstream: ServerConnection) -> None:
+    def _send(self, upstream: UpstreamConnection) -> None:
         assert self._lease is not None
-        self._server = upstream
-        self._extend()
-        self._lease.server.unanswered[self._lease] = time.monotonic()
+        self._upstream = upstream
+        self._reset_timeout()
+        self._lease.upstream.pending[self._lease] = time.monotonic()
         upstream.begin(
-            self, self._head() + self._more(), may_switch=bool(self._incoming.head.upgrade)
+            self,
+            self._serialize_head() + self._take_body(),
+            may_switch=bool(self._incoming.head.upgrade),
         )
-        if self._connection.is_slow:  # the previous response still fills the write buffer
+        if self._connection.is_write_paused:  # the previous response still fills the write buffer
             self.pause_response()
 
-    def _head(self) -> bytes:
+    def _serialize_head(self) -> bytes:
         request = self._request
         upgrade = self._incoming.head.upgrade
         path = request.target.path.encode("latin-1") or b"/"
@@ -186,7 +186,7 @@ class ProxyRequest(RequestHandler):
         lines += [name + b": " + value for name, value in request.function_headers()]
         if self._lease is not None and self._lease.caller:
             lines.append(b"x-forwarded-user: " + self._lease.caller)
-        if b"host" not in request.sent:  # optional in HTTP/1.0
+        if b"host" not in request.client_headers:  # optional in HTTP/1.0
             lines.append(b"host: localhost")
         if self._is_chunked:
             lines.append(b"transfer-encoding: chunked")
@@ -194,39 +194,43 @@ class ProxyRequest(RequestHandler):
             lines += [b"connection: upgrade", b"upgrade: " + upgrade]
         return b"\r\n".join([*lines, b"\r\n"])
 
-    def _more(self) -> bytes:
+    def _take_body(self) -> bytes:
         """Return the body bytes not yet sent upstream, with chunked framing if needed."""
         incoming = self._incoming
         if incoming.head.upgrade and not self.is_tunnel:
             # Bytes after an upgrade request aren't HTTP. Withhold them until the upstream accepts
             # it.
-            self._is_sent = True
+            self._is_request_sent = True
             return b""
-        data = incoming.take()
+        data = incoming.take_body()
         if self._is_chunked and data:
             data = b"%x\r\n%b\r\n" % (len(data), data)
-        if incoming.is_body_complete and not self._is_sent:
-            self._is_sent = True
+        if incoming.is_body_complete and not self._is_request_sent:
+            self._is_request_sent = True
             if self._is_chunked:
                 data += b"0\r\n\r\n"
         return data
 
     def on_body(self) -> None:
-        upstream = self._server
+        upstream = self._upstream
         incoming = self._incoming
-        if upstream is None or upstream.is_slow or not (incoming.held or not self._is_sent):
+        if (
+            upstream is None
+            or upstream.is_write_paused
+            or not (incoming.buffered_size or not self._is_request_sent)
+        ):
             return
         # An upstream may reject a large body and close the connection. A write would then fail and
         # discard the response, so read the response first.
         if (
             incoming.size > BODY_HIGH_WATER_MARK
-            and not self._framing.is_begun
+            and not self._serializer.is_started
             and upstream.is_readable()
         ):
             return
-        if data := self._more():
+        if data := self._take_body():
             upstream.transport.write(data)
-            self._extend()
+            self._reset_timeout()
 
     # Forwarding the response
 
@@ -236,46 +240,50 @@ class ProxyRequest(RequestHandler):
         if (
             status < 200 and status != SWITCHING_PROTOCOLS
         ):  # informational: the final response follows
-            forwarded = kept_below_prefix(forwarded, self._request)
-            self._out.append(self._framing.interim(status, reason, forwarded))
+            forwarded = rewrite_for_prefix(forwarded, self._request)
+            self._write_buffer.append(self._serializer.interim(status, reason, forwarded))
             return
         assert self._lease is not None
-        assert self._server is not None
+        assert self._upstream is not None
         self._status = status
-        self._lease.server.unanswered.pop(self._lease, None)
-        forwarded = for_client(forwarded, self._request, time.time_ns())
-        self._out.append(self._incoming.begin(status, forwarded, reason))
-        self._extend()
+        self._lease.upstream.pending.pop(self._lease, None)
+        forwarded = finalize_headers(forwarded, self._request, time.time_ns())
+        self._write_buffer.append(self._incoming.begin_response(status, forwarded, reason))
+        self._reset_timeout()
         if status == SWITCHING_PROTOCOLS:
             self.is_tunnel = True
-            self._server.transport.write(self._incoming.take())
+            self._upstream.transport.write(self._incoming.take_body())
         elif self._request.is_head:
             self.on_end()
 
     def on_chunk(self, data: bytes) -> None:
         self._response_size += len(data)
-        self._extend()
-        self._out.append(self._framing.chunk(data))
+        self._reset_timeout()
+        self._write_buffer.append(self._serializer.chunk(data))
 
     def on_end(self) -> None:
-        if self._framing.is_begun and not self.is_tunnel and not self._is_over:
-            self._out.append(self._framing.end())
+        if self._serializer.is_started and not self.is_tunnel and not self._is_finished:
+            self._write_buffer.append(self._serializer.end())
             self._finish()
 
     def flush(self) -> None:
         """Write the buffered response bytes to the client."""
-        if self._out:
-            data = b"".join(self._out) if len(self._out) > 1 else self._out[0]
-            self._out.clear()
+        if self._write_buffer:
+            data = (
+                b"".join(self._write_buffer)
+                if len(self._write_buffer) > 1
+                else self._write_buffer[0]
+            )
+            self._write_buffer.clear()
             self._incoming.write(data)
-        if not self._is_over:
+        if not self._is_finished:
             self.on_body()
 
     def on_lost(self, *, is_complete: bool, parse_error: str) -> None:
         """Handle a closed upstream connection. `parse_error` is set for a malformed response."""
         if self.is_tunnel:
             self._finish()
-        elif not self._framing.is_begun:
+        elif not self._serializer.is_started:
             reason = "the server closed the connection without a response"
             if parse_error:
                 reason = f"the server's response is not valid HTTP: {parse_error}"
@@ -283,53 +291,53 @@ class ProxyRequest(RequestHandler):
         elif is_complete:
             self.on_end()
         else:
-            self._break_off(ReplicaLost.code, parse_error or "the server's response is incomplete")
+            self._abort(ReplicaLost.code, parse_error or "the server's response is incomplete")
 
     # Backpressure
 
     def pause_response(self) -> None:
-        if self._server is not None:
-            self._server.transport.pause_reading()
+        if self._upstream is not None:
+            self._upstream.transport.pause_reading()
 
     def resume_response(self) -> None:
-        if self._server is not None:
-            self._server.transport.resume_reading()
+        if self._upstream is not None:
+            self._upstream.transport.resume_reading()
 
     # Timeouts and completion
 
     def on_tick(self, now: float) -> None:
         """Check timeouts, and show the cold start page when it is due."""
-        if self._connection.is_slow:
-            self._extend()  # a slow client doesn't count against the upstream's timeout
+        if self._connection.is_write_paused:
+            self._reset_timeout()  # a slow client doesn't count against the upstream's timeout
         if (
             self.is_waiting
-            and now > self._began + COLD_START_PAGE_DELAY_S
+            and now > self._started_at + COLD_START_PAGE_DELAY_S
             and self._show_cold_start_page()
         ):
             return
-        if now < self._due or self.is_tunnel or self._connecting is not None:
+        if now < self._deadline or self.is_tunnel or self._connect_task is not None:
             return
         if self._lease is None:
-            message = f"waited {now - self._began:.3g} s for a replica"
+            message = f"waited {now - self._started_at:.3g} s for a replica"
             self._stop_waiting()
-            self.refuse(Error(code=DeadlineExceeded.code, message=message))
+            self.reject(Error(code=DeadlineExceeded.code, message=message))
             return
         lease = self._lease
-        is_deadline = self._due == self._latest
+        is_deadline = self._deadline == self._client_deadline
         code = DeadlineExceeded.code if is_deadline else FunctionTimeout.code
         lease.cancel()
-        if self._framing.is_begun:
-            self._break_off(code, f"the server's response stalled for {lease.pause_s:g} s")
+        if self._serializer.is_started:
+            self._abort(code, f"the server's response stalled for {lease.read_timeout_s:g} s")
         else:
-            self._fail(code, f"the server didn't respond within {lease.begin_s:g} s")
+            self._fail(code, f"the server didn't respond within {lease.response_timeout_s:g} s")
 
     def on_disconnect(self) -> None:
-        self._is_over = True
+        self._is_finished = True
         if self.is_waiting:
             self._stop_waiting()
         elif self.is_tunnel:
             self._release_lease()
-        elif self._server is not None:
+        elif self._upstream is not None:
             self._release_lease(CANCELLED, "the client disconnected")
 
     def stop(self) -> None:
@@ -338,33 +346,37 @@ class ProxyRequest(RequestHandler):
         if self.is_waiting:
             self._stop_waiting()
             self._send_error(Error(code=code, message=message))
-        elif self._framing.is_begun:
-            self._break_off(code, message)
-        elif self._server is not None:
+        elif self._serializer.is_started:
+            self._abort(code, message)
+        elif self._upstream is not None:
             self._fail(code, message)
 
-    def _extend(self) -> None:
+    def _reset_timeout(self) -> None:
         """Restart the upstream's timeout after progress, up to the client's deadline."""
         if self._lease is not None:
-            timeout_s = self._lease.pause_s if self._framing.is_begun else self._lease.begin_s
-            self._due = min(time.monotonic() + timeout_s, self._latest)
+            timeout_s = (
+                self._lease.read_timeout_s
+                if self._serializer.is_started
+                else self._lease.response_timeout_s
+            )
+            self._deadline = min(time.monotonic() + timeout_s, self._client_deadline)
 
     def _stop_waiting(self) -> None:
         self.is_waiting = False
-        self._function.prune_waiters()
+        self._pool.prune_waiters()
 
     def _finish(self) -> None:
         """Complete the response, and release the lease."""
-        self._is_over = True
+        self._is_finished = True
         self.flush()
         self._release_lease()
         self._connection.on_response_complete(self._incoming)
 
-    def _break_off(self, code: str, message: str) -> None:
-        self._is_over = True
+    def _abort(self, code: str, message: str) -> None:
+        self._is_finished = True
         self.flush()
         self._release_lease(code, message)
-        self._connection.break_off(self._incoming)
+        self._connection.abort_response(self._incoming)
 
     def _fail(self, code: str, message: str) -> None:
         self._release_lease(code, message)
@@ -374,36 +386,38 @@ class ProxyRequest(RequestHandler):
         status, headers, body = respond(self._request, error, time.time_ns())
         if self._trace is not None:
             self._trace.end(status, 0, error.code, error.message)
-        self._is_over = True
-        self._incoming.end(self._incoming.begin(status, headers) + self._framing.chunk(body))
+        self._is_finished = True
+        self._incoming.end_response(
+            self._incoming.begin_response(status, headers) + self._serializer.chunk(body)
+        )
 
     def _release_lease(self, code: str = "", message: str = "") -> None:
         """Record the request's stats, and release the lease for the next request."""
         lease = self._lease
-        upstream = self._server
+        upstream = self._upstream
         now = time.monotonic()
         assert lease is not None
-        self._lease = self._server = None
-        lease.server.unanswered.pop(lease, None)
+        self._lease = self._upstream = None
+        lease.upstream.pending.pop(lease, None)
         if upstream is not None:
             upstream.owner = None
             upstream.transport.resume_reading()  # in case a slow client had paused it
-            took_ms = round((now - self._began) * 1000)
+            took_ms = round((now - self._started_at) * 1000)
             sizes = self._incoming.size, self._response_size
-            waited_ms = round((self._admitted - self._began) * 1000)
+            waited_ms = round((self._admitted_at - self._started_at) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)
-            request_id = self._request.label
+            request_id = self._request.request_id
             lease.record_request(
                 RequestRecord(request_id, self._status, took_ms, code, message, *sizes, waited_ms)
             )
-            upstream.unused_since = now
-            is_clean = self._is_sent and self._framing.is_begun and not code
+            upstream.idle_since = now
+            is_clean = self._is_request_sent and self._serializer.is_started and not code
             if (
                 not (is_clean and upstream.is_reusable)
                 or self._request.is_head
                 or self.is_tunnel
-                or lease.server.is_held_up(now)
+                or lease.upstream.should_unblock(now)
             ):
                 lease.drop_connection(is_idle=is_clean)
-        self._function.give_back(lease, now)
+        self._pool.release(lease, now)

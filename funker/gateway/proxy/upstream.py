@@ -17,7 +17,7 @@ CONNECT_TIMEOUT_S = 5.0
 STALE_CHECK_AFTER_S = 0.005
 
 
-class ServerAddress(NamedTuple):
+class UpstreamAddress(NamedTuple):
     """The address of an upstream.
 
     `key` authenticates to the replica's port forwarder. It is empty for a direct connection.
@@ -39,7 +39,7 @@ class UpstreamCallbacks(Protocol):
     def flush(self) -> None: ...
 
 
-class ServerConnection(asyncio.Protocol):
+class UpstreamConnection(asyncio.Protocol):
     """Create with `connect`. `owner` receives the response to the current request."""
 
     transport: Any
@@ -47,13 +47,13 @@ class ServerConnection(asyncio.Protocol):
     def __init__(self, key: bytes) -> None:
         self.owner: UpstreamCallbacks | None = None
         #: When the last response ended.
-        self.unused_since = 0.0
+        self.idle_since = 0.0
         #: Whether the connection has been upgraded from HTTP to a WebSocket.
         self.is_tunnel = False
         self._key = key
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         #: Whether the write buffer is full because the upstream reads too slowly.
-        self.is_slow = False
+        self.is_write_paused = False
         self._parser = httptools.HttpResponseParser(self)
         # Embedded servers may end lines with a bare LF. That is safe, as responses are
         # re-serialized.
@@ -65,14 +65,14 @@ class ServerConnection(asyncio.Protocol):
         # Whether the response is complete.
         self._is_response_complete = False
         # Whether the upstream has sent data beyond the end of the response.
-        self._has_more = False
+        self._has_trailing_data = False
         self._may_switch = False
         self._keeps_alive = True
 
     @property
     def is_reusable(self) -> bool:
         """Whether the last request was fully sent and the connection can carry another one."""
-        if self._has_more or self.transport.is_closing():
+        if self._has_trailing_data or self.transport.is_closing():
             return False
         return self._keeps_alive and not self.transport.get_write_buffer_size()
 
@@ -83,9 +83,9 @@ class ServerConnection(asyncio.Protocol):
         self._may_switch = may_switch
         self.transport.write(data)
 
-    def has_news(self) -> bool:
+    def is_stale(self) -> bool:
         """Whether the upstream has closed this idle connection, unnoticed by the event loop."""
-        return time.monotonic() >= self.unused_since + STALE_CHECK_AFTER_S and self.is_readable()
+        return time.monotonic() >= self.idle_since + STALE_CHECK_AFTER_S and self.is_readable()
 
     def is_readable(self) -> bool:
         """Whether the socket has data or an EOF that the event loop hasn't read yet."""
@@ -138,17 +138,17 @@ class ServerConnection(asyncio.Protocol):
             self.owner.on_lost(is_complete=is_complete, parse_error=self._parse_error)
 
     def pause_writing(self) -> None:
-        self.is_slow = True
+        self.is_write_paused = True
 
     def resume_writing(self) -> None:
-        self.is_slow = False
+        self.is_write_paused = False
         if self.owner is not None:
             self.owner.on_body()
 
     # httptools callbacks
 
     def on_message_begin(self) -> None:
-        self._has_more = self._has_more or self._is_response_complete
+        self._has_trailing_data = self._has_trailing_data or self._is_response_complete
         self._headers = []
         self._reason = b""
 
@@ -165,11 +165,11 @@ class ServerConnection(asyncio.Protocol):
         status = self._parser.get_status_code()
         if not 100 <= status <= 599 or (status == SWITCHING_PROTOCOLS and not self._may_switch):
             raise ValueError(f"unexpected status {status}")
-        if self.owner is not None and not self._has_more:
+        if self.owner is not None and not self._has_trailing_data:
             self.owner.on_head(status, self._reason, self._headers)
 
     def on_body(self, body: bytes) -> None:
-        if self.owner is not None and not self._has_more:
+        if self.owner is not None and not self._has_trailing_data:
             self.owner.on_chunk(body)
 
     def on_message_complete(self) -> None:
@@ -177,12 +177,12 @@ class ServerConnection(asyncio.Protocol):
         self._keeps_alive = self._parser.should_keep_alive()
 
 
-async def connect(address: ServerAddress) -> ServerConnection:
+async def connect(address: UpstreamAddress) -> UpstreamConnection:
     """Connect to an upstream. Raises `OSError` on failure, in which case no request was sent."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(CONNECT_TIMEOUT_S):
         _, connection = await loop.create_connection(
-            lambda: ServerConnection(address.key), address.host, address.port
+            lambda: UpstreamConnection(address.key), address.host, address.port
         )
         try:
             await connection.opened

@@ -17,24 +17,24 @@ MIN_REFRESH_INTERVAL_S = 0.1
 ROUTER_QUERY_TIMEOUT_S = 2.0
 
 
-class FunctionList:
+class FunctionCacheRefresher:
     """Fills `cache` from the router's status, which it may lag by up to a second."""
 
     def __init__(self, router: LoopTransport, dashboard_host: str = "") -> None:
         self._router = router
         self.cache = FunctionCache(dashboard_host)
         #: Whether the cache has been filled at least once.
-        self.is_read = False
-        self._reading = asyncio.Lock()
-        self._read_at = -MIN_REFRESH_INTERVAL_S
+        self.is_loaded = False
+        self._refresh_lock = asyncio.Lock()
+        self._refreshed_at = -MIN_REFRESH_INTERVAL_S
 
     async def follow(self) -> None:
         """Apply the router's status updates until the connection to the router is closed."""
         async for status in self._router.statuses():
-            if status.has_list:
-                self._learn(status)
+            if status.has_catalogue:
+                self._update(status)
 
-    async def read_again(self) -> bool:
+    async def refresh(self) -> bool:
         """Refresh the cache now, after a cache miss.
 
         Concurrent callers share one query. Returns False if no router provides the function list in
@@ -42,19 +42,21 @@ class FunctionList:
         """
         requested_at = time.monotonic()
         with contextlib.suppress(CallError, TimeoutError):
-            async with asyncio.timeout(ROUTER_QUERY_TIMEOUT_S), self._reading:
-                while self._read_at < requested_at:
-                    await asyncio.sleep(self._read_at + MIN_REFRESH_INTERVAL_S - time.monotonic())
+            async with asyncio.timeout(ROUTER_QUERY_TIMEOUT_S), self._refresh_lock:
+                while self._refreshed_at < requested_at:
+                    await asyncio.sleep(
+                        self._refreshed_at + MIN_REFRESH_INTERVAL_S - time.monotonic()
+                    )
                     started_at = time.monotonic()
                     status = RouterStatus.from_json(await self._router.query("status"))
-                    if status.has_list:
-                        self._learn(status)
-                        self._read_at = started_at
+                    if status.has_catalogue:
+                        self._update(status)
+                        self._refreshed_at = started_at
                     else:
                         await asyncio.sleep(MIN_REFRESH_INTERVAL_S)
                 return True
         return False
 
-    def _learn(self, status: RouterStatus) -> None:
-        self.cache.learn(status.functions)
-        self.is_read = True
+    def _update(self, status: RouterStatus) -> None:
+        self.cache.update(status.functions)
+        self.is_loaded = True

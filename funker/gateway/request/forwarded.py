@@ -88,10 +88,10 @@ class ClientAddresses:
         warn: Callable[[str], object] = str,
     ) -> None:
         self._warn = warn
-        self._warned_of = set[bytes]()
+        self._warned_about = set[bytes]()
         self._trusted = tuple(trusted)
         self._secret = secret
-        self._address = functools.lru_cache(4096)(self._read_address)
+        self._address = functools.lru_cache(4096)(self._parse_address)
         # At most 16 MiB, since the headers of a request are limited to 64 KiB.
         self._cached = functools.lru_cache(256)(self._without_prefix)
 
@@ -128,24 +128,24 @@ class ClientAddresses:
         address = self._address(peer)
         chain = [address]
         if address.is_trusted:
-            addresses, values = _read_proxy(headers)
+            addresses, values = _parse_proxy_headers(headers)
             chain = [*(self._address(hop.decode("latin-1")) for hop in addresses), address]
             proxy_values |= values
         elif not proxy_values and (header_map.get(_FOR) or _PROTO in header_map):
-            self._distrust(address)
+            self._warn_untrusted(address)
         prefix = proxy_values.get(_PREFIX, b"")
-        forwarding_headers = _write(chain, proxy_values, header_map.get(b"host", b""))
+        forwarding_headers = _build_headers(chain, proxy_values, header_map.get(b"host", b""))
         return forwarding_headers, prefix.rstrip(b"/") if _is_prefix(prefix) else b""
 
-    def _distrust(self, address: _Address) -> None:
+    def _warn_untrusted(self, address: _Address) -> None:
         if (
             address is _UNKNOWN
-            or address.text in self._warned_of
-            or len(self._warned_of) >= _MAX_WARNINGS
+            or address.text in self._warned_about
+            or len(self._warned_about) >= _MAX_WARNINGS
         ):
             return
         if ip_address(text := address.text.decode()).is_private:
-            self._warned_of.add(address.text)
+            self._warned_about.add(address.text)
             self._warn(
                 f"ignoring the X-Forwarded-* headers from {text}, so apps see this address. "
                 f"If it is your proxy, run: FUNKER_TRUSTED_PROXIES={text} funker up"
@@ -154,7 +154,7 @@ class ClientAddresses:
     def _is_secret(self, value: bytes) -> bool:
         return bool(self._secret) and hmac.compare_digest(value, self._secret)
 
-    def _read_address(self, text: str) -> _Address:
+    def _parse_address(self, text: str) -> _Address:
         """Parse and normalize an IP address, dropping its port and zone."""
         if len(text) > _MAX_ADDRESS_LENGTH:
             return _UNKNOWN
@@ -174,7 +174,9 @@ class ClientAddresses:
         )
 
 
-def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], dict[bytes, bytes]]:
+def _parse_proxy_headers(
+    headers: Sequence[tuple[bytes, bytes]],
+) -> tuple[list[bytes], dict[bytes, bytes]]:
     """Return the address chain that a proxy has sent, and the last value of each forwarding header.
 
     The nearest proxy wrote the last value. `X-Forwarded-*` takes precedence, because proxies that
@@ -186,13 +188,13 @@ def _read_proxy(headers: Sequence[tuple[bytes, bytes]]) -> tuple[list[bytes], di
             values[name] += [stripped for item in value.split(b",") if (stripped := item.strip())]
     if not values[_FOR]:
         text = b",".join(value for name, value in headers if name == _FORWARDED)
-        for name, value in _read_standard(text):
+        for name, value in _parse_forwarded(text):
             values.setdefault(b"x-forwarded-" + name.lower(), []).append(value)
     addresses = values[_FOR] or values[_REAL_IP]
     return addresses[-_MAX_HOPS:], {name: items[-1] for name, items in values.items() if items}
 
 
-def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
+def _parse_forwarded(text: bytes) -> list[tuple[bytes, bytes]]:
     """Return the pairs in a `Forwarded` header, or [] if any of it is malformed.
 
     Otherwise a client's unclosed quote could change how the text that a proxy appended is parsed.
@@ -208,7 +210,7 @@ def _read_standard(text: bytes) -> list[tuple[bytes, bytes]]:
     return pairs
 
 
-def _write(
+def _build_headers(
     chain: Sequence[_Address], proxy_values: Mapping[bytes, bytes], host_header: bytes
 ) -> list[tuple[bytes, bytes]]:
     """Build the forwarding headers for a chain of addresses that starts with the client.

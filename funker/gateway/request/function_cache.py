@@ -43,7 +43,7 @@ class FunctionIndex:
 
     def find(self, name: str) -> CachedFunction:
         if (function := self._by_name.get(name)) is None:
-            if len(candidates := self._names.meant_by(name)) != 1:
+            if len(candidates := self._names.candidates(name)) != 1:
                 return UNKNOWN
             function = self._by_name[name] = _from_status(self._functions[candidates[0]])
         return function
@@ -72,9 +72,9 @@ class FunctionCache:
     def __init__(self, dashboard_host: str = "") -> None:
         """`dashboard_host` is the dashboard's host name, in addition to the loopback names."""
         self.dashboard_host = dashboard_host
-        self.learn({})
+        self.update({})
 
-    def learn(self, functions: Mapping[str, FunctionStatus]) -> None:
+    def update(self, functions: Mapping[str, FunctionStatus]) -> None:
         self.hosts = HostNames(functions, self.dashboard_host)
         self._index = FunctionIndex(functions)
 

@@ -13,7 +13,7 @@ from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
-from funker.gateway.request.headers import PARENT_HEADER, passed_headers
+from funker.gateway.request.headers import PARENT_HEADER, filter_request_headers
 from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
@@ -33,7 +33,7 @@ _MAX_JSON_EXPANSION = 6
 
 _is_function = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
-_is_label = re.compile(r"[!-~]{1,128}").fullmatch
+_is_request_id = re.compile(r"[!-~]{1,128}").fullmatch
 
 #: The default for `Request`: trusts no proxy.
 _NO_TRUSTED_PROXIES = ClientAddresses((), b"")
@@ -73,15 +73,15 @@ class Request:
         self.path = head.path
         self.query = head.query
         #: The headers as the client sent them. For a repeated header, the last value.
-        self.sent: dict[bytes, bytes] = dict(head.headers)
+        self.client_headers: dict[bytes, bytes] = dict(head.headers)
         headers = head.headers
         session = ""
-        if b"cookie" in self.sent:
-            headers, session = sessions.taken_out(headers, started / 1e9)
+        if b"cookie" in self.client_headers:
+            headers, session = sessions.extract(headers, started / 1e9)
             session = session if target.own_host and not function.is_public else ""
-        self.headers, token = passed_headers(
+        self.headers, token = filter_request_headers(
             headers,
-            self.sent,
+            self.client_headers,
             clients,
             peer=head.client,
             prefix=head.path[: len(head.path) - len(target.path)],
@@ -96,10 +96,10 @@ class Request:
         self.parent = self._header(PARENT_HEADER) if token else ""
         request_id = self._header(b"x-call-id")
         #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
-        self.label = request_id if _is_label(request_id) else ""
+        self.request_id = request_id if _is_request_id(request_id) else ""
 
     def _header(self, name: bytes) -> str:
-        return self.sent.get(name, b"").decode("latin-1")
+        return self.client_headers.get(name, b"").decode("latin-1")
 
     @property
     def prefix(self) -> bytes:
@@ -133,7 +133,7 @@ class Request:
         timeout = self.client_timeout()
         deadline = timeout_s if timeout is None else min(timeout, timeout_s)
         base_call = request(function, body, content_type, deadline=deadline)
-        self.label = self.label or base_call.id
+        self.request_id = self.request_id or base_call.id
         headers = [
             [name.decode("latin-1"), value.decode("latin-1")]
             for name, value in self.function_headers()
@@ -161,7 +161,7 @@ class Request:
 
     def function_headers(self) -> list[Header]:
         """Return the headers for the function, including the request's id and start time."""
-        added = [(b"x-call-id", self.label.encode()), (b"x-start-time", b"%d" % self.started)]
+        added = [(b"x-call-id", self.request_id.encode()), (b"x-start-time", b"%d" % self.started)]
         if self.traceparent:
             added.append((b"traceparent", self.traceparent.encode("latin-1")))
         return self.headers + added
@@ -199,12 +199,12 @@ class Request:
         return self.has_sign_in and self.target.path in ("/.funker/sign-in", "/.funker/sign-out")
 
     @property
-    def wants_events(self) -> bool:
+    def accepts_events(self) -> bool:
         """Whether the client accepts server-sent events (SSE)."""
         return "text/event-stream" in self._header(b"accept")
 
     @property
-    def wants_text(self) -> bool:
+    def prefers_text(self) -> bool:
         """Whether the client prefers errors as plain text instead of JSON."""
         return self._header(b"accept").startswith("text/plain") or (
             self._header(b"user-agent").startswith("faas-cli")

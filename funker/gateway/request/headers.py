@@ -29,17 +29,17 @@ REGENERATED_HEADERS = frozenset((b"traceparent", b"x-call-id", b"x-start-time", 
 _NEVER_HOP_BY_HOP = frozenset((b"content-length", b"host"))
 
 #: Cached, because most requests have the same header names.
-_is_ours = functools.lru_cache(1024)(is_forwarding_header)
+_is_forwarding_header = functools.lru_cache(1024)(is_forwarding_header)
 
 
-class PassedHeaders(NamedTuple):
+class FilteredHeaders(NamedTuple):
     #: Excludes `authorization` if it contains a Funker token.
     headers: list[Header]
     #: The SHA-256 of that token. Empty if the client sent none.
     credential: str
 
 
-def passed_headers(
+def filter_request_headers(
     headers: Sequence[Header],
     header_map: Mapping[bytes, bytes],
     clients: ClientAddresses,
@@ -47,21 +47,25 @@ def passed_headers(
     peer: str,
     prefix: bytes = b"",
     is_public: bool = False,
-) -> PassedHeaders:
+) -> FilteredHeaders:
     """Return the headers to forward to a function, excluding `REGENERATED_HEADERS`.
 
     `header_map` has the last value of each header, `peer` is the IP address of the connection's
     peer, and `prefix` is the path prefix that the gateway strips. Header names are lowercase.
     """
-    dropped = _not_passed(header_map.get(b"connection", b""))
+    dropped = _stripped_headers(header_map.get(b"connection", b""))
     token_hash = ""
     if authorization := header_map.get(b"authorization"):
         token_hash = _credential(authorization.decode("latin-1"), is_public=is_public)
         if token_hash or not is_public:
             dropped |= {b"authorization"}
-    forwarded = [header for header in headers if not (header[0] in dropped or _is_ours(header[0]))]
+    forwarded = [
+        header
+        for header in headers
+        if not (header[0] in dropped or _is_forwarding_header(header[0]))
+    ]
     forwarded += clients.forwarded(peer, headers, prefix=prefix)
-    return PassedHeaders(forwarded, token_hash)
+    return FilteredHeaders(forwarded, token_hash)
 
 
 @functools.lru_cache(256)
@@ -73,7 +77,7 @@ def hop_by_hop(connection: bytes) -> frozenset[bytes]:
 
 
 @functools.lru_cache(256)
-def _not_passed(connection: bytes) -> frozenset[bytes]:
+def _stripped_headers(connection: bytes) -> frozenset[bytes]:
     return hop_by_hop(connection) | REGENERATED_HEADERS
 
 

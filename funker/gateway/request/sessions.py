@@ -34,7 +34,7 @@ class Sessions:
         signed = value + b"." + self._signature(value, host)
         return b"set-cookie", b"%b%b%b%d" % (COOKIE, signed, _ATTRIBUTES, SESSION_TTL_S)
 
-    def taken_out(self, headers: Sequence[Header], now: float) -> tuple[Sequence[Header], str]:
+    def extract(self, headers: Sequence[Header], now: float) -> tuple[Sequence[Header], str]:
         """Return the headers without the session cookie, and its credential ("" unless valid)."""
         if not any([name == b"cookie" and COOKIE in value for name, value in headers]):  # noqa: C419
             return headers, ""

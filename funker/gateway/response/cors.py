@@ -13,25 +13,28 @@ from funker.gateway.request.function_request import Request
 _PREFLIGHT_MAX_AGE_S = 600
 
 
-def permission(request: Request) -> list[Header]:
+def preflight_headers(request: Request) -> list[Header]:
     """Return the headers of a preflight response, or [] if the origin isn't allowed."""
-    if not (origin := _allowed(request)):
+    if not (origin := _allowed_origin(request)):
         return []
     return [
         (b"access-control-allow-origin", origin),
-        (b"access-control-allow-methods", request.sent[b"access-control-request-method"]),
+        (b"access-control-allow-methods", request.client_headers[b"access-control-request-method"]),
         # Not `*`, which doesn't cover `Authorization`.
-        (b"access-control-allow-headers", request.sent.get(b"access-control-request-headers", b"")),
+        (
+            b"access-control-allow-headers",
+            request.client_headers.get(b"access-control-request-headers", b""),
+        ),
         (b"access-control-max-age", b"%d" % _PREFLIGHT_MAX_AGE_S),
     ]
 
 
-def readable(headers: list[Header], request: Request) -> list[Header]:
+def with_cors_headers(headers: list[Header], request: Request) -> list[Header]:
     """Replace a response's CORS headers, so that only allowed origins can read it."""
     if not request.function.origins:
         return headers
     new_headers = [header for header in headers if not header[0].startswith(b"access-control-")]
-    if origin := _allowed(request):
+    if origin := _allowed_origin(request):
         new_headers += [
             (b"access-control-allow-origin", origin),
             (b"access-control-expose-headers", b"*"),
@@ -39,7 +42,7 @@ def readable(headers: list[Header], request: Request) -> list[Header]:
     return [*new_headers, (b"vary", b"origin")]
 
 
-def _allowed(request: Request) -> bytes:
-    origin = request.sent.get(b"origin", b"")
+def _allowed_origin(request: Request) -> bytes:
+    origin = request.client_headers.get(b"origin", b"")
     origins = request.function.origins
     return b"*" if "*" in origins else origin if origin.decode("latin-1") in origins else b""

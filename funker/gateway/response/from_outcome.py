@@ -8,12 +8,12 @@ from __future__ import annotations
 import re
 
 from funker import __version__
-from funker.gateway.http.response import Response, refusal, text
+from funker.gateway.http.response import Response, error_response, text_response
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import HeadersTooLarge, Request
 from funker.gateway.request.headers import HOP_BY_HOP
 from funker.gateway.response import cors, html_pages
-from funker.gateway.response.prefix_rewrite import kept_below_prefix
+from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.errors import CODES, ProtocolError
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
@@ -70,19 +70,21 @@ def respond(
             response = _result_response(outcome, is_head=request.is_head)
     except ProtocolError as error:
         response = _error_response(request, Error(**error.fields()), tracebacks)
-    return response._replace(headers=for_client(response.headers, request, now))
+    return response._replace(headers=finalize_headers(response.headers, request, now))
 
 
-def for_client(headers: list[Header], request: Request, now: int) -> list[Header]:
+def finalize_headers(headers: list[Header], request: Request, now: int) -> list[Header]:
     """Return a response's final headers, with the gateway's own. `now` is Unix time in ns."""
     headers = [
-        *cors.readable(kept_below_prefix(headers, request), request),
+        *cors.with_cors_headers(rewrite_for_prefix(headers, request), request),
         (b"x-start-time", b"%d" % request.started),
         (b"x-duration-seconds", b"%f" % ((now - request.started) / 1e9)),
         _SERVED_BY,
     ]
-    if request.label and request.target.function != ASYNC:  # `funker.async` sets the header itself
-        headers.append((b"x-call-id", request.label.encode()))
+    if (
+        request.request_id and request.target.function != ASYNC
+    ):  # `funker.async` sets the header itself
+        headers.append((b"x-call-id", request.request_id.encode()))
     if request.has_session:  # unlike `Authorization`, a cookie doesn't prevent shared caching
         headers.append((b"cache-control", b"private"))
     if not request.target.own_host:
@@ -105,9 +107,9 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     if error.code == "unauthorized" and (request.has_session or not request.credential):
         # Browsers send this header only in secure contexts, where they also accept the session
         # cookie.
-        mode = request.sent.get(b"sec-fetch-mode") if request.has_sign_in else None
+        mode = request.client_headers.get(b"sec-fetch-mode") if request.has_sign_in else None
         if mode == b"navigate":
-            return html_pages.refused(request)
+            return html_pages.unauthorized(request)
         # With `Basic`, a browser would prompt for a password, even for a script's request.
         challenge = b"Bearer" if mode or request.has_session else b"Basic"
         status = 401
@@ -116,12 +118,14 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:
-        page = html_pages.beginning(name) + html_pages.error_section(name, error.code, hint)
-        return text(status, page, headers + html_pages.HEADERS, kind=html_pages.HTML)
+        page = html_pages.page_head(name) + html_pages.error_section(name, error.code, hint)
+        return text_response(
+            status, page, headers + html_pages.HEADERS, content_type=html_pages.HTML
+        )
     fields = {"error": error.code, "message": error.message, "hint": hint}
     if tracebacks and error.traceback:
         fields["traceback"] = error.traceback
-    return refusal(status, fields, headers, is_plain=request.wants_text)
+    return error_response(status, fields, headers, is_plain=request.prefers_text)
 
 
 def _result_response(result: Result | Part, *, is_head: bool) -> Response:

@@ -12,7 +12,7 @@ from hashlib import sha256
 from html import escape
 from pathlib import Path
 
-from funker.gateway.http.response import Response, text
+from funker.gateway.http.response import Response, text_response
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 
@@ -41,7 +41,7 @@ _DEFAULT_NOTICE_DELAY_S = 30.0
 _MIN_NOTICE_DELAY_S = 5.0
 
 
-def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
+def cold_start(name: str, *, waited_s: float, start_s: float | None) -> str:
     """Return the cold start page without its end. `start_s` is the last cold start's duration."""
     if start_s is None:
         bar_class = "unknown"
@@ -57,7 +57,7 @@ def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     css_variables = (
         f"--takes: {start_s or 0:.1f}s; --waited: -{waited_s:.1f}s; --long: {notice_delay_s:.0f}s"
     )
-    return beginning(f"{name} is starting") + (
+    return page_head(f"{name} is starting") + (
         f'<section role="status" style="{css_variables}"><h1>{escape(name)}</h1>'
         f"<p>Starting. {message}</p>"
         f'<div class="track {bar_class}"><i></i></div>'
@@ -66,7 +66,7 @@ def starting(name: str, *, waited_s: float, start_s: float | None) -> str:
     )
 
 
-def beginning(title: str) -> str:
+def page_head(title: str) -> str:
     return (
         '<!doctype html><html lang="en"><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width">'
@@ -86,7 +86,7 @@ def error_section(name: str, code: str, hint: str) -> str:
     )
 
 
-def refused(request: Request) -> Response:
+def unauthorized(request: Request) -> Response:
     """Return the sign-in page as a 401 response, served at the URL that the browser requested."""
     message = "Your access has ended." if request.has_session else "Sign in to open this app."
     if request.method != "GET":
@@ -102,10 +102,10 @@ def sign_in(request: Request, status: int, message: str) -> Response:
         "app": request.prefix.decode("latin-1") + "/",
         "method": request.method,
         "words": message,
-        "direct": "1" if request.sent.get(b"sec-fetch-site") == b"none" else "",
+        "direct": "1" if request.client_headers.get(b"sec-fetch-site") == b"none" else "",
     }
     data = "".join([f' data-{key}="{escape(value)}"' for key, value in form_data.items()])
-    page = beginning(f"Sign in to {request.target.function}") + (
+    page = page_head(f"Sign in to {request.target.function}") + (
         f'<h1>{name}</h1><p id="words">{escape(message)}</p><form{data}><div>'
         '<label for="token">Token</label>'
         '<input id="token" type="password" autocomplete="current-password" required>'
@@ -114,7 +114,9 @@ def sign_in(request: Request, status: int, message: str) -> Response:
         f"</main><script>{script}</script>"
     )
     extra_directives = b"; connect-src 'self'; form-action 'none'; frame-ancestors 'none'"
-    return text(status, page, _headers(script.encode(), extra_directives), kind=HTML)
+    return text_response(
+        status, page, _headers(script.encode(), extra_directives), content_type=HTML
+    )
 
 
 @functools.cache

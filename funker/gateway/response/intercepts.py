@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import re
 
-from funker.gateway.http.response import Response, refusal, text
+from funker.gateway.http.response import Response, error_response, text_response
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
 from funker.gateway.response import cors
@@ -31,9 +31,9 @@ def intercept(request: Request) -> Response | None:
     if (
         function.is_public
         and function.status.sleeps
-        and _is_monitor(request.sent.get(b"user-agent", b""))
+        and _is_monitor(request.client_headers.get(b"user-agent", b""))
     ):
-        return _state(request)
+        return _monitor_response(request)
     if not request.target.path and request.is_page_view:
         return _redirect_with_slash(request)
     return None
@@ -41,27 +41,27 @@ def intercept(request: Request) -> Response | None:
 
 def _preflight(request: Request) -> Response | None:
     """Respond to a CORS preflight request. None if this OPTIONS request isn't one."""
-    if b"access-control-request-method" not in request.sent:
+    if b"access-control-request-method" not in request.client_headers:
         return None
-    if headers := cors.permission(request):
+    if headers := cors.preflight_headers(request):
         return Response(204, headers, b"")
-    origin = request.sent.get(b"origin", b"").decode("latin-1")
+    origin = request.client_headers.get(b"origin", b"").decode("latin-1")
     fields = {
         "error": "unauthorized",
         "message": f"the origin {origin} may not call {request.target.function}",
         "hint": "`funker deploy --allow-origin` sets the allowed origins.",
     }
-    return refusal(403, fields)
+    return error_response(403, fields)
 
 
-def _state(request: Request) -> Response:
+def _monitor_response(request: Request) -> Response:
     """Respond to an uptime monitor, whose checks would keep the app from scaling to zero."""
     name = request.target.function
     status = request.function.status
     if not status.replicas and (status.failing or (status.problem and not status.warned)):
         # The reason is omitted because it may quote the app's output.
-        return text(503, f"{name} can't start", [_NO_STORE])
-    return text(200, f"{name} is {'awake' if status.replicas else 'asleep'}", [_NO_STORE])
+        return text_response(503, f"{name} can't start", [_NO_STORE])
+    return text_response(200, f"{name} is {'awake' if status.replicas else 'asleep'}", [_NO_STORE])
 
 
 def _redirect_with_slash(request: Request) -> Response:
@@ -70,4 +70,4 @@ def _redirect_with_slash(request: Request) -> Response:
     location = b"./%b/" % request.path.rpartition(b"/")[2]
     if request.query:
         location += b"?" + request.query
-    return text(307, "The app's address ends with a slash.", [(b"location", location)])
+    return text_response(307, "The app's address ends with a slash.", [(b"location", location)])

@@ -18,19 +18,19 @@ _MAX_COOKIE_ATTRIBUTE_BYTES = 1024
 _url = re.compile(rb"(https?://([^/?#]*)|)(/(?!/)[^?#]*)(.*)", re.IGNORECASE).fullmatch
 
 
-def kept_below_prefix(headers: list[Header], request: Request) -> list[Header]:
+def rewrite_for_prefix(headers: list[Header], request: Request) -> list[Header]:
     """Return response headers with cookies and redirects rewritten. Names are lowercase."""
     if len(request.path) == len(request.target.path):
         return headers
     if request.function.is_app:
         headers = [
-            (name, redirected(value, request)) if name == b"location" else (name, value)
+            (name, rewrite_location(value, request)) if name == b"location" else (name, value)
             for name, value in headers
         ]
     return scope_cookies(headers, request)
 
 
-def redirected(location: bytes, request: Request) -> bytes:
+def rewrite_location(location: bytes, request: Request) -> bytes:
     """Add the app's prefix to a `Location`, unless it points to another host or to a function."""
     url = _url(location)
     prefix = request.prefix
@@ -60,12 +60,12 @@ def scope_cookies(headers: list[Header], request: Request) -> list[Header]:
     prefix = request.prefix
     path = request.target.path.encode("latin-1")
     return [
-        (name, narrowed(value, prefix, path) if name == b"set-cookie" else value)
+        (name, scope_cookie(value, prefix, path) if name == b"set-cookie" else value)
         for name, value in headers
     ]
 
 
-def narrowed(set_cookie: bytes, prefix: bytes, path: bytes) -> bytes:
+def scope_cookie(set_cookie: bytes, prefix: bytes, path: bytes) -> bytes:
     """Restrict a `Set-Cookie` value to URLs under `prefix`, and remove its `Domain`.
 
     `prefix` is the path prefix that the function doesn't see, and `path` is the rest of the

@@ -36,15 +36,15 @@ async def send_stream(
     early, or the error is sent as the last event.
     """
     head = reader.head
-    encoder = _Array() if head.items else _Body()
-    if request.wants_events and media_type(head.content_type) != EVENT_STREAM:
-        encoder = _Events(head.id)
+    encoder = _ArrayEncoder() if head.items else _RawEncoder()
+    if request.accepts_events and media_type(head.content_type) != EVENT_STREAM:
+        encoder = _EventEncoder(head.id)
         head = head.replace(content_type=EVENT_STREAM)
     status, headers, _ = respond(request, head, time.time_ns())
-    if type(encoder) is not _Body:  # the encoding changes the length
+    if type(encoder) is not _RawEncoder:  # the encoding changes the length
         headers = [header for header in headers if header[0] != b"content-length"]
     header_map = dict(headers)
-    if isinstance(encoder, _Events):
+    if isinstance(encoder, _EventEncoder):
         headers += [(name, value) for name, value in _NO_BUFFERING if name not in header_map]
     await cycle.begin(status, headers)
     if request.is_head:
@@ -52,26 +52,28 @@ async def send_stream(
         await cycle.end()
         return Result(id=head.id, content_type=head.content_type, http=head.http)
     if b"content-length" in header_map:
-        encoder.left = int(header_map[b"content-length"])
+        encoder.remaining = int(header_map[b"content-length"])
     elif media_type(head.content_type) == EVENT_STREAM and b"content-encoding" not in header_map:
-        reader.quiet_s = HEARTBEAT_INTERVAL_S
+        reader.heartbeat_interval_s = HEARTBEAT_INTERVAL_S
     has_body = status not in (204, 304)
     try:
         try:
             async for data in reader:
-                encoded = encoder.more(data) if data else encoder.comment()
+                encoded = encoder.encode(data) if data else encoder.comment()
                 if has_body and encoded:
                     await cycle.write(encoded)
         except asyncio.CancelledError:
-            if cycle.is_over:
+            if cycle.is_finished:
                 raise
             raise RouterUnavailable("the gateway is shutting down") from None
-        if encoder.left:
-            raise ProtocolError(f"the response is {encoder.left} bytes short of its content-length")
+        if encoder.remaining:
+            raise ProtocolError(
+                f"the response is {encoder.remaining} bytes short of its content-length"
+            )
     except CallError as error:
-        error_bytes = encoder.failed(error)
+        error_bytes = encoder.encode_error(error)
         if error_bytes is None:
-            cycle.break_off()
+            cycle.abort()
             raise asyncio.CancelledError from error
         await cycle.end(error_bytes)
         return Error(**error.fields())
@@ -80,21 +82,21 @@ async def send_stream(
     return reader.result
 
 
-class _Body:
+class _RawEncoder:
     """Passes text or bytes through unchanged."""
 
     #: Bytes remaining of the function's `Content-Length`, or None if it set none.
-    left: int | None = None
+    remaining: int | None = None
     _ends_line = True
 
     def __init__(self) -> None:
         self._reader = ChunkReader()
 
-    def more(self, data: bytes) -> bytes:
-        encoded = b"".join([piece for piece, _ in self._reader.pieces(data)])
-        if self.left is not None:
-            encoded = encoded[: self.left]
-            self.left -= len(encoded)
+    def encode(self, data: bytes) -> bytes:
+        encoded = b"".join([piece for piece, _ in self._reader.fragments(data)])
+        if self.remaining is not None:
+            encoded = encoded[: self.remaining]
+            self.remaining -= len(encoded)
         self._ends_line = encoded.endswith(b"\n") if encoded else self._ends_line
         return encoded
 
@@ -105,28 +107,28 @@ class _Body:
     def end(self) -> bytes:
         return b""
 
-    def failed(self, _: CallError) -> bytes | None:
+    def encode_error(self, _: CallError) -> bytes | None:
         """Return the bytes that report an error, or None if the format can't express one."""
         return None
 
 
-class _Array(_Body):
+class _ArrayEncoder(_RawEncoder):
     """Encodes the chunks as the items of a JSON array."""
 
-    _before = b"["
+    _separator = b"["
 
-    def more(self, data: bytes) -> bytes:
+    def encode(self, data: bytes) -> bytes:
         fragments = []
         for chunk in self._reader.chunks(data):
-            fragments += [self._before, chunk]
-            self._before = b","
+            fragments += [self._separator, chunk]
+            self._separator = b","
         return b"".join(fragments)
 
     def end(self) -> bytes:
         return b"]"
 
 
-class _Events(_Body):
+class _EventEncoder(_RawEncoder):
     """Encodes each chunk as a server-sent event.
 
     The first event has an id, which lets the gateway recognize a browser's automatic reconnect.
@@ -134,16 +136,16 @@ class _Events(_Body):
 
     def __init__(self, call_id: str) -> None:
         super().__init__()
-        self._before = f"id: {EVENT_ID_PREFIX}{call_id}\n".encode()
+        self._id_line = f"id: {EVENT_ID_PREFIX}{call_id}\n".encode()
 
-    def more(self, data: bytes) -> bytes:
+    def encode(self, data: bytes) -> bytes:
         events = b"".join(map(_event, self._reader.chunks(data)))
         if events:
-            events = self._before + events
-            self._before = b""
+            events = self._id_line + events
+            self._id_line = b""
         return events
 
-    def failed(self, error: CallError) -> bytes | None:
+    def encode_error(self, error: CallError) -> bytes | None:
         fields = {"error": error.code, "message": error.message}
         return b"event: error\n" + _event(json.dumps(fields).encode())
 

@@ -103,7 +103,7 @@ def context(source: Source) -> Iterator[tuple[str, SourceFile]]:
         for file in step.files(source.files):
             is_secret = stage == _TOOLS_STAGE and PurePosixPath(file.path).name in _CREDENTIAL_FILES
             # A step without `inputs` gets all other files from `app/`.
-            if step.reads is not None or is_secret or file in step.instead:
+            if step.inputs is not None or is_secret or file in step.overrides:
                 yield f"{stage}/{file.path}", file
 
 
@@ -130,15 +130,15 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
             f"ENV PATH={_VENV_DIR}/bin:$PATH",
         ]
         python = None
-    if python is not None and python.reads is not None:
+    if python is not None and python.inputs is not None:
         lines += [f"COPY {_PYTHON_STAGE}/ {source_dir}/", *_install_python(source, python)]
     if build is not None:
         lines.append(f"COPY --from={_TOOLS_STAGE} {source_dir}/ {source_dir}/")
     lines.append(f"COPY app/ {source_dir}/")
-    if python is not None and python.reads is None:
+    if python is not None and python.inputs is None:
         lines += _install_python(source, python)
-    if source.inside:  # link /app to the function's directory in the workspace
-        function_dir = shlex.quote(f"{source_dir}/{source.inside}")
+    if source.function_dir:  # link /app to the function's directory in the workspace
+        function_dir = shlex.quote(f"{source_dir}/{source.function_dir}")
         lines += ["WORKDIR /", f"RUN rmdir /app && ln -s {function_dir} /app", "WORKDIR /app"]
     if source.handler_file:
         path = shlex.quote(f"{source_dir}/{source.handler_file}")
@@ -154,7 +154,7 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
 
 
 def _source_directory(source: Source) -> str:
-    return "/workspace" if source.inside else "/app"
+    return "/workspace" if source.function_dir else "/app"
 
 
 def _separate_stage(source: Source, step: Step, stage: str) -> Iterator[str]:
@@ -162,7 +162,7 @@ def _separate_stage(source: Source, step: Step, stage: str) -> Iterator[str]:
     if install := _install_missing(step.programs):
         yield f"RUN {install}"
     yield from (f"ARG {name}" for name in step.variables)
-    if step.reads is None:
+    if step.inputs is None:
         yield f"COPY app/ {source_dir}/"
     if any(path.startswith(f"{stage}/") for path, _ in context(source)):
         yield f"COPY {stage}/ {source_dir}/"

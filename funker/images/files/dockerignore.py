@@ -10,7 +10,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 
-def kept(root: Path, builtin: Sequence[str], user_patterns: Sequence[str]) -> Iterator[str]:
+def included_paths(
+    root: Path, builtin: Sequence[str], user_patterns: Sequence[str]
+) -> Iterator[str]:
     """Yield the paths under `root` that aren't excluded. The last matching pattern wins.
 
     A directory that matches a `builtin` pattern is only entered if an exception names it literally.

@@ -88,10 +88,13 @@ def select_files(root: Path, *, ignored: Iterable[str] = ()) -> tuple[SourceFile
     A symlink that points outside the directory is replaced with its target.
     """
     user_patterns = _ignore_patterns(root / ".dockerignore")
-    selected = sorted(dockerignore.kept(root, [*ALWAYS_IGNORED, *ignored], user_patterns))
+    selected = sorted(dockerignore.included_paths(root, [*ALWAYS_IGNORED, *ignored], user_patterns))
     described = (describe(root / path, path) for path in selected)
     files = [
-        resolved for file in described if file is not None for resolved in _followed(file, root)
+        resolved
+        for file in described
+        if file is not None
+        for resolved in _resolve_external_link(file, root)
     ]
     return tuple(sorted(files, key=lambda file: file.path))
 
@@ -129,7 +132,7 @@ def _readable(read: Callable[[Path], T], path: Path) -> T:
         raise SourceError(error.message, hint=error.hint) from error
 
 
-def _followed(file: SourceFile, root: Path) -> Iterator[SourceFile]:
+def _resolve_external_link(file: SourceFile, root: Path) -> Iterator[SourceFile]:
     if file.kind == "link":
         # `Path.resolve` would raise an error for a symlink loop.
         target, real_root = (Path(os.path.realpath(path)) for path in (file.location, root))

@@ -22,28 +22,28 @@ class Step:
 
     command: str
     #: The command with which a user can reproduce a failure, for error messages.
-    by_hand: str
+    manual_command: str
     #: Describes a failure of this step, for error messages.
     failure: str
     #: The working directory, relative to the root of the source tree.
     directory: str = ""
     #: The paths that the command depends on. None for all files, so that any change reruns it.
-    reads: frozenset[str] | None = None
+    inputs: frozenset[str] | None = None
     #: The name of the directories that the command creates, such as `node_modules`.
-    makes: str = ""
+    output_dir: str = ""
     #: The executables that the command needs, each with the Debian packages that provide it.
     programs: Mapping[str, str] = field(default_factory=dict)
     #: Environment variables that the input files refer to, such as `${NPM_TOKEN}`.
     variables: tuple[str, ...] = ()
     #: Modified copies that replace source files for this command only.
-    instead: tuple[SourceFile, ...] = ()
+    overrides: tuple[SourceFile, ...] = ()
 
     def files(self, source: Iterable[SourceFile]) -> list[SourceFile]:
-        overrides = {file.path: file for file in self.instead}
+        overrides = {file.path: file for file in self.overrides}
         return [
             overrides.get(file.path, file)
             for file in source
-            if self.reads is None or file.path in self.reads
+            if self.inputs is None or file.path in self.inputs
         ]
 
 
@@ -57,10 +57,10 @@ class Packages(NamedTuple):
 class Tree:
     """The files of a function and its workspace, by path."""
 
-    def __init__(self, files: Mapping[str, SourceFile], inside: str = "") -> None:
+    def __init__(self, files: Mapping[str, SourceFile], function_dir: str = "") -> None:
         self.files = files
         #: The function's directory in the tree.
-        self.inside = inside
+        self.function_dir = function_dir
 
     def __contains__(self, path: str) -> bool:
         return path in self.files
@@ -87,15 +87,15 @@ class Tree:
             raise SourceError(f"{self.files[path].location}: {exc}") from exc
 
     def function_path(self, name: str) -> str:
-        return join(self.inside, name)
+        return join(self.function_dir, name)
 
-    def upwards(self) -> list[str]:
+    def ancestors(self) -> list[str]:
         """Return the function's directory and its ancestors, up to the root of the tree."""
-        parts = self.inside.split("/") if self.inside else []
+        parts = self.function_dir.split("/") if self.function_dir else []
         return ["/".join(parts[:count]) for count in range(len(parts), -1, -1)]
 
 
-def lies_in(path: str, roots: Iterable[str]) -> bool:
+def is_within(path: str, roots: Iterable[str]) -> bool:
     """Return whether a path is one of `roots`, or inside one of them."""
     return any(not root or f"{path}/".startswith(f"{root}/") for root in roots)
 

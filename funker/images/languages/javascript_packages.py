@@ -17,7 +17,7 @@ from pathlib import PurePosixPath
 from typing import Any, NamedTuple
 
 from funker.images.files.selection import SourceFile, generated
-from funker.images.languages.build_step import Packages, Step, Tree, join, lies_in
+from funker.images.languages.build_step import Packages, Step, Tree, is_within, join
 
 MODULES = "node_modules"
 #: The package manager for each lock file.
@@ -59,7 +59,7 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
 
     Raises `SourceError`.
     """
-    package = _package(tree, tree.inside)
+    package = _package(tree, tree.function_dir)
     if not any(package.get(kind) for kind in ("dependencies", "optionalDependencies")):
         return Packages()
     top, lock = _lock(tree)
@@ -75,15 +75,17 @@ def packages(tree: Tree, local: Sequence[str]) -> Packages:
         command=_command(
             manager,
             lock=lock,
-            member="" if top == tree.inside else tree.inside.removeprefix(join(top, "")),
+            member=""
+            if top == tree.function_dir
+            else tree.function_dir.removeprefix(join(top, "")),
         ),
-        by_hand=f"{manager.name} {'ci' if manager.name == 'npm' and lock else 'install'}",
+        manual_command=f"{manager.name} {'ci' if manager.name == 'npm' and lock else 'install'}",
         failure="the dependencies in package.json can't be installed",
         directory=top,
-        reads=reads,
-        makes=MODULES,
+        inputs=reads,
+        output_dir=MODULES,
         variables=tuple(sorted(_variables(tree))),
-        instead=tuple(_manifests_for_users(tree, manager.name)),
+        overrides=tuple(_production_manifests(tree, manager.name)),
     )
     reason = f"{lock} takes precedence" if lock else "the newest versions are installed"
     return Packages(
@@ -108,18 +110,18 @@ def _lock(tree: Tree) -> tuple[str, str]:
     The nearest lock file wins. Without one, packages are installed at the root of the workspace, so
     that members can resolve each other.
     """
-    for directory in tree.upwards():
+    for directory in tree.ancestors():
         locks = [name for name in _LOCKS if join(directory, name) in tree]
         if locks:
             requested = _requested_manager(_package(tree, directory)) or _Manager("")
             return directory, next(
                 (name for name in locks if _LOCKS[name] == requested.name), locks[0]
             )
-    for directory in tree.upwards():
+    for directory in tree.ancestors():
         is_top = join(directory, "pnpm-workspace.yaml") in tree
         if is_top or "workspaces" in _package(tree, directory):
             return directory, ""
-    return tree.inside, ""
+    return tree.function_dir, ""
 
 
 def _manager(tree: Tree, top: str, lock: str) -> _Manager:
@@ -199,11 +201,11 @@ def _files_read(tree: Tree, local: Sequence[str]) -> Iterator[str]:
     """Yield the files that a package manager reads, which excludes the function's own code."""
     for path in tree.files:
         parts = PurePosixPath(path).parts
-        if parts[-1] in MANIFESTS or {*parts} & {*DIRECTORIES} or lies_in(path, local):
+        if parts[-1] in MANIFESTS or {*parts} & {*DIRECTORIES} or is_within(path, local):
             yield path
 
 
-def _manifests_for_users(tree: Tree, manager: str) -> Iterator[SourceFile]:
+def _production_manifests(tree: Tree, manager: str) -> Iterator[SourceFile]:
     """Yield copies of package.json files without `devEngines` and development scripts.
 
     npm refuses to run if `devEngines` requires a different package manager or Node.js.

@@ -17,7 +17,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from funker.images.errors import SourceError
-from funker.images.languages.build_step import Step, Tree, join, lies_in
+from funker.images.languages.build_step import Step, Tree, is_within, join
 
 
 class Language(NamedTuple):
@@ -126,7 +126,7 @@ def program_of(file: str) -> tuple[str, ...]:
     return (language.command[0], file)  # java compiles a single file itself
 
 
-def in_other_language(files: Iterable[str]) -> tuple[Language, str] | None:
+def detect_other_language(files: Iterable[str]) -> tuple[Language, str] | None:
     for language in LANGUAGES:
         for file in sorted(files):
             if file.endswith(language.suffix) and "/" not in file:
@@ -152,16 +152,23 @@ def program(tree: Tree, command: Sequence[str], local: Sequence[str]) -> Program
         if script and first in _SYNTAX_CHECKS
         else ""
     )
-    if interpreter_of(command) == "php" and _wants_composer(tree):
-        step = _step(tree, _COMPOSER, {"composer": "composer unzip"}, by_hand=_COMPOSER)
+    if interpreter_of(command) == "php" and _needs_composer(tree):
+        step = _step(tree, _COMPOSER, {"composer": "composer unzip"}, manual_command=_COMPOSER)
         return Program((*command,), step, check)
-    if first == "ruby" and _wants_gems(tree) and _BUNDLER_SETUP not in command:
+    if first == "ruby" and _needs_bundler(tree) and _BUNDLER_SETUP not in command:
         frozen = str(tree.function_path("Gemfile.lock") in tree).lower()
         local_flag = " --local" if any(path.endswith(".gem") for path in tree.files) else ""
         needs = {"bundle": "ruby-bundler ruby-dev build-essential"}
-        reads = [path for path in tree.files if _is_gems(path, local)]
+        reads = [path for path in tree.files if _is_bundler_input(path, local)]
         install = _BUNDLE.format(frozen) + local_flag
-        step = _step(tree, install, needs, by_hand="bundle install", reads=reads, makes=_BUNDLE_DIR)
+        step = _step(
+            tree,
+            install,
+            needs,
+            manual_command="bundle install",
+            inputs=reads,
+            output_dir=_BUNDLE_DIR,
+        )
         return Program((first, "-r", _BUNDLER_SETUP, *rest), step, check)
     for word in command:
         path = PurePosixPath(tree.function_path(word))
@@ -195,30 +202,32 @@ def _build(tree: Tree, target: str) -> Step | None:
         needs = "default-jdk-headless"
         if tree.function_path("pom.xml") in tree:
             maven = {"mvn": f"maven {needs}"}
-            return _step(tree, _MAVEN.format(output), maven, by_hand="mvn package")
+            return _step(tree, _MAVEN.format(output), maven, manual_command="mvn package")
         if tree.function_path("Handler.java") in tree:
             text = tree.text(tree.function_path("Handler.java"))
             package = re.search(r"(?m)^\s*package\s+([\w.]+)\s*;", text)
             name = f"{package[1]}.Handler" if package else "Handler"
             by_hand = "javac -d /tmp/classes Handler.java"
-            return _step(tree, _JAVAC.format(name, output), {"javac": needs}, by_hand=by_hand)
+            return _step(
+                tree, _JAVAC.format(name, output), {"javac": needs}, manual_command=by_hand
+            )
         return None
     if tree.function_path("Cargo.toml") in tree:
-        name = shlex.quote(_crate(tree))
-        lock = any(join(top, "Cargo.lock") in tree for top in tree.upwards())
+        name = shlex.quote(_cargo_binary(tree))
+        lock = any(join(top, "Cargo.lock") in tree for top in tree.ancestors())
         command = _CARGO.format(" --locked" if lock else "", name, name, output)
-        return _step(tree, command, {"cargo": "cargo"}, by_hand="cargo build")
+        return _step(tree, command, {"cargo": "cargo"}, manual_command="cargo build")
     if (single := next(iter(tree.files), "")).endswith(".rs") and len(tree.files) == 1:
         command = f"rustc -O -o {output} {shlex.quote(single)}"
-        return _step(tree, command, {"rustc": "rustc"}, by_hand="rustc")
-    if go_package := _package(tree):
+        return _step(tree, command, {"rustc": "rustc"}, manual_command="rustc")
+    if go_package := _go_main_package(tree):
         command = _GO.format(output, go_package)
         by_hand = f"go build -o /dev/null {go_package}"
-        return _step(tree, command, {"go": "golang-go ca-certificates"}, by_hand=by_hand)
+        return _step(tree, command, {"go": "golang-go ca-certificates"}, manual_command=by_hand)
     return None
 
 
-def _package(tree: Tree) -> str:
+def _go_main_package(tree: Tree) -> str:
     """Return the Go `main` package to build, or "" if there is none.
 
     Raises `SourceError` if the source contains several programs.
@@ -226,10 +235,12 @@ def _package(tree: Tree) -> str:
     code = [
         path
         for path in tree.files
-        if path.endswith(".go") and not path.endswith("_test.go") and lies_in(path, [tree.inside])
+        if path.endswith(".go")
+        and not path.endswith("_test.go")
+        and is_within(path, [tree.function_dir])
     ]
-    if any(PurePosixPath(path).parent == PurePosixPath(tree.inside) for path in code):
-        has_module = any(join(top, "go.mod") in tree for top in tree.upwards())
+    if any(PurePosixPath(path).parent == PurePosixPath(tree.function_dir) for path in code):
+        has_module = any(join(top, "go.mod") in tree for top in tree.ancestors())
         return "." if has_module else "*.go"
     programs = sorted(
         {
@@ -243,7 +254,9 @@ def _package(tree: Tree) -> str:
             f"the source contains several programs: {', '.join(programs)}",
             hint="Deploy the directory of one program.",
         )
-    subdirectory = str(PurePosixPath(programs[0]).relative_to(tree.inside)) if programs else ""
+    subdirectory = (
+        str(PurePosixPath(programs[0]).relative_to(tree.function_dir)) if programs else ""
+    )
     return shlex.quote(f"./{subdirectory}") if subdirectory else ""
 
 
@@ -252,28 +265,28 @@ def _step(
     command: str,
     programs: Mapping[str, str],
     *,
-    by_hand: str,
-    reads: Collection[str] = (),
-    makes: str = "",
+    manual_command: str,
+    inputs: Collection[str] = (),
+    output_dir: str = "",
 ) -> Step:
     return Step(
         command=command,
-        by_hand=by_hand,
-        failure="its packages can't be installed" if makes else "the function can't be built",
-        directory=tree.inside,
-        reads=frozenset(reads) or None,
-        makes=makes,
+        manual_command=manual_command,
+        failure="its packages can't be installed" if output_dir else "the function can't be built",
+        directory=tree.function_dir,
+        inputs=frozenset(inputs) or None,
+        output_dir=output_dir,
         programs=programs,
     )
 
 
-def _wants_gems(tree: Tree) -> bool:
+def _needs_bundler(tree: Tree) -> bool:
     return (
         re.search(r"(?m)^\s*(gem|gemspec)\b", tree.text(tree.function_path("Gemfile"))) is not None
     )
 
 
-def _wants_composer(tree: Tree) -> bool:
+def _needs_composer(tree: Tree) -> bool:
     path = tree.function_path("composer.json")
     if path not in tree or tree.function_path("vendor/autoload.php") in tree:
         return False
@@ -282,15 +295,15 @@ def _wants_composer(tree: Tree) -> bool:
     return any("/" in name for name in manifest.get("require") or ()) or "autoload" in manifest
 
 
-def _is_gems(path: str, local: Sequence[str]) -> bool:
+def _is_bundler_input(path: str, local: Sequence[str]) -> bool:
     return (
-        lies_in(path, local)
+        is_within(path, local)
         or PurePosixPath(path).name in ("Gemfile", "Gemfile.lock", ".ruby-version")
         or (path.endswith((".gem", ".gemspec")))
     )
 
 
-def _crate(tree: Tree) -> str:
+def _cargo_binary(tree: Tree) -> str:
     """Return the name of the binary that `cargo run` would choose. Raises `SourceError`."""
     path = tree.function_path("Cargo.toml")
     manifest = tree.toml(path)

@@ -24,7 +24,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from funker.images.errors import SourceError
-from funker.images.languages.build_step import Packages, Step, Tree, join, lies_in
+from funker.images.languages.build_step import Packages, Step, Tree, is_within, join
 
 #: Matches lines of a requirements.txt that refer to other files: options, `file:` URLs, and
 #: anything that pip treats as a path because it has a slash or an archive extension.
@@ -85,38 +85,44 @@ _UNSUPPORTED = {
 }
 
 
-def packages(tree: Tree, local: Sequence[str], *, is_alone: bool = False) -> Packages:
+def packages(tree: Tree, local: Sequence[str], *, requirements_only: bool = False) -> Packages:
     """Return how to install a function's packages. `local` are the paths of local packages.
 
     Functions in other languages can only have a requirements.txt, for programs that they start.
     Raises `SourceError`.
     """
     lock_paths = [
-        join(top, name) for top in tree.upwards() for name in (*_LOCKS, _UNSUPPORTED_LOCK)
+        join(top, name) for top in tree.ancestors() for name in (*_LOCKS, _UNSUPPORTED_LOCK)
     ]
     locks = [path for path in lock_paths if path in tree]
     requirements = tree.text(tree.function_path(REQUIREMENTS))
     if requirements.strip():
         # Only pip knows which files a requirements.txt refers to.
-        reads = None if need_files(requirements) else frozenset([tree.function_path(REQUIREMENTS)])
-        warnings = () if is_alone or reads is None else _missing_requirements(requirements, tree)
+        reads = (
+            None if refers_to_files(requirements) else frozenset([tree.function_path(REQUIREMENTS)])
+        )
+        warnings = (
+            () if requirements_only or reads is None else _missing_requirements(requirements, tree)
+        )
         command = "python3 -m pip install -r requirements.txt"
-        step = _step(command, tree.inside, reads, _VARIABLE.findall(requirements))
+        step = _step(command, tree.function_dir, reads, _VARIABLE.findall(requirements))
         return Packages(step, (*_ignored(locks, REQUIREMENTS), *warnings))
-    if is_alone:
+    if requirements_only:
         return Packages()
     project = tree.toml(tree.function_path(_PROJECT))
     manifests = frozenset(_files_read(tree, local))
     lock = next((path for path in locks if not path.endswith(_UNSUPPORTED_LOCK)), None)
     if lock is not None:
         top, _, name = lock.rpartition("/")
-        member = "" if top == tree.inside else f" --package {shlex.quote(_name(tree, project))}"
+        member = (
+            "" if top == tree.function_dir else f" --package {shlex.quote(_name(tree, project))}"
+        )
         command = _LOCKS[name].replace("{member}", member)
         step = _step(command, top, manifests, _credentials(tree))
         return Packages(step, _ignored([path for path in locks if path != lock], name))
     if project.get("project", {}).get("dependencies"):
         command = f"uv pip install --requirements {_PROJECT}"
-        step = _step(command, tree.inside, manifests, _credentials(tree))
+        step = _step(command, tree.function_dir, manifests, _credentials(tree))
         return Packages(step, _ignored(locks, _PROJECT))
     return Packages(None, tuple(_not_installed(tree, project)))
 
@@ -128,10 +134,10 @@ def _step(
     uses_pip_indexes = "uv " in command and "pylock" not in command
     return Step(
         command=f"{_USE_PIP_INDEXES} && {command}" if uses_pip_indexes else command,
-        by_hand=command.removeprefix("python3 -m "),
+        manual_command=command.removeprefix("python3 -m "),
         failure="the requirements can't be installed",
         directory=directory,
-        reads=reads,
+        inputs=reads,
         programs={"uv": ""} if "uv " in command else {},
         variables=tuple(sorted({*variables})),
     )
@@ -139,7 +145,7 @@ def _step(
 
 def _credentials(tree: Tree) -> Iterator[str]:
     """Yield the names of the credential variables for the indexes in a project's manifests."""
-    for top in tree.upwards():
+    for top in tree.ancestors():
         yield from _VARIABLE.findall(tree.text(join(top, "Pipfile")))
         tools = tree.toml(join(top, _PROJECT)).get("tool", {})
         for prefix, indexes in (
@@ -196,17 +202,17 @@ def _not_installed(tree: Tree, project: dict[str, Any]) -> Iterator[str]:
 
 
 def _name(tree: Tree, project: dict[str, Any]) -> str:
-    return str(project.get("project", {}).get("name") or PurePosixPath(tree.inside).name)
+    return str(project.get("project", {}).get("name") or PurePosixPath(tree.function_dir).name)
 
 
 def _files_read(tree: Tree, local: Sequence[str]) -> list[str]:
     names = {*_LOCKS, _PROJECT, "Pipfile", _UV_SETTINGS}
     return [
-        path for path in tree.files if PurePosixPath(path).name in names or lies_in(path, local)
+        path for path in tree.files if PurePosixPath(path).name in names or is_within(path, local)
     ]
 
 
-def need_files(text: str) -> bool:
+def refers_to_files(text: str) -> bool:
     return _REFER_TO_FILES.search(text) is not None
 
 

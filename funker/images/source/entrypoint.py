@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Literal
 
 from funker.images.errors import SourceError
-from funker.images.languages.programs import LANGUAGES, PROGRAM, in_other_language
+from funker.images.languages.programs import LANGUAGES, PROGRAM, detect_other_language
 from funker.spec.parse.python_syntax import parse_module
 
 DEFAULT_HANDLER = "handler:handle"
@@ -201,7 +201,7 @@ def _no_handler(
         hint = f"If it is in {scripts[0]}, name it: {scripts[0].rpartition('.')[0]}:CALLABLE."
     elif PROGRAM in files and expected == f"{PROGRAM}.py":
         hint = f"If it is {location / PROGRAM}, make that executable (chmod +x)."
-    elif other := in_other_language(files):
+    elif other := detect_other_language(files):
         return SourceError(f"{location} has no {other[0].file}", hint=other[1])
     elif expected.endswith(".py"):
         hint = f"Write a `def handle(...)` or a Dockerfile. `funker new` creates {expected}."

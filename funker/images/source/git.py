@@ -22,7 +22,7 @@ from pathlib import Path
 
 from funker.images.errors import SourceError
 from funker.images.source.address import Git, parse_source_address
-from funker.images.source.git_cache import COMMIT, Copy, RepositoryCache
+from funker.images.source.git_cache import COMMIT, Checkout, RepositoryCache
 from funker.images.source.git_command import (
     FETCH_TIMEOUT_S,
     LIST_TIMEOUT_S,
@@ -91,10 +91,10 @@ def checkout(address: Git, *, update: bool) -> Path:
                 copy = _fetch(address, cache, copy)
             except Unreachable as exc:
                 report_progress(f"warning: {exc.message}")
-                report_progress(f"using {address} {_described(address, copy)}")
+                report_progress(f"using {address} {_describe_checkout(address, copy)}")
         else:
-            report_progress(f"using {address} {_described(address, copy)}")
-        cache.use(copy.commit)
+            report_progress(f"using {address} {_describe_checkout(address, copy)}")
+        cache.mark_used(copy.commit)
     return cache.path(copy.commit)
 
 
@@ -109,7 +109,7 @@ def _parse_local_first(src: str | Path) -> str | Git:
 # Fetching
 
 
-def _fetch(address: Git, cache: RepositoryCache, cached: Copy | None) -> Copy:
+def _fetch(address: Git, cache: RepositoryCache, cached: Checkout | None) -> Checkout:
     """Fetch the ref's newest commit into the cache, unless it is the `cached` one."""
     name, commit = _resolve(address)
     if cached is None or commit != cached.commit:
@@ -119,7 +119,7 @@ def _fetch(address: Git, cache: RepositoryCache, cached: Copy | None) -> Copy:
         report_progress(f"{address} is up to date (commit {commit[:10]})")
     elif (cache.path(commit) / ".gitmodules").exists():
         report_progress(f"warning: the submodules of {address.repository} are not fetched")
-    newest = Copy(commit, time.time())
+    newest = Checkout(commit, time.time())
     cache.record(newest, repository=address.repository, ref=address.ref)
     return newest
 
@@ -270,7 +270,7 @@ def _functions(address: Git, root: Path) -> list[str]:
     return [str(Git(address.url, path, address.ref)) for path in directories if path != "."]
 
 
-def _described(address: Git, copy: Copy) -> str:
+def _describe_checkout(address: Git, copy: Checkout) -> str:
     if COMMIT.fullmatch(address.ref):
         return f"(commit {copy.commit[:10]})"
     age = _age(time.time() - copy.fetched)

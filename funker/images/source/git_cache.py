@@ -33,7 +33,7 @@ CACHE_TTL_S = 86400.0
 _SCRATCH_PREFIX = "fetching-"
 
 
-class Copy(NamedTuple):
+class Checkout(NamedTuple):
     commit: str
     fetched: float  # Unix time at which this was last confirmed as the remote's newest commit
 
@@ -64,16 +64,16 @@ class RepositoryCache:
                 fcntl.flock(lock, fcntl.LOCK_EX)
             yield
 
-    def current(self) -> Copy | None:
+    def current(self) -> Checkout | None:
         """Return the newest usable copy, or None."""
         try:
             record = json.loads((self.directory / "current.json").read_bytes())
-            copy = Copy(str(record["commit"]), float(record["fetched"]))
+            copy = Checkout(str(record["commit"]), float(record["fetched"]))
         except (FileNotFoundError, ValueError, KeyError, TypeError):
             return None
         return copy if COMMIT.fullmatch(copy.commit) and self.path(copy.commit).is_dir() else None
 
-    def record(self, copy: Copy, *, repository: str, ref: str) -> None:
+    def record(self, copy: Checkout, *, repository: str, ref: str) -> None:
         """Record the newest checkout. `repository` and `ref` are stored only as information."""
         text = json.dumps({"repository": repository, "ref": ref, **copy._asdict()})
         temporary = self.directory / "current.json.new"
@@ -89,7 +89,7 @@ class RepositoryCache:
         if not self.path(commit).exists():
             files.rename(self.path(commit))
 
-    def use(self, commit: str) -> None:
+    def mark_used(self, commit: str) -> None:
         """Mark a commit as used. Evict old commits, and leftovers of interrupted fetches."""
         os.utime(self.path(commit))
         for entry in self.directory.iterdir():

@@ -24,7 +24,7 @@ from funker.images.source.entrypoint import (
     parse_command,
     subscriptions,
 )
-from funker.images.source.workspaces import find_surroundings
+from funker.images.source.workspaces import find_external_files
 from funker.spec.parse.values import check_name
 
 #: The maximum length of a shebang (`#!`) line on Linux.
@@ -42,7 +42,7 @@ class Source:
     handler: str  # `module:callable`
     handler_file: str | None  # None for a program, or if the image provides the handler
     files: tuple[SourceFile, ...]  # sorted by path
-    inside: str = ""  # the function's directory in the tree; empty if it is the root
+    function_dir: str = ""  # the function's directory in the tree; empty if it is the root
     packages: tuple[str, ...] = ()  # Debian packages
     python: Step | None = None  # installs Python packages
     build: Step | None = None  # installs other packages or builds a program, in the tree itself
@@ -101,7 +101,7 @@ def read_source(
         files = tuple(file for file in files if file.path != ".dockerignore")
         if entry.runtime == "python":
             files = _with_inline_requirements(files, entry.file)
-        external = find_surroundings(location, within=within)
+        external = find_external_files(location, within=within)
         return _source(location, name, entry, external.tree(files), external.packages)
     except OSError as exc:
         raise SourceError(f"can't read {exc.filename}: {exc.strerror}") from exc
@@ -114,7 +114,7 @@ def _source(
     command = entry.command
     build = None
     check = ""
-    python = python_packages.packages(tree, local, is_alone=entry.runtime != "python")
+    python = python_packages.packages(tree, local, requirements_only=entry.runtime != "python")
     notices = python.warnings
     starts_node = programs.interpreter_of(command) in programs.JAVASCRIPT
     if entry.runtime == "node" or (starts_node and not _has_modules(tree)):
@@ -125,7 +125,9 @@ def _source(
         notices = (*notices, *programs.unsupported_manifests(tree, command))
         command, build, check, program_warnings = programs.program(tree, command, local)
         notices = (*notices, *program_warnings)
-    files = (file for file in tree.files.values() if build is None or not _is_made(file, build))
+    files = (
+        file for file in tree.files.values() if build is None or not _is_build_output(file, build)
+    )
     packages_file = tree.function_path("packages.txt")
     return Source(
         location=location,
@@ -133,7 +135,7 @@ def _source(
         handler=entry.handler,
         handler_file=entry.file and tree.function_path(entry.file),
         files=tuple(files),
-        inside=tree.inside,
+        function_dir=tree.function_dir,
         packages=parse_packages(tree.text(packages_file), where=str(location / "packages.txt")),
         python=python.step,
         build=build,
@@ -148,9 +150,9 @@ def _has_modules(tree: Tree) -> bool:
     return any(f"/{javascript_packages.MODULES}/" in f"/{path}" for path in tree.files)
 
 
-def _is_made(file: SourceFile, step: Step) -> bool:
+def _is_build_output(file: SourceFile, step: Step) -> bool:
     """Return whether a file is in a directory that the step regenerates."""
-    return bool(step.makes) and f"/{step.makes}/" in f"/{file.path}/"
+    return bool(step.output_dir) and f"/{step.output_dir}/" in f"/{file.path}/"
 
 
 def name_of(location: Path) -> str:
@@ -199,7 +201,7 @@ def check_syntax(source: Source) -> None:
 
 def _check_line_ends(source: Source) -> None:
     """Raise `SourceError` for a script that Windows line endings break."""
-    command_paths = {join(source.inside, word.removeprefix("./")) for word in source.command}
+    command_paths = {join(source.function_dir, word.removeprefix("./")) for word in source.command}
     for file in source.files:
         if file.path not in command_paths or file.kind != "file":
             continue
@@ -254,7 +256,7 @@ def _read_file(
                 return _read_module(location, language, handler)
     if chosen_runtime not in (None, "exec"):
         raise _missing(location)
-    file = _described(location, location.name)
+    file = _source_file(location, location.name)
     words = None if command is None else parse_command(command)
     if words is None and file.executable:
         words = (f"./{location.name}",)
@@ -280,12 +282,12 @@ def _read_module(
             hint=f"Give the directory, or a handler of this file: {location.stem}:handle.",
         )
     check_handler(f"handler:{callable_name}")
-    file = _described(location, f"handler{location.suffix}")
+    file = _source_file(location, f"handler{location.suffix}")
     files = _with_inline_requirements((file,), file.path) if language == "python" else (file,)
     return Entry(language, f"handler:{callable_name}", file.path), files
 
 
-def _described(location: Path, path: str) -> SourceFile:
+def _source_file(location: Path, path: str) -> SourceFile:
     try:
         file = describe(location.resolve(), path)
     except OSError as exc:

@@ -49,27 +49,29 @@ _WORKSPACE_FILES = (
 )
 
 
-class Surroundings(NamedTuple):
+class ExternalFiles(NamedTuple):
     """The workspace files and local packages of a function's source, relative to `root`."""
 
     root: Path
     #: The function's directory; empty if the same as `root`.
-    inside: str = ""
+    function_dir: str = ""
     #: Directories and files of local packages.
     packages: tuple[str, ...] = ()
     #: Manifests, lock files and patches of the workspace and its members.
-    others: tuple[str, ...] = ()
+    workspace_files: tuple[str, ...] = ()
 
     def tree(self, function_files: Iterable[SourceFile]) -> Tree:
         """Return a tree of these files and those in the function's directory."""
-        files = {join(self.inside, file.path): file for file in function_files}
+        files = {join(self.function_dir, file.path): file for file in function_files}
         for package in self.packages:
             if package not in files:
                 files = {**dict(_files_at(self.root, package)), **files}
-        for path in self.others:
+        for path in self.workspace_files:
             if path not in files and (file := describe(self.root / path, path)):
                 files[path] = file
-        return Tree({path: replace(files[path], path=path) for path in sorted(files)}, self.inside)
+        return Tree(
+            {path: replace(files[path], path=path) for path in sorted(files)}, self.function_dir
+        )
 
 
 class _Workspace(NamedTuple):
@@ -79,7 +81,7 @@ class _Workspace(NamedTuple):
     needs_all_members: bool
 
 
-def find_surroundings(location: Path, *, within: Path | None = None) -> Surroundings:
+def find_external_files(location: Path, *, within: Path | None = None) -> ExternalFiles:
     """Find a function's workspace files and local packages, but none outside of `within`.
 
     Raises `SourceError` for a manifest that isn't text.
@@ -104,7 +106,7 @@ def find_surroundings(location: Path, *, within: Path | None = None) -> Surround
                 pending.append(dependency)
     outside = [path for path in packages if not path.is_relative_to(function_dir)]
     if workspace is None and not outside:
-        return Surroundings(location, "", _relative(packages, function_dir))
+        return ExternalFiles(location, "", _relative(packages, function_dir))
     root = function_dir if workspace is None else workspace.root
     while not all(path.is_relative_to(root) for path in outside):
         root = root.parent
@@ -118,7 +120,7 @@ def find_surroundings(location: Path, *, within: Path | None = None) -> Surround
         workspace_files |= {
             member / name for member in workspace.members.values() for name in _LOCAL_PACKAGES
         }
-    return Surroundings(
+    return ExternalFiles(
         root,
         "/".join(function_dir.relative_to(root).parts),
         _relative(packages, root),
@@ -168,12 +170,13 @@ def _named_packages(package: Path, workspace: _Workspace | None) -> Iterator[Pat
         if workspace is not None:
             for member, member_dir in workspace.members.items():
                 if re.search(
-                    rf"(?<![\w@/.-]){re.escape(member)}(?![\w/.-])", _run_time_packages(name, text)
+                    rf"(?<![\w@/.-]){re.escape(member)}(?![\w/.-])",
+                    _runtime_dependencies(name, text),
                 ):
                     yield member_dir
 
 
-def _run_time_packages(manifest: str, text: str) -> str:
+def _runtime_dependencies(manifest: str, text: str) -> str:
     if manifest != "package.json":
         return text
     fields = _json(text)

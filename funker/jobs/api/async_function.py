@@ -16,7 +16,7 @@ import json
 import time
 from urllib.parse import parse_qs
 
-from funker.jobs.api.context import Jobs, KeyReused, NoSuchJob
+from funker.jobs.api.context import JobsContext, KeyReused, NoSuchJob
 from funker.jobs.api.job_requests import MAX_LONG_POLL_S, Cancel
 from funker.jobs.api.responses import http_response, json_response
 from funker.jobs.queue import serialize
@@ -45,11 +45,11 @@ STATE_HEADER = "x-job-state"
 class AsyncFunctions:
     """The handler of `funker.async`. Not thread-safe."""
 
-    def __init__(self, jobs: Jobs) -> None:
+    def __init__(self, jobs: JobsContext) -> None:
         self._jobs = jobs
-        self._waiting = 0
+        self._long_polls = 0
         # Storage used by anonymous jobs: the last count, plus the bodies submitted since.
-        self._bytes = 0
+        self._anonymous_bytes = 0
         self._counted_at = -RECOUNT_INTERVAL_S
 
     async def __call__(self, call: Call) -> Result:
@@ -118,31 +118,31 @@ class AsyncFunctions:
         """Charge `size` bytes to the anonymous quota. Raises `QueueFull` if they don't fit."""
         interval_s = (
             FULL_RECOUNT_INTERVAL_S
-            if self._bytes + size > MAX_ANONYMOUS_BYTES
+            if self._anonymous_bytes + size > MAX_ANONYMOUS_BYTES
             else RECOUNT_INTERVAL_S
         )
         if time.monotonic() >= self._counted_at + interval_s:
             self._counted_at = time.monotonic()
-            self._bytes = await self._jobs.store_thread.run(
+            self._anonymous_bytes = await self._jobs.store_thread.run(
                 lambda store: store.trim(ANONYMOUS_OWNER, TRIMMED_ANONYMOUS_BYTES)
             )
-        if self._bytes + size > MAX_ANONYMOUS_BYTES:
+        if self._anonymous_bytes + size > MAX_ANONYMOUS_BYTES:
             message = (
                 f"jobs without a token have used up their quota of {MAX_ANONYMOUS_BYTES} bytes"
             )
             raise QueueFull(message, hint="Send a token, or try again later.")
-        self._bytes += size
+        self._anonymous_bytes += size
 
     async def _result(self, call: Call, id: str, query: str) -> Result:
         (wait_text, *_) = parse_qs(query).get("wait", ["0"])
         wait_s = min(parse_duration(wait_text, field="wait"), MAX_LONG_POLL_S)
-        if self._waiting >= MAX_LONG_POLLS:
+        if self._long_polls >= MAX_LONG_POLLS:
             wait_s = 0.0
-        self._waiting += 1
+        self._long_polls += 1
         try:
-            job = await self._jobs.ended(id, call.caller, wait_s)
+            job = await self._jobs.wait_until_finished(id, call.caller, wait_s)
         finally:
-            self._waiting -= 1
+            self._long_polls -= 1
         if job.state not in FINAL:
             return json_response(
                 202, serialize.describe(job), **{"retry-after": "1", STATE_HEADER: job.state}

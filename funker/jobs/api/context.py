@@ -29,7 +29,7 @@ class KeyReused(FunkerError):
     """Raised when an idempotency key is reused with a different input."""
 
 
-class Jobs:
+class JobsContext:
     """The dependencies and common operations of request handlers. Not thread-safe."""
 
     def __init__(
@@ -90,7 +90,7 @@ class Jobs:
         self.runner.wake()
         return id
 
-    async def find(self, id: str, caller: str, *, or_of: str = "") -> Job:
+    async def find(self, id: str, caller: str, *, or_function: str = "") -> Job:
         """Look up a job by ID or idempotency key, among the jobs that the caller may see.
 
         Jobs of the function `or_function` are visible too. Idempotency keys can be guessed, so
@@ -100,10 +100,12 @@ class Jobs:
 
         async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
             candidates = await self.store_thread.run(query)
-            owned = [job for job in candidates if caller == job.caller or job.function == or_of]
+            owned = [
+                job for job in candidates if caller == job.caller or job.function == or_function
+            ]
             return (
                 candidates
-                if len(owned) < len(candidates) and await self.sees_all(caller)
+                if len(owned) < len(candidates) and await self.can_access_all(caller)
                 else owned
             )
 
@@ -118,20 +120,20 @@ class Jobs:
             raise SpecError("id", f"{len(matches)} jobs have the key {id}", hint=hint)
         return matches[0]
 
-    async def sees_all(self, caller: str) -> bool:
+    async def can_access_all(self, caller: str) -> bool:
         """Whether the caller's key may see and modify the jobs of all callers."""
         return caller in ("", CONTROL) or covers(await self.history.grants(caller), FLEET)
 
-    async def ended(self, id: str, caller: str, wait: float) -> Job:
+    async def wait_until_finished(self, id: str, caller: str, wait_s: float) -> Job:
         """Long-poll a job: return it once it has finished, or after `wait_s` seconds."""
         job = await self.find(id, caller)
-        if job.state in FINAL or not wait:
+        if job.state in FINAL or not wait_s:
             return job
-        with self.runner.end_of(job.id) as finished:
+        with self.runner.watch_completion(job.id) as finished:
             # The job may have finished before the waiter was registered.
             job = await self.find(job.id, caller)
             if job.state not in FINAL:
-                await asyncio.wait([finished], timeout=wait)
+                await asyncio.wait([finished], timeout=wait_s)
                 job = await self.find(job.id, caller)
         return job
 
@@ -139,7 +141,7 @@ class Jobs:
 class JobsRequest(Request):
     """Base class of the requests to `funker.jobs`. The fields are the request's parameters."""
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError
 
@@ -150,5 +152,5 @@ def check_function(name: str) -> None:
         raise SpecError("function", f"{name} can't be called by jobs", hint="Call it directly.")
 
 
-class OneJob(JobsRequest):
+class SingleJobRequest(JobsRequest):
     id: str

@@ -12,7 +12,7 @@ from pydantic import (
     Field,
 )
 
-from funker.jobs.api.context import Jobs, JobsRequest, OneJob
+from funker.jobs.api.context import JobsContext, JobsRequest, SingleJobRequest
 from funker.jobs.history.records import HistoryQuery
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue.store import Job
@@ -45,7 +45,7 @@ class Calls(JobsRequest):
     slowest: bool = False
     limit: int = Field(default=20, ge=1, le=1000)
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         query = HistoryQuery(**self.model_dump(exclude={"function"}))
         return await jobs.history.find(
             query, function=self.function, grants=await jobs.history.grants(call.caller)
@@ -61,12 +61,12 @@ class Tree(JobsRequest):
     do = "tree"
     id: str = Field(pattern="^[0-9a-f]{32}$")
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         records = await jobs.history.tree(self.id, grants=await jobs.history.grants(call.caller))
         return [record.to_json() for record in records]
 
 
-class Replay(OneJob):
+class Replay(SingleJobRequest):
     """Return everything needed to replay a job's call. `id` is a job ID or a call ID.
 
     The result's `image` is the image that ran the job's last call, or empty if unknown.
@@ -74,7 +74,7 @@ class Replay(OneJob):
 
     do = "replay"
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
         record = await jobs.history.find_one(self.id, grants=grants)
         job_id = self.id if record is None else (record.source or "").partition(":")[2]
@@ -88,7 +88,10 @@ class Replay(OneJob):
         if record is None or not record.image:
             # The router delivers the call record shortly after the job has its result.
             expected_by = (job.ended_at or job.started_at or 0) + MAX_RECORD_DELAY_S
-            while not (last := await self._last(jobs, job, grants)) and time.time() < expected_by:
+            while (
+                not (last := await self._last_executed_call(jobs, job, grants))
+                and time.time() < expected_by
+            ):
                 await asyncio.sleep(0.2)
             record = last or record
         return {
@@ -100,7 +103,9 @@ class Replay(OneJob):
             "http": json.loads(job.http) if job.http else None,
         }
 
-    async def _last(self, jobs: Jobs, job: Job, grants: Sequence[str]) -> CallRecord | None:
+    async def _last_executed_call(
+        self, jobs: JobsContext, job: Job, grants: Sequence[str]
+    ) -> CallRecord | None:
         """Return the record of the job's last call that ran. The current one may be queued."""
         for attempt in range(job.attempt, max(job.attempt - MAX_SEARCHED_ATTEMPTS, 0), -1):
             id = job_retries.call_id(job._replace(attempt=attempt))

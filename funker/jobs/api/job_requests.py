@@ -17,14 +17,14 @@ from pydantic import (
 )
 
 from funker.client.call_encoding import encode_value
-from funker.jobs.api.context import Jobs, JobsRequest, OneJob
+from funker.jobs.api.context import JobsContext, JobsRequest, SingleJobRequest
 from funker.jobs.queue import callbacks, serialize
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
 from funker.jobs.queue.callback_allowlist import MAX_URL_LENGTH
 from funker.jobs.queue.concurrency_keys import DEFAULT_CONCURRENCY_LIMIT, MAX_CONCURRENCY_LIMIT
-from funker.jobs.queue.store import FINAL, Ended, Job, NewJob, State, Store
+from funker.jobs.queue.store import FINAL, Job, NewJob, State, Store, Transition
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, CONTROL, FLEET, covers
 from funker.protocol.messages import JSON, Call
@@ -102,7 +102,7 @@ class Submit(JobsRequest):
             raise SpecError("concurrency_limit", "requires a concurrency key", hint=hint)
         return request
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         if self.delay and self.at:
             raise SpecError("at", "there is also a delay", hint="Set only one of them.")
         now = time.time()
@@ -143,8 +143,8 @@ class Ls(JobsRequest):
     search: str = Field(default="", max_length=500)
     limit: int = Field(default=100, ge=1, le=1000)
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        caller = None if await jobs.sees_all(call.caller) else call.caller
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
         state = self.state or ""
         matches = await jobs.store_thread.run(
             lambda store: job_search.find(
@@ -154,25 +154,26 @@ class Ls(JobsRequest):
         )  # fmt: skip
         stopped = jobs.runner.stopped
         return [
-            serialize.describe(job, stopped) | {"brief": serialize.brief(job)} for job in matches
+            serialize.describe(job, stopped) | {"brief": serialize.input_preview(job)}
+            for job in matches
         ]
 
 
-class Status(OneJob):
+class Status(SingleJobRequest):
     """Return a job's status."""
 
     do = "status"
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         return serialize.describe(await jobs.find(self.id, call.caller), jobs.runner.stopped)
 
 
-class Inspect(OneJob):
+class Inspect(SingleJobRequest):
     """Return a job's status, `input`, outcome, latest `calls`, and HTTP request if it has one."""
 
     do = "inspect"
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
         job_input = serialize.content(job.body, job.content_type)
         http = {"http": json.loads(job.http)} if job.http else {}
@@ -181,30 +182,30 @@ class Inspect(OneJob):
         return {**status, "input": job_input, **http, **serialize.result(job), "calls": calls}
 
 
-class Result(OneJob):
+class Result(SingleJobRequest):
     """Return a job's result or error. Long-polls for up to `wait` seconds until it finishes."""
 
     do = "result"
     wait: float = Field(default=0.0, ge=0, le=MAX_LONG_POLL_S)
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        job = await jobs.ended(self.id, call.caller, self.wait)
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        job = await jobs.wait_until_finished(self.id, call.caller, self.wait)
         return {"id": job.id, "state": job.state, **serialize.result(job)}
 
 
-class Cancel(OneJob):
+class Cancel(SingleJobRequest):
     """Cancel a job, and return its status."""
 
     do = "cancel"
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller)
         if job.state not in FINAL:
             now = time.time()
 
             def cancel(store: Store) -> bool:
                 if was_waiting := store.cancel(job.id, now):
-                    store.add(callbacks.create(job, Ended(State.CANCELLED), now), now)
+                    store.add(callbacks.create(job, Transition(State.CANCELLED), now), now)
                 return was_waiting
 
             if await jobs.store_thread.run(cancel):
@@ -212,7 +213,7 @@ class Cancel(OneJob):
                 jobs.runner.wake()
             else:
                 jobs.runner.cancel(job.id)
-            job = await jobs.ended(job.id, call.caller, CANCEL_TIMEOUT_S)
+            job = await jobs.wait_until_finished(job.id, call.caller, CANCEL_TIMEOUT_S)
         return serialize.describe(job)
 
 
@@ -222,8 +223,8 @@ class CancelWaiting(JobsRequest):
     do = "cancel_waiting"
     functions: tuple[str, ...] = Field(max_length=1000)
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        caller = None if await jobs.sees_all(call.caller) else call.caller
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
 
         def cancel(store: Store) -> list[str]:
             ids = [
@@ -238,13 +239,13 @@ class CancelWaiting(JobsRequest):
         return {"cancelled": len(cancelled)}
 
 
-async def _named(jobs: Jobs, ids: Sequence[str], caller: str) -> list[Job]:
+async def _find_jobs(jobs: JobsContext, ids: Sequence[str], caller: str) -> list[Job]:
     """Look up jobs by ID or idempotency key, and drop their bodies and results."""
     return [(await jobs.find(id, caller))._replace(body=b"", answer=None) for id in ids]
 
 
 async def _in_batches(
-    jobs: Jobs, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
+    jobs: JobsContext, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
 ) -> list[T]:
     """Run `work` on each batch of job IDs, and return the results."""
     results: list[T] = []
@@ -254,25 +255,25 @@ async def _in_batches(
     return results
 
 
-class _ManyJobs(JobsRequest):
+class _BulkRequest(JobsRequest):
     """Base class of bulk requests. Selects jobs by `ids`, or else by `function` and `state`."""
 
     ids: tuple[str, ...] = ()
     function: str = ""
     state: State = State.DEAD
 
-    async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
+    async def _selected_ids(self, jobs: JobsContext, call: Call) -> list[str]:
         if self.ids:
-            return [job.id for job in await _named(jobs, self.ids, call.caller)]
+            return [job.id for job in await _find_jobs(jobs, self.ids, call.caller)]
         if not self.function:
             raise SpecError("ids", "no jobs specified", hint="Pass `ids` or `function`.")
-        caller = None if await jobs.sees_all(call.caller) else call.caller
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
         return await jobs.store_thread.run(
             lambda store: store.ids(self.function, self.state, caller=caller)
         )
 
 
-class Retry(_ManyJobs):
+class Retry(_BulkRequest):
     """Run finished jobs again.
 
     If a job is listed in `ids` and its key has been revoked, it is transferred to the caller.
@@ -281,10 +282,10 @@ class Retry(_ManyJobs):
 
     do = "retry"
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         # Adopt only jobs listed in `ids`. Doing so for a whole `function` would also run unreviewed
         # jobs that a revoked key submitted.
-        listed = await _named(jobs, self.ids, call.caller)
+        listed = await _find_jobs(jobs, self.ids, call.caller)
         owners = {job.caller for job in listed} - {call.caller, ""}
         revoked = {owner for owner in owners if not await jobs.history.grants(owner)}
         orphans = [job.id for job in listed if job.caller in revoked and job.state in FINAL]
@@ -293,7 +294,7 @@ class Retry(_ManyJobs):
             job_owners.transfer(store, [*{*ids}.intersection(orphans)], call.caller)
             return store.restart(ids, time.time())
 
-        selected_ids = [job.id for job in listed] or await self._chosen(jobs, call)
+        selected_ids = [job.id for job in listed] or await self._selected_ids(jobs, call)
         counts = await _in_batches(jobs, selected_ids, restart)
         jobs.runner.wake()
         return {"retried": sum(counts)} | ({"taken_over": len(orphans)} if orphans else {})
@@ -311,29 +312,31 @@ class Transfer(JobsRequest):
     from_key: str = ""
     to_key: str = ""
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        if not await jobs.sees_all(call.caller):
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        if not await jobs.can_access_all(call.caller):
             hint = f"Use the command line, or a key with `--call funker.jobs,{FLEET}`."
             raise FunkerError(f"the key {call.caller} may not transfer jobs", hint=hint)
-        ids = await self._chosen(jobs, call)
+        ids = await self._selected_ids(jobs, call)
         owner = self.to_key or call.caller
-        await self._check_rights(jobs, ids, owner, call)
+        await self._check_permissions(jobs, ids, owner, call)
         counts = await _in_batches(
             jobs, ids, lambda store, batch: job_owners.transfer(store, batch, owner)
         )
         return {"transferred": sum(counts)}
 
-    async def _chosen(self, jobs: Jobs, call: Call) -> list[str]:
+    async def _selected_ids(self, jobs: JobsContext, call: Call) -> list[str]:
         if bool(self.ids) == bool(self.from_key):
             raise SpecError("ids", "specify either jobs or a key", hint="Pass `ids` or `from_key`.")
-        listed = await _named(jobs, self.ids, call.caller)
+        listed = await _find_jobs(jobs, self.ids, call.caller)
         if ANONYMOUS_OWNER in (self.from_key, *(job.caller for job in listed)):
             raise SpecError("ids", "a job that was submitted without a token can't be transferred")
         return [job.id for job in listed] or await jobs.store_thread.run(
             lambda store: job_owners.ids_of(store, self.from_key)
         )
 
-    async def _check_rights(self, jobs: Jobs, ids: list[str], owner: str, call: Call) -> None:
+    async def _check_permissions(
+        self, jobs: JobsContext, ids: list[str], owner: str, call: Call
+    ) -> None:
         """Raise `SpecError` unless the new owner exists and may call the jobs' functions."""
         if owner == call.caller and owner in ("", CONTROL):
             return
@@ -359,8 +362,8 @@ class Dependents(JobsRequest):
     do = "dependents"
     key: str = Field(min_length=1)
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        if self.key != call.caller and not await jobs.sees_all(call.caller):
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        if self.key != call.caller and not await jobs.can_access_all(call.caller):
             raise FunkerError(f"the key {call.caller} may not see the jobs of {self.key}")
 
         def find(store: Store) -> dict[str, Any]:
@@ -373,14 +376,16 @@ class Dependents(JobsRequest):
         return await jobs.store_thread.run(find)
 
 
-class Rm(_ManyJobs):
+class Rm(_BulkRequest):
     """Remove finished jobs."""
 
     do = "rm"
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         return {
-            "removed": sum(await _in_batches(jobs, await self._chosen(jobs, call), Store.remove))
+            "removed": sum(
+                await _in_batches(jobs, await self._selected_ids(jobs, call), Store.remove)
+            )
         }
 
 
@@ -395,7 +400,7 @@ class Publish(JobsRequest):
     #: The environment whose subscribers receive the events. Defaults to the caller's.
     environment: str = ""
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         return await jobs.triggers.publish(self.events, call, environment=self.environment)
 
 
@@ -405,12 +410,12 @@ class Schedules(JobsRequest):
     do = "schedules"
     function: str = ""
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         grants = await jobs.history.grants(call.caller)
         return [
             schedule
             | {"may_run": covers(grants, schedule["function"])}
-            | {"says": serialize.why_not(schedule["function"], jobs.runner.stopped)}
+            | {"says": serialize.blocked_reason(schedule["function"], jobs.runner.stopped)}
             for schedule in await jobs.triggers.schedules()
             if self.function in ("", schedule["function"])
         ]
@@ -422,8 +427,8 @@ class Count(JobsRequest):
     do = "count"
     function: str = ""
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        caller = None if await jobs.sees_all(call.caller) else call.caller
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
         return await jobs.store_thread.run(
             lambda store: store.count(function=self.function, caller=caller)
         )
@@ -438,8 +443,8 @@ class Failures(JobsRequest):
     do = "failures"
     function: str = ""
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        caller = None if await jobs.sees_all(call.caller) else call.caller
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
         failed_jobs = await jobs.store_thread.run(
             lambda store: [
                 job

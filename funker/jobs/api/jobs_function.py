@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from funker.jobs.api import history_requests, job_requests, step_requests
-from funker.jobs.api.context import Jobs, JobsRequest
+from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.protocol.messages import Call
 from funker.service.builtin_request import read_request
 
@@ -46,7 +46,7 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
 }
 
 
-async def handle(jobs: Jobs, call: Call) -> object:
+async def handle(jobs: JobsContext, call: Call) -> object:
     """Handle a call of `funker.jobs`. Raises `FunkerError`."""
     request_class, fields = read_request(call, REQUESTS)
     return await request_class(**fields).handle(jobs, call)

@@ -26,7 +26,7 @@ def accepts_gzip(call: Call) -> bool:
     return any(name.lower() == "accept-encoding" and "gzip" in value for name, value in headers)
 
 
-def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
+def dashboard_response(value: object, *, compress: bool, max_age_s: int = 0) -> Result:
     """Encode a value as a compact JSON response for the dashboard.
 
     Without compression, a list of a thousand functions takes seconds over a slow link. The gateway
@@ -34,8 +34,8 @@ def as_result(value: object, *, compress: bool, good_for_s: int = 0) -> Result:
     """
     body = json.dumps(value, separators=(",", ":")).encode()
     headers = {}
-    if good_for_s:
-        headers["cache-control"] = f"private, max-age={good_for_s}"
+    if max_age_s:
+        headers["cache-control"] = f"private, max-age={max_age_s}"
     if compress and len(body) > COMPRESSION_THRESHOLD_BYTES:
         headers |= {"content-encoding": "gzip", "vary": "accept-encoding"}
         body = gzip.compress(body, compresslevel=1, mtime=0)

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Base64Bytes, Field
 
 from funker.client.call_encoding import encode_value
-from funker.jobs.api.context import Jobs, JobsRequest, NoSuchJob
+from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob
 from funker.jobs.queue import retries, serialize, steps
 from funker.jobs.queue.store import Job, State, Store
 from funker.names.canaries import canary_of
@@ -30,12 +30,12 @@ def is_handler(job: Job, call: Call) -> bool:
     return call.caller in (job.function, "")
 
 
-class OfHandler(JobsRequest):
+class HandlerRequest(JobsRequest):
     """A request that only the job's current call may make. Fences off stale replicas."""
 
     id: str
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         def work(store: Store) -> dict[str, Any]:
             job = store.locked(self.id)
             is_current = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
@@ -49,7 +49,7 @@ class OfHandler(JobsRequest):
         raise NotImplementedError
 
 
-class Begin(OfHandler):
+class Begin(HandlerRequest):
     """Begin a step, a sleep or a wait, and return it. See `steps.begin`.
 
     With `all`, the result also lists the other finished `steps`, which saves a request for each
@@ -74,7 +74,7 @@ class Begin(OfHandler):
         return {**steps.begin(store, job, now, **fields).to_json(), "steps": others}
 
 
-class Fail(OfHandler):
+class Fail(HandlerRequest):
     """Record a step's error, and return the step."""
 
     do = "fail"
@@ -86,7 +86,7 @@ class Fail(OfHandler):
         return steps.fail(store, job, now, **self.model_dump(exclude={"id"})).to_json()
 
 
-class Progress(OfHandler):
+class Progress(HandlerRequest):
     """Record a job's progress."""
 
     do = "progress"
@@ -111,7 +111,7 @@ class Answer(JobsRequest):
     body: Base64Bytes | None = None
     content_type: str = Field(default=JSON, pattern="^[ -~]{1,255}$")
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
         def work(store: Store, id: str, *, is_allowed: bool) -> tuple[Job, dict[str, Any]] | None:
             job = store.locked(id)
             if job is None or not (is_allowed or is_handler(job, call)):
@@ -121,7 +121,7 @@ class Answer(JobsRequest):
         # Most of these requests come from the handler. Authorizing others takes a router query.
         applied = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
         if applied is None:
-            id = (await jobs.find(self.id, call.caller, or_of=call.caller)).id
+            id = (await jobs.find(self.id, call.caller, or_function=call.caller)).id
             applied = await jobs.store_thread.run(lambda store: work(store, id, is_allowed=True))
         if applied is None:
             raise NoSuchJob(f"the job {self.id} has just been removed")
@@ -148,13 +148,13 @@ class Steps(JobsRequest):
     do = "steps"
     id: str
 
-    async def handle(self, jobs: Jobs, call: Call) -> object:
-        job = await jobs.find(self.id, call.caller, or_of=call.caller)
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        job = await jobs.find(self.id, call.caller, or_function=call.caller)
         return [
             step.to_json()
             | {"failures": step.failures}
             | {
-                field: serialize.time_text(getattr(step, field))
+                field: serialize.format_time(getattr(step, field))
                 for field in ("begun_at", "until", "ended_at")
             }
             for step in await jobs.store_thread.run(lambda store: steps.of_job(store, job.id))

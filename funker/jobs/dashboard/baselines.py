@@ -16,7 +16,7 @@ from funker.telemetry.function_conditions import UNUSED_THRESHOLD_S
 from funker.telemetry.latency_regression import (
     MIN_SAMPLES,
     UNKNOWN,
-    Counts,
+    CallTotals,
     Latency,
     compare_latency,
 )
@@ -33,7 +33,7 @@ LOAD_BUDGET_S = 0.2
 MAX_VERSIONS_BACK = 5
 
 
-class Present(NamedTuple):
+class CurrentVersion(NamedTuple):
     """The function and version currently deployed under a name."""
 
     #: 0 if unknown.
@@ -42,16 +42,16 @@ class Present(NamedTuple):
     created: float = 0.0
 
 
-class _Past(NamedTuple):
+class _Baseline(NamedTuple):
     #: The version that this baseline is for.
-    present: Present
-    read_at: float
+    current: CurrentVersion
+    loaded_at: float
     #: The calls of the latest earlier version that had enough of them.
-    before: Counts = Counts()
+    previous_version_counts: CallTotals = CallTotals()
     #: The version that replaced it, to which a regression is attributed.
-    since: int = 0
+    since_version: int = 0
     #: The current version's own calls from before the recent window.
-    earlier: Counts = Counts()
+    same_version_counts: CallTotals = CallTotals()
 
 
 class Baselines:
@@ -59,8 +59,8 @@ class Baselines:
 
     def __init__(self, store: RollupStore) -> None:
         self._store = store
-        self._cache_key: tuple[tuple[float, int], Mapping[str, Present]] = ((-1, 0), {})
-        self._pasts: dict[str, _Past] = {}
+        self._cache_key: tuple[tuple[float, int], Mapping[str, CurrentVersion]] = ((-1, 0), {})
+        self._baselines: dict[str, _Baseline] = {}
         #: Whether the last refresh compared all functions within its time budget.
         self.is_complete = True
         #: The rollups of the last `SPARKLINE_MINUTES`, by function.
@@ -68,8 +68,8 @@ class Baselines:
         self.latencies: dict[str, Latency] = {}
         self._last_calls: dict[tuple[str, float], tuple[float, float]] = {}
 
-    def read(
-        self, now: float, functions: Mapping[str, Present], *, compares_all: bool = False
+    def refresh(
+        self, now: float, functions: Mapping[str, CurrentVersion], *, compare_all: bool = False
     ) -> None:
         """Update the comparisons if there are new rollups or versions. `now` is a Unix time.
 
@@ -88,15 +88,15 @@ class Baselines:
         previous_latencies = self.latencies
         self.rollups = by_function
         self.latencies = {}
-        self._pasts = {
-            name: baseline for name, baseline in self._pasts.items() if name in by_function
+        self._baselines = {
+            name: baseline for name, baseline in self._baselines.items() if name in by_function
         }
         self.is_complete = True
-        deadline = math.inf if compares_all else time.monotonic() + LOAD_BUDGET_S
+        deadline = math.inf if compare_all else time.monotonic() + LOAD_BUDGET_S
         has_loaded_one = False
         since = _minutes_ago(RECENT_MINUTES, now)
         for name, rollups in by_function.items():
-            current = functions.get(name, Present())
+            current = functions.get(name, CurrentVersion())
             if not current.version:
                 current = current._replace(version=rollups[-1].version)
             # A removed function may have had the same name and version number.
@@ -105,34 +105,38 @@ class Baselines:
                 rollup for rollup in since_created if rollup.version == current.version
             ]
             recent_rollups = [rollup for rollup in version_rollups if rollup.at >= since]
-            counts = Counts.of(recent_rollups)
-            baseline = self._pasts.get(name)
+            counts = CallTotals.of(recent_rollups)
+            baseline = self._baselines.get(name)
             previous = previous_latencies.get(name)
-            if baseline is not None and baseline.present != current:
+            if baseline is not None and baseline.current != current:
                 baseline = previous = None
             if counts.calls >= MIN_SAMPLES and (
-                baseline is None or now >= baseline.read_at + BASELINE_TTL_S
+                baseline is None or now >= baseline.loaded_at + BASELINE_TTL_S
             ):
                 if not has_loaded_one or time.monotonic() < deadline:
                     has_loaded_one = True
-                    baseline = self._past(name, current, now)
-                    self._pasts[name] = baseline
+                    baseline = self._load_baseline(name, current, now)
+                    self._baselines[name] = baseline
                 else:
                     self.is_complete = False
-            baseline = baseline or _Past(current, now)
-            earlier = baseline.earlier
+            baseline = baseline or _Baseline(current, now)
+            earlier = baseline.same_version_counts
             if earlier.calls < MIN_SAMPLES:  # the version was new when its baseline was loaded
-                earlier = Counts.of(rollup for rollup in version_rollups if rollup.at < since)
+                earlier = CallTotals.of(rollup for rollup in version_rollups if rollup.at < since)
             recent_all_versions = [rollup for rollup in since_created if rollup.at >= since]
-            recovery = self._mended(
+            recovery = self._recovery_fields(
                 name, current, recent_all_versions, previous_latencies.get(name, UNKNOWN)
             )
             self.latencies[name] = compare_latency(
-                counts, baseline.before, earlier, version=baseline.since, last=previous or UNKNOWN
+                counts,
+                baseline.previous_version_counts,
+                earlier,
+                version=baseline.since_version,
+                last=previous or UNKNOWN,
             )._replace(**recovery)
 
-    def _mended(
-        self, name: str, current: Present, recent: list[Rollup], previous: Latency
+    def _recovery_fields(
+        self, name: str, current: CurrentVersion, recent: list[Rollup], previous: Latency
     ) -> dict[str, Any]:
         """Return the `Latency` fields that report a recovery, if a slow version was just replaced.
 
@@ -140,7 +144,7 @@ class Baselines:
         is no recovery.
         """
         old_rollups = [rollup for rollup in recent if rollup.version != current.version]
-        counts = Counts.of(
+        counts = CallTotals.of(
             rollup for rollup in old_rollups if rollup.version == old_rollups[-1].version
         )
         if counts.calls < MIN_SAMPLES:
@@ -148,14 +152,18 @@ class Baselines:
         version = old_rollups[-1].version
         new_rollups = (rollup for rollup in recent if rollup.version == current.version)
         replaced_at = next((rollup.at for rollup in new_rollups), old_rollups[-1].at + MINUTE_S)
-        baseline = self._past(name, current._replace(version=version), replaced_at)
+        baseline = self._load_baseline(name, current._replace(version=version), replaced_at)
         previous = Latency(previous.is_slower or previous.slow_version == version)
         old_latency = compare_latency(
-            counts, baseline.before, baseline.earlier, version=baseline.since, last=previous
+            counts,
+            baseline.previous_version_counts,
+            baseline.same_version_counts,
+            version=baseline.since_version,
+            last=previous,
         )
         return {"slow_version": version, "mended_at": replaced_at} if old_latency.is_slower else {}
 
-    def last_calls(self, now: float, functions: Mapping[str, Present]) -> dict[str, float]:
+    def last_calls(self, now: float, functions: Mapping[str, CurrentVersion]) -> dict[str, float]:
         """Return the time of each idle function's last call, or 0 if it had none within a week."""
         cached = self._last_calls
         self._last_calls = {}
@@ -168,11 +176,11 @@ class Baselines:
                 self._last_calls[name, created] = read_at, called_at
         return {name: called_at for (name, _), (_, called_at) in self._last_calls.items()}
 
-    def _past(self, function: str, current: Present, now: float) -> _Past:
+    def _load_baseline(self, function: str, current: CurrentVersion, now: float) -> _Baseline:
         version, created = current
         until = _minutes_ago(RECENT_MINUTES, now)
         current_rollups = rollups = self._store.sample(function, version, created, now)
-        before = Counts()
+        before = CallTotals()
         since = version
         for _ in range(MAX_VERSIONS_BACK):
             began = rollups[0].at if rollups else now
@@ -180,11 +188,11 @@ class Baselines:
             if previous_version is None:
                 break
             rollups = self._store.sample(function, previous_version, created, began + MINUTE_S)
-            if (before := Counts.of(rollups)).calls >= MIN_SAMPLES:
+            if (before := CallTotals.of(rollups)).calls >= MIN_SAMPLES:
                 break
             since = previous_version
-        earlier = Counts.of(rollup for rollup in current_rollups if rollup.at < until)
-        return _Past(current, now, before, since, earlier)
+        earlier = CallTotals.of(rollup for rollup in current_rollups if rollup.at < until)
+        return _Baseline(current, now, before, since, earlier)
 
 
 def _minutes_ago(number: int, now: float) -> float:

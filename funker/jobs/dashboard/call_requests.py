@@ -14,7 +14,7 @@ from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import (
     FunkerError,
 )
-from funker.telemetry.payload_samples import CallContents
+from funker.telemetry.payload_samples import PayloadSample
 
 #: Maximum expected delay between the end of a call and its record being stored.
 MAX_RECORD_DELAY_S = 2.0
@@ -40,13 +40,13 @@ class Calls(DashboardRequest):
             HistoryQuery(**filters), function=self.function, grants=viewer.grants
         )
         records = [CallRecord.from_json(fields) for fields in history_page["calls"]]
-        samples = await context.history.contents(
+        samples = await context.history.payload_samples(
             [record.id for record in records], grants=viewer.grants
         )
-        return [_brief(record, samples.get(record.id)) for record in records]
+        return [_summarize(record, samples.get(record.id)) for record in records]
 
 
-def _brief(record: CallRecord, sample: CallContents | None) -> dict[str, Any]:
+def _summarize(record: CallRecord, sample: PayloadSample | None) -> dict[str, Any]:
     input_text = (sample.input or sample.query) if sample else ""
     return {
         "id": record.id,
@@ -76,7 +76,7 @@ class OneCall(DashboardRequest):
         sample = None
         while True:
             if record := await context.history.find_one(self.id, grants=viewer.grants):
-                samples = await context.history.contents([record.id], grants=viewer.grants)
+                samples = await context.history.payload_samples([record.id], grants=viewer.grants)
                 sample = samples.get(record.id)
             is_recent = record is None or time.time() < (record.at or 0.0) + MAX_RECORD_DELAY_S
             if sample or not is_recent or time.monotonic() > deadline:
@@ -92,7 +92,7 @@ class OneCall(DashboardRequest):
             **record.to_json(),
             "took_ms": record.took_ms,
             "contents": sample and sample._asdict(),
-            "tree": [_brief(related, None) for related in tree],
+            "tree": [_summarize(related, None) for related in tree],
         }
 
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
-from funker.jobs.dashboard.overview import FunctionStates
+from funker.jobs.dashboard.overview import Overview
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store_thread import StoreThread
@@ -35,24 +35,24 @@ class DashboardContext:
 
     def __init__(
         self,
-        states: FunctionStates,
+        overview: Overview,
         rollups: RollupStore,
         history: CallHistory,
         store_thread: StoreThread,
         router: LoopTransport,
     ) -> None:
-        self.states = states
+        self.overview = overview
         self.rollups = rollups
         self.history = history
         self.store_thread = store_thread
         self._router = router
         #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
-        self.lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
+        self.function_lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
         #: Results of `funker.fleet` with their fetch times, by operation, function and version.
         self._fleet_cache: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
 
     async def fleet(
-        self, request: BuiltinRequest[T], *, version: int | None = 0, is_new: bool = False
+        self, request: BuiltinRequest[T], *, version: int | None = 0, bypass_cache: bool = False
     ) -> T | None:
         """Send a request to `funker.fleet`, or return its cached result.
 
@@ -63,10 +63,10 @@ class DashboardContext:
         now = time.monotonic()
         result: T | None
         fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
-        if is_new:  # concurrent requests share the next result
+        if bypass_cache:  # concurrent requests share the next result
             await asyncio.sleep(fetched_at + MIN_FLEET_REFRESH_INTERVAL_S - now)
             fetched_at, result = self._fleet_cache.get(key, (-math.inf, None))
-        if now < fetched_at + (0 if is_new else FLEET_CACHE_TTL_S):
+        if now < fetched_at + (0 if bypass_cache else FLEET_CACHE_TTL_S):
             return result
         now = time.monotonic()
         try:
@@ -92,7 +92,7 @@ class Viewer(NamedTuple):
     #: Whether the client accepts gzip-compressed responses.
     gzip: bool
 
-    def sees(self, function: str) -> bool:
+    def can_see(self, function: str) -> bool:
         return covers(self.grants, function)
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from funker.jobs.api.responses import accepts_gzip, as_result, json_response
+from funker.jobs.api.responses import accepts_gzip, dashboard_response, json_response
 from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
@@ -38,4 +38,6 @@ async def handle(context: DashboardContext, call: Call) -> object:
             raise
         error_fields = {"error": "not_found", "message": error.message, "hint": error.hint}
         return json_response(404, error_fields)
-    return result if isinstance(result, Result) else as_result(result, compress=viewer.gzip)
+    return (
+        result if isinstance(result, Result) else dashboard_response(result, compress=viewer.gzip)
+    )

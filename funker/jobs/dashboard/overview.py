@@ -13,14 +13,14 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from funker.client.transport.event_loop import LoopTransport
-from funker.jobs.dashboard.baselines import SPARKLINE_MINUTES, Baselines, Present
+from funker.jobs.dashboard.baselines import SPARKLINE_MINUTES, Baselines, CurrentVersion
 from funker.jobs.db.database import BadStore
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
 from funker.protocol.status import FunctionStatus, RouterStatus
-from funker.telemetry.function_conditions import Condition, about_quiet, diagnose_functions
-from funker.telemetry.latency_regression import UNKNOWN, Counts, Latency
+from funker.telemetry.function_conditions import Condition, check_unused, diagnose_functions
+from funker.telemetry.latency_regression import UNKNOWN, CallTotals, Latency
 from funker.telemetry.rollups import MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
 
 #: How long a snapshot is cached. Dashboards poll at the same interval, so ten open dashboards cost
@@ -32,10 +32,10 @@ RECENT_WINDOW_S = RECENT_MINUTES * MINUTE_S
 JOB_COUNTS_TTL_S = 5.0
 
 #: Returns whether the viewer may see the function with this name.
-Sees = Callable[[str], bool]
+CanSee = Callable[[str], bool]
 
 
-class States(NamedTuple):
+class Snapshot(NamedTuple):
     """A snapshot of the status of all functions."""
 
     at: float = 0.0
@@ -43,12 +43,12 @@ class States(NamedTuple):
     conditions: Mapping[str, list[Condition]] = {}
     latencies: Mapping[str, Latency] = {}
     #: Median latency in ms for each of the last `SPARKLINE_MINUTES`. None if a minute had no calls.
-    lines: Mapping[str, list[float | None]] = {}
+    sparklines: Mapping[str, list[float | None]] = {}
     #: Maps (cause, kind of condition) to the functions that have the condition because of `cause`.
     affected: Mapping[tuple[str, str], list[str]] = {}
     environments: Environments = Environments()
 
-    def describe(self, name: str, can_see: Sees) -> dict[str, Any]:
+    def describe(self, name: str, can_see: CanSee) -> dict[str, Any]:
         """Return a function's status as JSON, hiding the functions that the viewer may not see."""
         status = self.functions[name]
         conditions = self.conditions.get(name, ())
@@ -63,7 +63,7 @@ class States(NamedTuple):
             **preview,
             "name": name,
             "level": level(conditions),
-            "troubles": [self._shown(name, condition, can_see) for condition in conditions],
+            "troubles": [self._redacted(name, condition, can_see) for condition in conditions],
             "rate": round(status.arrivals, 3),
             "calls": recent.calls,
             "errors": recent.errors,
@@ -71,10 +71,10 @@ class States(NamedTuple):
             "p95_ms": _ms(recent.p95_s),
             "running": status.running or 0,
             "wanted": status.wanted or 0,
-            "line": self.lines.get(name, []),
+            "line": self.sparklines.get(name, []),
         }
 
-    def _shown(self, name: str, condition: Condition, can_see: Sees) -> dict[str, Any]:
+    def _redacted(self, name: str, condition: Condition, can_see: CanSee) -> dict[str, Any]:
         affects = [*filter(can_see, self.affected.get((name, condition.kind), ()))]
         if condition.cause and not can_see(condition.cause):
             message = condition.says.replace(condition.cause, "another function")
@@ -97,7 +97,7 @@ def level(conditions: Collection[Condition]) -> str:
     return worst or ("idle" if is_off else "ok")
 
 
-class FunctionStates:
+class Overview:
     """Builds and caches the snapshot of all functions. Bound to one event loop."""
 
     def __init__(
@@ -105,30 +105,30 @@ class FunctionStates:
         store_thread: StoreThread,
         baselines: Baselines,
         router: LoopTransport,
-        store_works: Callable[[], bool] = lambda: True,
+        is_store_healthy: Callable[[], bool] = lambda: True,
     ) -> None:
         self._store_thread = store_thread
-        self._store_works = store_works
+        self._is_store_healthy = is_store_healthy
         self._baselines = baselines
         self._router = router
         self._refresh_lock = asyncio.Lock()
-        self._last = States()
-        self._dead: Mapping[str, int] = {}
-        self._awaiting: Mapping[str, int] = {}
+        self._snapshot = Snapshot()
+        self._failed_jobs: Mapping[str, int] = {}
+        self._awaiting_jobs: Mapping[str, int] = {}
         self._last_calls: Mapping[str, float] = {}
-        self._dead_at = 0.0
+        self._jobs_counted_at = 0.0
 
-    async def read(self, *, is_new: bool = False) -> States:
+    async def read(self, *, bypass_cache: bool = False) -> Snapshot:
         """Return the snapshot, which may be `SNAPSHOT_TTL_S` old unless `bypass_cache` is set.
 
         Raises a `CallError` if the router is unavailable.
         """
         async with self._refresh_lock:
-            if is_new or time.time() >= self._last.at + SNAPSHOT_TTL_S:
-                self._last = await self._build_snapshot(compare_all=is_new)
-            return self._last
+            if bypass_cache or time.time() >= self._snapshot.at + SNAPSHOT_TTL_S:
+                self._snapshot = await self._build_snapshot(compare_all=bypass_cache)
+            return self._snapshot
 
-    async def _build_snapshot(self, *, compare_all: bool) -> States:
+    async def _build_snapshot(self, *, compare_all: bool) -> Snapshot:
         """Build a snapshot. `compare_all` lifts the time budget, so no slow function is missed."""
         now = time.time()
         status = RouterStatus.from_json(await self._router.query("status"))
@@ -138,10 +138,10 @@ class FunctionStates:
             if function.wanted is not None
         }
         current_versions = {
-            name: Present(function.version or 0, function.created or 0.0)
+            name: CurrentVersion(function.version or 0, function.created or 0.0)
             for name, function in functions.items()
         }
-        if self._store_works():  # otherwise, stale metrics are better than none
+        if self._is_store_healthy():  # otherwise, stale metrics are better than none
             with contextlib.suppress(QueueFull, BadStore):
                 await self._read_store(now, current_versions, compare_all=compare_all)
         latencies = self._baselines.latencies
@@ -150,38 +150,44 @@ class FunctionStates:
             for name, function in functions.items()
         }
         conditions = diagnose_functions(
-            functions, latencies, self._dead, status.facts, self._awaiting
+            functions, latencies, self._failed_jobs, status.facts, self._awaiting_jobs
         )
         for name, called_at in self._last_calls.items():
             if name in functions:
-                conditions[name] += about_quiet(functions[name], called_at, now)
+                conditions[name] += check_unused(functions[name], called_at, now)
         affected: dict[tuple[str, str], list[str]] = {}
         for name, function_conditions in conditions.items():
             for condition in function_conditions:
                 affected.setdefault((condition.cause, condition.kind), []).append(name)
         environments = Environments(map(Environment.from_json, status.environments))
-        return States(
-            now, functions, conditions, dict(latencies), self._lines(now), affected, environments
+        return Snapshot(
+            now,
+            functions,
+            conditions,
+            dict(latencies),
+            self._sparklines(now),
+            affected,
+            environments,
         )
 
     async def _read_store(
-        self, now: float, current_versions: Mapping[str, Present], *, compare_all: bool
+        self, now: float, current_versions: Mapping[str, CurrentVersion], *, compare_all: bool
     ) -> None:
         """Refresh the baselines and job counts. Raises store errors."""
         await asyncio.to_thread(
-            self._baselines.read, now, current_versions, compares_all=compare_all
+            self._baselines.refresh, now, current_versions, compares_all=compare_all
         )
-        if now >= self._dead_at + JOB_COUNTS_TTL_S:
+        if now >= self._jobs_counted_at + JOB_COUNTS_TTL_S:
             created = {name: current.created for name, current in current_versions.items()}
-            self._dead, self._awaiting = await self._store_thread.run(
+            self._failed_jobs, self._awaiting_jobs = await self._store_thread.run(
                 lambda store: (store.failed_by_function(created), store.awaiting())
             )
             self._last_calls = await asyncio.to_thread(
                 self._baselines.last_calls, now, current_versions
             )
-            self._dead_at = now
+            self._jobs_counted_at = now
 
-    def _lines(self, now: float) -> dict[str, list[float | None]]:
+    def _sparklines(self, now: float) -> dict[str, list[float | None]]:
         first_minute = int(now // MINUTE_S) - SPARKLINE_MINUTES
         sparklines = {}
         for name, rollups in self._baselines.rollups.items():
@@ -189,7 +195,7 @@ class FunctionStates:
             for rollup in rollups:
                 if 0 <= (index := rollup.at // MINUTE_S - first_minute) < SPARKLINE_MINUTES:
                     buckets[index].append(rollup)
-            sparklines[name] = [quantile_ms(Counts.of(bucket).took, 0.5) for bucket in buckets]
+            sparklines[name] = [quantile_ms(CallTotals.of(bucket).took, 0.5) for bucket in buckets]
         return sparklines
 
 

@@ -59,7 +59,7 @@ async def handle_sign_in(context: DashboardContext, call: Call) -> object:
     """Handle a call of `funker.sign-in`: `{"do": "sign_in", "code": …}`. Raises `FunkerError`."""
     request_class, fields = read_request(call, {SignIn.do: SignIn})
     token = await context.store_thread.run(
-        lambda store: sign_in_codes.take(store, request_class(**fields).code)
+        lambda store: sign_in_codes.redeem(store, request_class(**fields).code)
     )
     if token is not None:
         return {"token": token}

@@ -31,40 +31,40 @@ _codes = sa.Table(
 )
 
 
-def add(database: Database, token: str, lasts: float = DEFAULT_LIFETIME_S) -> str:
+def add(database: Database, token: str, lifetime_s: float = DEFAULT_LIFETIME_S) -> str:
     """Store a token for `lifetime_s` seconds, and return the code that redeems it."""
     code = secrets.token_urlsafe(24)
-    row = {"id": _id(code), "sealed": _sealed(token.encode(), code)}
+    row = {"id": _id(code), "sealed": _xor_keystream(token.encode(), code)}
     now = time.time()
     with database.transaction() as connection:
         connection.execute(_codes.delete().where(_codes.c.expires_at < now))
         is_long_lived = _codes.c.expires_at > now + DEFAULT_LIFETIME_S
         same_lifetime, max_count = (
             (is_long_lived, MAX_INVITATIONS)
-            if lasts > DEFAULT_LIFETIME_S
+            if lifetime_s > DEFAULT_LIFETIME_S
             else (~is_long_lived, MAX_CODES)
         )
         newest = sa.select(_codes.c.id).where(same_lifetime).order_by(_codes.c.expires_at.desc())
         connection.execute(
             _codes.delete().where(same_lifetime, _codes.c.id.not_in(newest.limit(max_count - 1)))
         )
-        connection.execute(_codes.insert().values(**row, expires_at=now + lasts))
+        connection.execute(_codes.insert().values(**row, expires_at=now + lifetime_s))
     return code
 
 
-def take(database: Database, code: str) -> str | None:
+def redeem(database: Database, code: str) -> str | None:
     """Return a code's token and invalidate the code. None if the code is unknown or expired."""
     delete = _codes.delete().where(_codes.c.id == _id(code), _codes.c.expires_at >= time.time())
     with database.transaction() as connection:
         sealed = connection.scalar(delete.returning(_codes.c.sealed))
-    return None if sealed is None else _sealed(sealed, code).decode()
+    return None if sealed is None else _xor_keystream(sealed, code).decode()
 
 
 def _id(code: str) -> str:
     return hashlib.sha256(code.encode()).hexdigest()
 
 
-def _sealed(text: bytes, code: str) -> bytes:
+def _xor_keystream(text: bytes, code: str) -> bytes:
     """Encrypt or decrypt: XOR the text with a keystream derived from the code."""
     keystream = hashlib.shake_256(b"funker sign-in " + code.encode()).digest(len(text))
     return bytes(text_byte ^ key_byte for text_byte, key_byte in zip(text, keystream, strict=True))

@@ -9,9 +9,9 @@ from typing import Any
 from pydantic import Field
 
 from funker.admin import fleet_api
-from funker.jobs.api.responses import as_result
+from funker.jobs.api.responses import dashboard_response
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
-from funker.jobs.dashboard.overview import SNAPSHOT_TTL_S, Sees
+from funker.jobs.dashboard.overview import SNAPSHOT_TTL_S, CanSee
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.errors import (
     FunctionNotFound,
@@ -19,7 +19,7 @@ from funker.protocol.errors import (
 from funker.protocol.key_permissions import FLEET, JOBS
 from funker.spec.signature import read as read_signature
 from funker.telemetry.function_conditions import is_stopped
-from funker.telemetry.latency_regression import OWN_KEY, QUEUE_KEY, Counts
+from funker.telemetry.latency_regression import OWN_KEY, QUEUE_KEY, CallTotals
 from funker.telemetry.rollups import COLD_START_KEY, MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
 
 #: Maximum number of points in a graph. Over longer spans, each point aggregates several minutes.
@@ -34,14 +34,14 @@ class Me(DashboardRequest):
     do = "me"
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        is_admin = viewer.sees(FLEET)
+        is_admin = viewer.can_see(FLEET)
         info = await context.fleet(fleet_api.info())
         return {
             "name": viewer.name,
             "backend": info["backend"] if info else "",
             "may": {
                 "all": "*" in viewer.grants,
-                "jobs": viewer.sees(JOBS),
+                "jobs": viewer.can_see(JOBS),
                 "fleet": is_admin,
                 "deploy": is_admin and bool(info and info["remote_deploy"]),
             },
@@ -56,24 +56,26 @@ class Functions(DashboardRequest):
     new: bool = False
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        snapshot = await context.states.read(is_new=self.new)
-        can_see = viewer.sees
+        snapshot = await context.overview.read(bypass_cache=self.new)
+        can_see = viewer.can_see
         key = (snapshot.at, viewer.grants, viewer.gzip)
-        if key not in context.lists:
+        if key not in context.function_lists:
             summaries = [
                 snapshot.describe(name, can_see)
                 for name in sorted(snapshot.functions)
                 if can_see(name)
             ]
             value = {"at": round(snapshot.at, 1), "functions": summaries}
-            response = as_result(value, compress=viewer.gzip, good_for_s=round(SNAPSHOT_TTL_S))
+            response = dashboard_response(
+                value, compress=viewer.gzip, max_age_s=round(SNAPSHOT_TTL_S)
+            )
             current_lists = {
                 cache_key: cached
-                for cache_key, cached in context.lists.items()
+                for cache_key, cached in context.function_lists.items()
                 if cache_key[0] == snapshot.at
             }
-            context.lists = {**current_lists, key: response}
-        return context.lists[key]
+            context.function_lists = {**current_lists, key: response}
+        return context.function_lists[key]
 
 
 class Function(DashboardRequest):
@@ -87,11 +89,11 @@ class Function(DashboardRequest):
     minutes: int = Field(default=60, ge=1, le=7 * 24 * 60)
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        snapshot = await context.states.read()
-        can_see = viewer.sees
+        snapshot = await context.overview.read()
+        can_see = viewer.can_see
         name = self.name
         if name not in snapshot.functions:  # the function may be new
-            snapshot = await context.states.read(is_new=True)
+            snapshot = await context.overview.read(bypass_cache=True)
         if name not in snapshot.functions or not can_see(name):
             raise FunctionNotFound(f"there is no function {name}", function=name)
         until = int(snapshot.at // MINUTE_S) * MINUTE_S
@@ -103,8 +105,8 @@ class Function(DashboardRequest):
         ]
         spent = {
             component: ms
-            for component, ms in Counts.of(recent_rollups).spent.items()
-            if _is_shown(component, can_see)
+            for component, ms in CallTotals.of(recent_rollups).spent.items()
+            if _is_visible(component, can_see)
         }
         scaling = snapshot.functions[name].scaling or {}
         version = snapshot.functions[name].version
@@ -117,25 +119,27 @@ class Function(DashboardRequest):
             "scaling": scaling.get("reason", ""),
             "is_stopped": is_stopped(snapshot.functions[name]),
             "signature": read_signature(info["labels"] if info else {}).to_json(),
-            "failed": await self._first(context, viewer, failed=True),
-            "slowest": await self._first(
+            "failed": await self._first_call_id(context, viewer, failed=True),
+            "slowest": await self._first_call_id(
                 context, viewer, slowest=True, since=snapshot.at - SLOWEST_CALL_WINDOW_S
             ),
         }
-        if viewer.sees(FLEET):
+        if viewer.can_see(FLEET):
             details["versions"] = (
                 await context.fleet(fleet_api.versions(name), version=version) or []
             )
             details["settings"] = _settings(info) if info else None
         return details
 
-    async def _first(self, context: DashboardContext, viewer: Viewer, **filters: Any) -> str | None:
+    async def _first_call_id(
+        self, context: DashboardContext, viewer: Viewer, **filters: Any
+    ) -> str | None:
         query = HistoryQuery(limit=1, **filters)
         history_page = await context.history.find(query, function=self.name, grants=viewer.grants)
         return history_page["calls"][0]["id"] if history_page["calls"] else None
 
 
-def _is_shown(component: str, can_see: Sees) -> bool:
+def _is_visible(component: str, can_see: CanSee) -> bool:
     return component in (OWN_KEY, QUEUE_KEY, COLD_START_KEY) or can_see(component)
 
 
@@ -147,7 +151,7 @@ def _series(rollups: Sequence[Rollup], until: int, minutes: int) -> dict[str, An
     for rollup in rollups:
         if first <= rollup.at < until:
             buckets[(rollup.at - first) // step_s].append(rollup)
-    counts = [Counts.of(bucket) for bucket in buckets]
+    counts = [CallTotals.of(bucket) for bucket in buckets]
     return {
         "first": first,
         "step_s": step_s,

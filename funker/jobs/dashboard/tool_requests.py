@@ -20,7 +20,7 @@ class Tools(DashboardRequest):
     new: bool = False
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        if (functions := await context.fleet(fleet_api.ls(), is_new=self.new)) is None:
+        if (functions := await context.fleet(fleet_api.ls(), bypass_cache=self.new)) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."
             )
@@ -31,7 +31,7 @@ class Tools(DashboardRequest):
                 "is_idempotent": read_policies(labels).calls.idempotent,
             }
             for function in functions
-            if viewer.sees(function["name"])
+            if viewer.can_see(function["name"])
             and read_signature(labels := function["labels"]).is_tool
             and CANARY not in labels
         ]

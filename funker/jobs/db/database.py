@@ -193,11 +193,11 @@ class Database:
         if getattr(error.orig, "sqlstate", "") == _DEADLOCK:
             hint = "Nothing was changed. Try again."
             return Deadlock("two transactions deadlocked in the job store", hint=hint)
-        translated = self._typed(error, is_connected=is_connected)
+        translated = self._classify(error, is_connected=is_connected)
         self.on_error(translated)
         return translated
 
-    def _typed(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
+    def _classify(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
         if getattr(error.orig, "sqlite_errorname", "").startswith("SQLITE_READONLY") or (
             getattr(error.orig, "sqlstate", "") == _READ_ONLY
         ):

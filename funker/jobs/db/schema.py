@@ -244,7 +244,7 @@ def _set_statistics(connection: sa.Connection) -> None:
     connection.exec_driver_sql("ANALYZE sqlite_schema")  # loads the statistics
 
 
-def milliseconds_in(column: str, *names: str) -> dict[str, str]:
+def json_sum_backfill(column: str, *names: str) -> dict[str, str]:
     """Return a `Column.info` that backfills old rows with the sum of a JSON column's fields."""
     terms_by_dialect = {
         "sqlite": (f"json_extract({column}, '$.{name}')" for name in names),

@@ -17,11 +17,11 @@ from typing import Any, TypeVar
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.history.records import CallHistoryStore, HistoryQuery, RouterProgress
 from funker.jobs.history.rollup_store import RollupStore
-from funker.jobs.queue.store_thread import keep_trying
+from funker.jobs.queue.store_thread import retry_until_available
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import CallError
 from funker.protocol.key_permissions import FLEET, covers
-from funker.telemetry.payload_samples import CallContents
+from funker.telemetry.payload_samples import PayloadSample
 from funker.telemetry.rollups import Rollup
 
 T = TypeVar("T")
@@ -44,21 +44,21 @@ class CallHistory:
         self._rollups = rollups
         self._router = router
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-history")
-        self._keepers = {
+        self._writers = {
             "receipts": self._store_records,
             "minutes": self._store_rollups,
-            "contents": self._store_contents,
+            "contents": self._store_payload_samples,
         }
 
     async def run(self) -> None:
         """Collect records until the connection to the router is closed."""
-        await asyncio.gather(*(self._follow(topic) for topic in self._keepers))
+        await asyncio.gather(*(self._poll(topic) for topic in self._writers))
 
-    async def _follow(self, topic: str) -> None:
+    async def _poll(self, topic: str) -> None:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # the router resends unacknowledged records
-                async for reply in self._router.news(topic):
-                    await self._keepers[topic](reply)
+                async for reply in self._router.watch(topic):
+                    await self._writers[topic](reply)
                     if reply["complete"]:  # a stopping router replies at once; avoid a busy loop
                         await asyncio.sleep(DRAINED_POLL_INTERVAL_S)
             await asyncio.sleep(RETRY_DELAY_S)
@@ -94,13 +94,13 @@ class CallHistory:
         records = await self._run(lambda store: store.tree(id))
         return [record for record in records if covers(grants, record.function)]
 
-    async def contents(
+    async def payload_samples(
         self, ids: Collection[str], *, grants: Sequence[str]
-    ) -> dict[str, CallContents]:
+    ) -> dict[str, PayloadSample]:
         """Return payload samples by call ID. Empty unless the grants include `funker.fleet`."""
         if not covers(grants, FLEET):
             return {}
-        return await self._run(lambda store: store.contents(ids))
+        return await self._run(lambda store: store.payload_samples(ids))
 
     async def read(self, work: Callable[[], T]) -> T:
         """Run a query in the history's database thread."""
@@ -124,7 +124,7 @@ class CallHistory:
         """Fetch the remaining records on shutdown, because the router may be stopping too."""
         with contextlib.suppress(CallError, TimeoutError):
             async with asyncio.timeout(FINAL_FETCH_TIMEOUT_S):
-                for topic, write in self._keepers.items():
+                for topic, write in self._writers.items():
                     await write(await self._router.query(topic))
 
     async def _store_records(self, reply: Mapping[str, Any]) -> None:
@@ -137,16 +137,18 @@ class CallHistory:
             reply["dropped_at"],
             reply["complete"],
         )
-        await keep_trying(lambda: self._run(lambda store: store.add(records, router)))
+        await retry_until_available(lambda: self._run(lambda store: store.add(records, router)))
 
     async def _store_rollups(self, reply: Mapping[str, Any]) -> None:
         rollups = [Rollup.from_json(row) for row in _rows(reply)]
         epoch = reply["epoch"]
-        await keep_trying(lambda: self._run(lambda _: self._rollups.add(rollups, epoch)))
+        await retry_until_available(lambda: self._run(lambda _: self._rollups.add(rollups, epoch)))
 
-    async def _store_contents(self, reply: Mapping[str, Any]) -> None:
-        samples = [CallContents.from_json(row) for row in _rows(reply)]
-        await keep_trying(lambda: self._run(lambda store: store.add_contents(samples)))
+    async def _store_payload_samples(self, reply: Mapping[str, Any]) -> None:
+        samples = [PayloadSample.from_json(row) for row in _rows(reply)]
+        await retry_until_available(
+            lambda: self._run(lambda store: store.add_payload_samples(samples))
+        )
 
     async def _run(self, work: Callable[[CallHistoryStore], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, self._store)

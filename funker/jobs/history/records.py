@@ -17,9 +17,9 @@ from typing import NamedTuple
 import sqlalchemy as sa
 
 from funker.jobs.db.database import Database, distinct_values
-from funker.jobs.db.schema import metadata, milliseconds_in
+from funker.jobs.db.schema import json_sum_backfill, metadata
 from funker.protocol.call_record import CallRecord
-from funker.telemetry.payload_samples import CallContents
+from funker.telemetry.payload_samples import PayloadSample
 
 #: Storage limit for call records.
 MAX_RECORD_BYTES = 256 << 20
@@ -54,7 +54,7 @@ _records = sa.Table(
         sa.BigInteger,
         nullable=False,
         server_default="0",
-        info=milliseconds_in("record", "queue_ms", "start_ms", "run_ms"),
+        info=json_sum_backfill("record", "queue_ms", "start_ms", "run_ms"),
     ),
 )
 _c = _records.c
@@ -65,7 +65,7 @@ sa.Index("receipts_ended", _c.ended_at, _c.size, _c.failed)
 sa.Index("receipts_slowest", _c.took_ms, _c.function, _c.ended_at, _c.failed)
 sa.Index("receipts_parent", _c.parent, sqlite_where=_HAS_PARENT, postgresql_where=_HAS_PARENT)
 #: Payload samples.
-_contents = sa.Table(
+_samples = sa.Table(
     "call_contents",
     metadata,
     sa.Column("id", sa.String(32), primary_key=True),
@@ -73,7 +73,7 @@ _contents = sa.Table(
     sa.Column("size", sa.Integer, nullable=False),
     sa.Column("contents", sa.Text, nullable=False),
 )
-sa.Index("call_contents_ended", _contents.c.ended_at, _contents.c.size)
+sa.Index("call_contents_ended", _samples.c.ended_at, _samples.c.size)
 #: One `RouterProgress` per router.
 _routers = sa.Table(
     "receipts_routers",
@@ -150,20 +150,20 @@ class CallHistoryStore:
             self._database.upsert(_records, rows)
             self._database.upsert(_routers, [router._asdict()])
 
-    def add_contents(self, samples: Sequence[CallContents]) -> None:
+    def add_payload_samples(self, samples: Sequence[PayloadSample]) -> None:
         rows = []
         for sample in sorted(samples):
             text = json.dumps(sample._asdict())
             row = {"id": sample.id, "ended_at": sample.at, "size": ROW_OVERHEAD_BYTES + len(text)}
             rows.append({**row, "contents": text})
-        self._database.upsert(_contents, rows)
+        self._database.upsert(_samples, rows)
 
-    def contents(self, ids: Collection[str]) -> dict[str, CallContents]:
+    def payload_samples(self, ids: Collection[str]) -> dict[str, PayloadSample]:
         """Return the stored payload samples of these calls, by call ID."""
-        query = sa.select(_contents.c.contents).where(_contents.c.id.in_(ids))
+        query = sa.select(_samples.c.contents).where(_samples.c.id.in_(ids))
         with self._database.reading() as connection:
             samples = [
-                CallContents.from_json(json.loads(text)) for text in connection.scalars(query)
+                PayloadSample.from_json(json.loads(text)) for text in connection.scalars(query)
             ]
         return {sample.id: sample for sample in samples}
 
@@ -227,7 +227,7 @@ class CallHistoryStore:
         with self._database.reading() as connection:
             return [*connection.scalars(distinct_values(_c.function))]
 
-    def gaps(self, since: float, now_epoch: str) -> list[Gap]:
+    def gaps(self, since: float, current_epoch: str) -> list[Gap]:
         """Return the gaps in the history since a time. `current_epoch` is the live router's."""
         query = sa.select(_routers).where(_routers.c.heard_at >= since)
         gaps = []
@@ -235,7 +235,7 @@ class CallHistoryStore:
             for router in (RouterProgress(*row) for row in connection.execute(query)):
                 if router.dropped and router.dropped_at >= since:
                     gaps.append(Gap(router.dropped_at, router.dropped))
-                if not router.complete and router.epoch != now_epoch:
+                if not router.complete and router.epoch != current_epoch:
                     gaps.append(Gap(router.heard_at, 0))
         return sorted(gaps)
 
@@ -247,7 +247,7 @@ class CallHistoryStore:
         with self._database.transaction() as connection:
             connection.execute(_routers.delete().where(_routers.c.heard_at < before))
         removed = 0
-        for table, max_bytes in ((_records, MAX_RECORD_BYTES), (_contents, MAX_SAMPLE_BYTES)):
+        for table, max_bytes in ((_records, MAX_RECORD_BYTES), (_samples, MAX_SAMPLE_BYTES)):
             cutoff = max(before, self._size_cutoff(table, max_bytes))
             oldest = (
                 sa.select(table.c.id).where(table.c.ended_at < cutoff).order_by(table.c.ended_at)

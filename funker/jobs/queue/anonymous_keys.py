@@ -48,12 +48,12 @@ def with_scoped_key(store: Store, job: NewJob) -> NewJob:
 
 def may_learn_id(existing: Job, repeated: NewJob) -> bool:
     """Whether a client that repeats an existing job's key and body may learn the job's ID."""
-    if existing.caller != ANONYMOUS_OWNER or _has_random_part(given_key(existing)):
+    if existing.caller != ANONYMOUS_OWNER or _has_random_part(original_key(existing)):
         return True
-    return _client(existing) == _client(repeated)
+    return _client_fingerprint(existing) == _client_fingerprint(repeated)
 
 
-def given_key(job: Job) -> str:
+def original_key(job: Job) -> str:
     """Return a job's idempotency key as the client sent it, without any appended digest."""
     key = job.idempotency_key or ""
     return key.partition(_SEPARATOR)[0] if job.caller == ANONYMOUS_OWNER else key
@@ -63,7 +63,7 @@ def _address(job: Job | NewJob) -> str:
     return str(dict(json.loads(job.http)["headers"]).get(_ADDRESS_HEADER, ""))
 
 
-def _client(job: Job | NewJob) -> tuple[object, ...]:
+def _client_fingerprint(job: Job | NewJob) -> tuple[object, ...]:
     """Return the request fields that stay the same in a retry and may identify the client."""
     http = json.loads(job.http)
     credentials = [header for header in http["headers"] if header[0] in _CREDENTIAL_HEADERS]

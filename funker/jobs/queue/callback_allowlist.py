@@ -56,7 +56,7 @@ class Url(NamedTuple):
     target: str
 
     @classmethod
-    def read(cls, text: str) -> Self:
+    def parse(cls, text: str) -> Self:
         """Parse a URL. Raises `SpecError`."""
         try:
             if not _is_url(text):
@@ -98,7 +98,7 @@ class AllowedHosts(NamedTuple):
     controller_networks: Sequence[Network] = ()
 
     @classmethod
-    def read(cls, text: str, controller_networks: Sequence[Network] = ()) -> Self:
+    def parse(cls, text: str, controller_networks: Sequence[Network] = ()) -> Self:
         """Parse a comma-separated list of host name patterns, IP addresses and networks."""
         names = []
         networks = []
@@ -109,7 +109,7 @@ class AllowedHosts(NamedTuple):
                 names.append(entry.lower())
         return cls(names if text.strip() else None, networks, controller_networks)
 
-    def refusal(self, url: Url, address: Address | None, *, is_anonymous: bool) -> str:
+    def denial_reason(self, url: Url, address: Address | None, *, is_anonymous: bool) -> str:
         """Return the reason why a URL is not allowed, or "" if it is allowed.
 
         `address` is the host's IP address, or None before DNS resolution. `is_anonymous` is True

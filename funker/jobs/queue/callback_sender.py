@@ -44,7 +44,7 @@ class CallbackSender:
         # `getaddrinfo` blocks its thread, possibly long after the request has timed out.
         self._resolvers = ThreadPoolExecutor(SLOTS, thread_name_prefix="funker-jobs-resolver")
         self._slots: dict[str, asyncio.Semaphore] = {}
-        self._users: Counter[str] = Counter()
+        self._requests_per_host: Counter[str] = Counter()
 
     @functools.cached_property
     def _tls(self) -> ssl.SSLContext:
@@ -53,7 +53,7 @@ class CallbackSender:
 
     async def __call__(self, call: Call) -> None:
         assert call.http is not None
-        url = Url.read(call.http["path"])
+        url = Url.parse(call.http["path"])
         is_anonymous = not call.caller
         async with self._slot("" if is_anonymous else url.host):
             try:
@@ -74,7 +74,7 @@ class CallbackSender:
     async def _slot(self, host: str) -> AsyncIterator[None]:
         """Acquire one of the host's slots, so that a slow host delays only its own requests."""
         slots = self._slots.setdefault(host, asyncio.Semaphore(MAX_PER_HOST))
-        self._users[host] += 1
+        self._requests_per_host[host] += 1
         try:
             try:
                 async with asyncio.timeout(SLOT_TIMEOUT_S):
@@ -88,9 +88,9 @@ class CallbackSender:
             finally:
                 slots.release()
         finally:
-            self._users[host] -= 1
-            if not self._users[host]:
-                del self._users[host], self._slots[host]
+            self._requests_per_host[host] -= 1
+            if not self._requests_per_host[host]:
+                del self._requests_per_host[host], self._slots[host]
 
     async def _post(self, url: Url, call: Call, *, is_anonymous: bool) -> int:
         """Send the request, and return the response's status code."""
@@ -146,7 +146,7 @@ class CallbackSender:
         reason = ""
         for *_, (address, *_rest) in address_infos:
             text = str(address)
-            reason = self._hosts.refusal(
+            reason = self._hosts.denial_reason(
                 url, ip_address(text.partition("%")[0]), is_anonymous=is_anonymous
             )
             if not reason:

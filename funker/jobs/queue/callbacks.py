@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from funker.jobs.queue import retries, serialize
 from funker.jobs.queue.callback_allowlist import ALLOWLIST_VARIABLE, AllowedHosts, Url
-from funker.jobs.queue.store import FINAL, Ended, Job, NewJob
+from funker.jobs.queue.store import FINAL, Job, NewJob, Transition
 from funker.protocol.errors import CODES, CallError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, is_reserved
 from funker.protocol.messages import JSON, MAX_BODY, Error, Result
@@ -65,13 +65,15 @@ def check(callback: str, hosts: AllowedHosts, *, caller: str) -> None:
         if len(callback) > MAX_FUNCTION_NAME_LENGTH:
             raise SpecError("callback", f"no function has a name of {len(callback)} characters")
         return
-    if reason := hosts.refusal(Url.read(callback), None, is_anonymous=caller == ANONYMOUS_OWNER):
+    if reason := hosts.denial_reason(
+        Url.parse(callback), None, is_anonymous=caller == ANONYMOUS_OWNER
+    ):
         raise SpecError(
             "callback", reason, hint=f"Set {ALLOWLIST_VARIABLE} to change which hosts are allowed."
         )
 
 
-def create(job: Job, ended: Ended, now: float, *, max_body: int = MAX_BODY) -> list[NewJob]:
+def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY) -> list[NewJob]:
     """Return a list with the callback's job, or [] if the job is unfinished or has no callback.
 
     If the result doesn't fit into `max_body` bytes, a callback function receives only its size and

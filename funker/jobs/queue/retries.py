@@ -7,9 +7,9 @@ import math
 from hashlib import blake2b
 from typing import NamedTuple
 
-from funker.jobs.queue.store import Ended, Job, State
+from funker.jobs.queue.store import Job, State, Transition
 from funker.protocol.messages import BYTES, Error, Result
-from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, delay
+from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, backoff_delay
 
 #: Approximate delay before the first retry. It doubles with each retry (exponential backoff).
 INITIAL_BACKOFF_S = 1.0
@@ -63,16 +63,16 @@ def after_call(
     *,
     cancel_requested: bool = False,
     progress: Progress = NO_STEPS,
-) -> Ended:
+) -> Transition:
     """Return the job's new state after a call. A cancelled job isn't retried.
 
     These retries are the job's own. They come on top of those that the router has already made
     under the function's policy.
     """
     if progress.paused_until is not None:
-        return Ended(State.CANCELLED) if cancel_requested else _paused(job, progress, now)
+        return Transition(State.CANCELLED) if cancel_requested else _suspended(job, progress, now)
     if isinstance(outcome, Result):
-        return Ended(
+        return Transition(
             State.DONE,
             failures=job.failures,
             answer=outcome.body or b"",
@@ -84,20 +84,20 @@ def after_call(
     error.pop("permanent", None)  # earlier releases can't read a job's error with unknown fields
     failures = job.failures
     if outcome.code == "cancelled":
-        return Ended(State.CANCELLED, failures=failures, error=error)
+        return Transition(State.CANCELLED, failures=failures, error=error)
     if progress.open_step and not job.idempotent:
         error["message"] = (
             f"the step {progress.open_step!r} may have run: {outcome.message}\nCheck whether it "
             "did. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
         )
-        return Ended(State.LOST, failures=failures + 1, error=error)
+        return Transition(State.LOST, failures=failures + 1, error=error)
     if progress.has_advanced:  # count only consecutive failures without progress
         failures = 0
     if outcome.retry_safe and outcome.code in TRANSIENT_ERRORS:
-        retry_delay_s: float | None = delay(job.id, job.attempt, INITIAL_BACKOFF_S)
+        retry_delay_s: float | None = backoff_delay(job.id, job.attempt, INITIAL_BACKOFF_S)
     else:
         failures += 1
-        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=INITIAL_BACKOFF_S).next_try(
+        retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=INITIAL_BACKOFF_S).retry_delay(
             outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
         )
         if (
@@ -106,22 +106,22 @@ def after_call(
             and outcome.code in CRASH_ERRORS
             and failures < REPLICA_LOST_MAX_ATTEMPTS
         ):
-            retry_delay_s = delay(job.id, failures, INITIAL_BACKOFF_S)
+            retry_delay_s = backoff_delay(job.id, failures, INITIAL_BACKOFF_S)
     if retry_delay_s is not None and cancel_requested:
-        return Ended(State.CANCELLED, failures=failures)
+        return Transition(State.CANCELLED, failures=failures)
     if retry_delay_s is not None and (
         job.expires_at is None or now + retry_delay_s < job.expires_at
     ):
-        return Ended(State.WAITING, due_at=now + retry_delay_s, failures=failures, error=error)
+        return Transition(State.WAITING, due_at=now + retry_delay_s, failures=failures, error=error)
     is_lost = outcome.code == "replica_lost" and not outcome.retry_safe
-    return Ended(State.LOST if is_lost else State.DEAD, failures=failures, error=error)
+    return Transition(State.LOST if is_lost else State.DEAD, failures=failures, error=error)
 
 
-def _paused(job: Job, progress: Progress, now: float) -> Ended:
+def _suspended(job: Job, progress: Progress, now: float) -> Transition:
     assert progress.paused_until is not None
     if job.expires_at is not None and now >= job.expires_at:
-        return Ended(
+        return Transition(
             State.DEAD, error={"code": "deadline_exceeded", "message": "the job's deadline passed"}
         )
     due_at = min(progress.paused_until, job.expires_at or math.inf)
-    return Ended(State.WAITING, due_at=due_at, is_paused=True, awaits=progress.awaits)
+    return Transition(State.WAITING, due_at=due_at, is_paused=True, awaits=progress.awaits)

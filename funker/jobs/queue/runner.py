@@ -25,8 +25,8 @@ from funker.client.caller_settings import max_body
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, retries, steps
-from funker.jobs.queue.store import FINAL, LEASE_TTL_S, Due, Job, State, Store
-from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, keep_trying
+from funker.jobs.queue.store import FINAL, LEASE_TTL_S, DueJob, Job, State, Store
+from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, retry_until_available
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call, Error, Result
 
@@ -64,12 +64,12 @@ class Runner:
         self._tasks: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
         # The futures of `watch_completion`, by job ID.
-        self._waiting: dict[str, set[asyncio.Future[None]]] = {}
+        self._completion_waiters: dict[str, set[asyncio.Future[None]]] = {}
         self._routers: Mapping[str, int] = {}
         # When to renew the lease, when it expires, and the timer that then abandons all calls.
         self._renew_at = 0.0
-        self._held_until = 0.0
-        self._end_of_lease: asyncio.TimerHandle | None = None
+        self._lease_expires_at = 0.0
+        self._lease_timer: asyncio.TimerHandle | None = None
 
     def wake(self) -> None:
         self._wake.set()
@@ -80,7 +80,7 @@ class Runner:
         return len(self._running)
 
     @property
-    def busy(self) -> list[str]:
+    def saturated_functions(self) -> list[str]:
         """The functions that have reached their limit of calls in flight."""
         counts = self._counts().items()
         return [name for name, count in counts if count >= max_in_flight(name, self.stopped)]
@@ -127,24 +127,24 @@ class Runner:
             case ["unwanted", id] if id in self._running:
                 self.cancel(id)
             case []:  # notifications may have been missed, so any job may have finished
-                for id in list(self._waiting):
+                for id in list(self._completion_waiters):
                     self.notify_ended(id)
 
     @contextlib.contextmanager
-    def end_of(self, id: str) -> Iterator[asyncio.Future[None]]:
+    def watch_completion(self, id: str) -> Iterator[asyncio.Future[None]]:
         """Yield a future that resolves when the job may have finished."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.setdefault(id, set()).add(future)
+        self._completion_waiters.setdefault(id, set()).add(future)
         try:
             yield future
         finally:
-            if waiting := self._waiting.get(id):
+            if waiting := self._completion_waiters.get(id):
                 waiting.discard(future)
                 if not waiting:
-                    del self._waiting[id]
+                    del self._completion_waiters[id]
 
     def notify_ended(self, id: str) -> None:
-        for future in self._waiting.pop(id, ()):
+        for future in self._completion_waiters.pop(id, ()):
             if not future.done():
                 future.set_result(None)
 
@@ -158,15 +158,15 @@ class Runner:
         renewed_at, owned = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
         self._renew_at = renewed_at + LEASE_RENEWAL_INTERVAL_S
         if self._store_thread.store.is_shared:
-            self._held_until = renewed_at + LOCAL_LEASE_TTL_S
-            if self._end_of_lease is not None:
-                self._end_of_lease.cancel()
+            self._lease_expires_at = renewed_at + LOCAL_LEASE_TTL_S
+            if self._lease_timer is not None:
+                self._lease_timer.cancel()
             loop = asyncio.get_running_loop()
-            self._end_of_lease = loop.call_later(
-                self._held_until - time.monotonic(), self._abandon, self._running
+            self._lease_timer = loop.call_later(
+                self._lease_expires_at - time.monotonic(), self._abandon, self._running
             )
         else:
-            self._held_until = math.inf
+            self._lease_expires_at = math.inf
         self._abandon([id for id in self._running if id not in owned])
         # Query again, because jobs may have finished since the renewal.
         untracked_ids = [id for id in owned if id not in self._running]
@@ -175,7 +175,7 @@ class Runner:
         ):
             log.info("recovering the outcomes of %d jobs that were running", len(inherited_jobs))
             for job in inherited_jobs:
-                self._start(job, again=True)
+                self._start(job, resend=True)
             self._routers = {}  # the next check records the current router for these calls
         for id, cancel_requested in owned.items():
             if cancel_requested:
@@ -201,12 +201,12 @@ class Runner:
         self._routers = routers
         self._router.noted(routers)
         counts = self._counts()
-        busy = self.busy
+        busy = self.saturated_functions
         in_flight_bytes = sum(len(job.body) for job in self._running.values())
 
         def begin(store: Store) -> tuple[bool, list[Job]]:
             now = time.time()
-            due = store.due(now, limit=MAX_CALLS - len(self._running), busy=busy)
+            due = store.due(now, limit=MAX_CALLS - len(self._running), saturated=busy)
             ids = choose(due, counts, in_flight_bytes, self.stopped)
             return bool(ids), store.begin(ids, now, routers) if ids else []
 
@@ -224,23 +224,23 @@ class Runner:
             else min(max(next_due_at - time.time(), 0.0), POLL_INTERVAL_S)
         )
 
-    def _start(self, job: Job, *, again: bool = False) -> None:
+    def _start(self, job: Job, *, resend: bool = False) -> None:
         self._running[job.id] = job
-        task = asyncio.create_task(self._run(job, again=again))
+        task = asyncio.create_task(self._run(job, resend=resend))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _run(self, job: Job, *, again: bool) -> None:
-        if again:
+    async def _run(self, job: Job, *, resend: bool) -> None:
+        if resend:
             # After this delay, no router can still dispatch a call from the previous process.
             await asyncio.sleep(FAILOVER_DELAY_S)
             if not await self._query(lambda store: store.running([job.id])):
                 del self._running[job.id]  # another process has taken over
                 return
-        if time.monotonic() >= self._held_until:
+        if time.monotonic() >= self._lease_expires_at:
             del self._running[job.id]  # the lease has expired; `_renew` decides who runs the job
             return
-        call = _call(job, time.time(), again=again)
+        call = _build_call(job, time.time(), resend=resend)
         outcome: Result | Error
         try:
             outcome = await self._router.run_routed(call, waits=True)
@@ -268,7 +268,7 @@ class Runner:
 
     async def _query(self, work: Callable[[Store], T]) -> T:
         """Run a query, and retry until it succeeds."""
-        return await keep_trying(lambda: self._store_thread.run(work))
+        return await retry_until_available(lambda: self._store_thread.run(work))
 
 
 def max_in_flight(function: str, stopped: Container[str]) -> int:
@@ -277,7 +277,7 @@ def max_in_flight(function: str, stopped: Container[str]) -> int:
 
 
 def choose(
-    due: Iterable[Due],
+    due: Iterable[DueJob],
     counts: Mapping[str, int],
     in_flight_bytes: int,
     stopped: Container[str] = (),
@@ -295,7 +295,7 @@ def choose(
     return ids
 
 
-def _call(job: Job, now: float, *, again: bool) -> Call:
+def _build_call(job: Job, now: float, *, resend: bool) -> Call:
     """Build the job's call. `resend` marks a call that may have been sent before."""
     remaining_s = MAX_DURATION_S if job.expires_at is None else max(job.expires_at - now, 0.001)
     return Call(
@@ -310,7 +310,7 @@ def _call(job: Job, now: float, *, again: bool) -> Call:
         parent=job.parent or None,
         source=f"{'job' if job.source == 'call' else job.source.partition(':')[0]}:{job.id}",
         keep_ms=round(CALL_RETENTION_S * 1000),
-        resend=again,
-        routers=json.loads(job.routers) if again else {},
+        resend=resend,
+        routers=json.loads(job.routers) if resend else {},
         body=job.body,
     )

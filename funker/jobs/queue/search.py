@@ -24,7 +24,9 @@ def find(
         for token in text.split()
         if (word := token.strip(".,:;\"'"))
     ]
-    latest = partial(store.ls, function=function, caller=caller, beginning=MAX_SEARCHED_BYTES)
+    latest = partial(
+        store.ls, function=function, caller=caller, body_prefix_bytes=MAX_SEARCHED_BYTES
+    )
     if not words:
         return latest(state=state, limit=limit)
 

@@ -8,10 +8,10 @@ from base64 import b64encode
 from collections.abc import Container, Iterable
 from typing import Any
 
-from funker.jobs.queue.anonymous_keys import given_key
-from funker.jobs.queue.store import FINAL, Ended, Job, State
+from funker.jobs.queue.anonymous_keys import original_key
+from funker.jobs.queue.store import FINAL, Job, State, Transition
 from funker.protocol.messages import JSON, Error, Result, media_type
-from funker.spec.parse.values import date_and_time, rfc3339
+from funker.spec.parse.values import rfc3339, utc_datetime
 
 #: Inputs are truncated to this many characters in job lists.
 MAX_PREVIEW_CHARS = 200
@@ -30,24 +30,25 @@ def describe(job: Job, stopped: Container[str] = ()) -> dict[str, Any]:
         "callback": job.callback,
         "priority": job.priority,
         "attempt": job.attempt,
-        "due_at": time_text(job.due_at),
-        "created_at": time_text(job.created_at),
-        "started_at": time_text(job.started_at),
-        "ended_at": time_text(job.ended_at),
+        "due_at": format_time(job.due_at),
+        "created_at": format_time(job.created_at),
+        "started_at": format_time(job.started_at),
+        "ended_at": format_time(job.ended_at),
         "error": f"{error['code']}: {error['message']}" if error else "",
-        "idempotency_key": given_key(job),
+        "idempotency_key": original_key(job),
         "share": job.share,
         "awaits": job.awaits if job.state == State.WAITING else "",
         "progress": json.loads(job.progress) if job.progress else None,
-        "says": (job.state not in FINAL and why_not(job.function, stopped)) or _activity(job),
+        "says": (job.state not in FINAL and blocked_reason(job.function, stopped))
+        or _activity(job),
     }
 
 
-def why_not(function: str, stopped: Container[str]) -> str:
+def blocked_reason(function: str, stopped: Container[str]) -> str:
     return f"can't run: {function} is stopped" if function in stopped else ""
 
 
-def brief(job: Job) -> str:
+def input_preview(job: Job) -> str:
     """Return a preview of a job's input, or "" if the input is binary."""
     text = job.body.decode(errors="replace")[:MAX_PREVIEW_CHARS]
     return "" if "\0" in text or "\ufffd" in text else text
@@ -82,7 +83,7 @@ def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
             {
                 "function": job.function,
                 "error": text,
-                "latest": time_text(job.ended_at),
+                "latest": format_time(job.ended_at),
                 "ids": [],
             },
         )
@@ -90,7 +91,7 @@ def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
     return [*groups.values()]
 
 
-def result(ended: Job | Ended) -> dict[str, Any]:
+def result(ended: Job | Transition) -> dict[str, Any]:
     """Return `value` (JSON), or `body` (base64) and `content_type`, or `failure`."""
     if ended.state == State.DONE:
         return content(ended.answer or b"", ended.answer_type)
@@ -98,7 +99,7 @@ def result(ended: Job | Ended) -> dict[str, Any]:
     return {"failure": error} if error else {}
 
 
-def outcome(job: Job, ended: Job | Ended) -> Result | Error:
+def outcome(job: Job, ended: Job | Transition) -> Result | Error:
     if ended.state == State.DONE:
         http = json.loads(ended.answer_http) if ended.answer_http else None
         body = ended.answer or b""
@@ -123,5 +124,5 @@ def content(body: bytes, content_type: str) -> dict[str, Any]:
     return {"body": b64encode(body).decode(), "content_type": content_type}
 
 
-def time_text(at: float | None) -> str | None:
-    return None if at is None else rfc3339(date_and_time(at), "milliseconds")
+def format_time(at: float | None) -> str | None:
+    return None if at is None else rfc3339(utc_datetime(at), "milliseconds")

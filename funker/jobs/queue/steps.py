@@ -32,10 +32,10 @@ import sqlalchemy as sa
 from funker.jobs.db.schema import steps
 from funker.jobs.queue import retries, serialize
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
-from funker.jobs.queue.store import Ended, Job, State, Store
+from funker.jobs.queue.store import Job, State, Store, Transition
 from funker.protocol.errors import FunkerError
 from funker.protocol.messages import JSON, PAUSE, Error, Result
-from funker.protocol.retry_policy import delay
+from funker.protocol.retry_policy import backoff_delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
@@ -79,18 +79,18 @@ _c = steps.c
 _of_job = _c.job == sa.bindparam("of_job")
 _named = (_of_job, _c.name == sa.bindparam("of_name"))
 _select = sa.select(*(_c[name] for name in Step._fields))
-_one = _select.where(*_named)
-_all = _select.where(_of_job).order_by(_c.begun_at, _c.position)
-_last = sa.select(_c.name, _c.position, _c.state).where(
+_select_one = _select.where(*_named)
+_select_all = _select.where(_of_job).order_by(_c.begun_at, _c.position)
+_select_later = sa.select(_c.name, _c.position, _c.state).where(
     _of_job, _c.position > sa.bindparam("after")
 )
-_size = sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job)
+_select_size = sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job)
 _insert = steps.insert()
 _update = steps.update().where(*_named)
 
 
 def of_job(store: Store, id: str) -> list[Step]:
-    return [Step(*row) for row in _rows(store, _all, of_job=id)]
+    return [Step(*row) for row in _rows(store, _select_all, of_job=id)]
 
 
 def begin(
@@ -115,7 +115,7 @@ def begin(
     if not step.kind:
         step = step._replace(kind=kind, position=_position(store, step, passed))
         if step.state == State.WAITING:
-            step = step._replace(until=now if kind == "step" else _time(until, now))
+            step = step._replace(until=now if kind == "step" else _resolve_time(until, now))
     if step.state == State.RUNNING and step.run != run and not job.idempotent:
         raise StepRefused("the replica that ran the step has exited")
     is_due = step.state == State.WAITING and (step.until or 0.0) <= now
@@ -135,7 +135,9 @@ def _position(store: Store, step: Step, passed: int | None) -> int:
     """Return a new step's position in the main sequence, or 0 in a branch. Raises `StepRefused`."""
     if passed is None:
         return 0
-    later = sorted(_rows(store, _last, of_job=step.job, after=passed), key=lambda row: row.position)
+    later = sorted(
+        _rows(store, _select_later, of_job=step.job, after=passed), key=lambda row: row.position
+    )
     overtaken = [row.name for row in later if row.state != State.WAITING]
     if overtaken and step.state != State.DONE:
         raise StepRefused(
@@ -147,7 +149,7 @@ def _position(store: Store, step: Step, passed: int | None) -> int:
     return (later[-1].position if later else passed) + 1
 
 
-def _time(until: float | str, now: float) -> float:
+def _resolve_time(until: float | str, now: float) -> float:
     """Resolve a duration, timestamp or cron expression to a Unix time. Raises `SpecError`."""
     with contextlib.suppress(SpecError):
         return now + parse_duration(until, max_s=MAX_WAIT_S)
@@ -170,7 +172,9 @@ def complete(
     if stored is not None and stored.state in FINAL_STEP_STATES:
         return stored, False
     step = stored or Step(job.id, name, begun_at=now)
-    if (size := (_rows(store, _size, of_job=job.id)[0][0] or 0) + len(body)) > MAX_RESULT_BYTES:
+    if (
+        size := (_rows(store, _select_size, of_job=job.id)[0][0] or 0) + len(body)
+    ) > MAX_RESULT_BYTES:
         message = (
             f"the job's step results would total {size} bytes, the limit is {MAX_RESULT_BYTES}"
         )
@@ -195,11 +199,11 @@ def fail(
     step = stored._replace(failures=stored.failures + 1, error=json.dumps(failure))
     if failure.get("permanent") or step.failures > (job.retries or 0):
         return _put(store, stored, step._replace(state=State.DEAD, ended_at=now))
-    until = now + delay(f"{job.id}:{name}", step.failures, INITIAL_BACKOFF_S)
+    until = now + backoff_delay(f"{job.id}:{name}", step.failures, INITIAL_BACKOFF_S)
     return _put(store, stored, step._replace(state=State.WAITING, until=until))
 
 
-def after_call(store: Store, job: Job, outcome: Result | Error, now: float) -> Ended:
+def after_call(store: Store, job: Job, outcome: Result | Error, now: float) -> Transition:
     """Return a job's new state after a call. An ordinary result needs no query."""
     if isinstance(outcome, Result) and outcome.content_type != PAUSE:
         return retries.after_call(job, outcome, now)
@@ -219,7 +223,7 @@ def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Pr
             ),
             open_step=next((step.name for step in job_steps if step.state == State.RUNNING), ""),
         )
-    if not (waiting := _reasons_to_pause(job, job_steps, outcome.body or b"")):
+    if not (waiting := _suspending_steps(job, job_steps, outcome.body or b"")):
         return NO_STEPS
     # A signal may have arrived since the handler suspended the job.
     resume_times = [step.until or now if step.state == State.WAITING else now for step in waiting]
@@ -227,7 +231,7 @@ def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Pr
     return Progress(paused_until=min(resume_times), awaits="".join(awaited[:1]))
 
 
-def _reasons_to_pause(job: Job, job_steps: list[Step], body: bytes) -> list[Step]:
+def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step]:
     """Return the steps that can justify a result with the suspension content type.
 
     These are the steps named in the body, or else all steps of this call, because a handler also
@@ -247,7 +251,7 @@ def _reasons_to_pause(job: Job, job_steps: list[Step], body: bytes) -> list[Step
 
 
 def _find(store: Store, id: str, name: str) -> Step | None:
-    return next((Step(*row) for row in _rows(store, _one, of_job=id, of_name=name)), None)
+    return next((Step(*row) for row in _rows(store, _select_one, of_job=id, of_name=name)), None)
 
 
 def _put(store: Store, stored: Step | None, step: Step) -> Step:

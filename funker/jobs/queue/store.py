@@ -157,7 +157,7 @@ class Job(NamedTuple):
     progress: str = ""
 
 
-class Due(NamedTuple):
+class DueJob(NamedTuple):
     """A job that is ready to start. `size` is the size of its body in bytes."""
 
     id: str
@@ -165,7 +165,7 @@ class Due(NamedTuple):
     size: int
 
 
-class Ended(NamedTuple):
+class Transition(NamedTuple):
     """A job's new state after a call. The `answer` fields hold the result, as in `Job`."""
 
     state: State
@@ -184,26 +184,26 @@ class Ended(NamedTuple):
 _c = jobs.c
 #: Matches jobs that failed because their key wasn't allowed to call the function.
 IS_UNAUTHORIZED = _c.error.contains(f'"code": "{Unauthorized.code}"', autoescape=True)
-_of_job = [_c[name] for name in Job._fields]
+_job_columns = [_c[name] for name in Job._fields]
 _without_bodies = [
     sa.null().label(column.name) if column.name in ("body", "answer") else column
-    for column in _of_job
+    for column in _job_columns
 ]
 
 # Built only once, because building a statement takes as long as running it.
-_runs = (
+_attempt_is_running = (
     _c.id == sa.bindparam("run_id"),
     _c.attempt == sa.bindparam("run_attempt"),
     _c.state == State.RUNNING,
 )
-_end_mine = jobs.update().where(*_runs, _c.owner == sa.bindparam("me"))
+_update_owned = jobs.update().where(*_attempt_is_running, _c.owner == sa.bindparam("me"))
 _locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
 
 
 class Store(Database):
     def __init__(self, location: str) -> None:
         super().__init__(location)
-        self._me = secrets.token_hex(8) if self.is_shared else ""
+        self._owner_id = secrets.token_hex(8) if self.is_shared else ""
         self._insert = self.insert(jobs).on_conflict_do_nothing().returning(_c.id)
 
     # Submitting
@@ -231,7 +231,7 @@ class Store(Database):
 
     # Running
 
-    def due(self, now: float, *, limit: int, busy: Collection[str]) -> list[Due]:
+    def due(self, now: float, *, limit: int, saturated: Collection[str]) -> list[DueJob]:
         """Return the due jobs in queue order, except those of the `saturated` functions."""
         newly_due = (
             sa.select(_c.id)
@@ -252,7 +252,7 @@ class Store(Database):
                 concurrency_keys.admit(self, function, concurrency_key, now)
             heads: list[Any] = []
             for function in connection.execute(_functions_due).scalars().all():
-                if function not in busy:
+                if function not in saturated:
                     query = (
                         sa.select(_c.priority, _c.due_at, _c.id, _c.function, _size_of_body)
                         .where(IS_DUE, _c.function == function)
@@ -261,7 +261,7 @@ class Store(Database):
                     )
                     heads += connection.execute(query).all()
         heads.sort(key=lambda row: (-row.priority, row.due_at))
-        return [Due(*row[2:]) for row in heads[:limit]]
+        return [DueJob(*row[2:]) for row in heads[:limit]]
 
     def next_due(self) -> float | None:
         """Return when the next waiting job is due, or None."""
@@ -277,14 +277,14 @@ class Store(Database):
         waiting = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
         values = {
             "state": State.RUNNING, "started_at": now, "routers": json.dumps(routers),
-            "is_due": False, "owner": self._me,
+            "is_due": False, "owner": self._owner_id,
         }  # fmt: skip
         with self.transaction() as connection:
             rows = connection.execute(
                 jobs.update()
                 .where(_c.id.in_(waiting.with_for_update(skip_locked=True)))
                 .values(**values)
-                .returning(*_of_job)
+                .returning(*_job_columns)
             )
             started = {row.id: Job(*row) for row in rows}
         return [started[id] for id in ids if id in started]
@@ -309,7 +309,7 @@ class Store(Database):
         with self.transaction() as connection:
             if self.is_shared:
                 self._renew(connection)
-            query = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == self._me)
+            query = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == self._owner_id)
             return {row.id: row.unwanted for row in connection.execute(query)}
 
     def _renew(self, connection: sa.Connection) -> None:
@@ -317,7 +317,7 @@ class Store(Database):
         name = runners.c.name
         until = runners.c.leased_until
         expires_at = clock + LEASE_TTL_S
-        insert = self.insert(runners).values(name=self._me, leased_until=expires_at)
+        insert = self.insert(runners).values(name=self._owner_id, leased_until=expires_at)
         connection.execute(
             insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": expires_at})
         )
@@ -332,19 +332,21 @@ class Store(Database):
             runners.update().where(unlocked(until > expires_at)).values(leased_until=expires_at)
         )
         without_lease = _c.owner.not_in(sa.select(runners.c.name))
-        connection.execute(jobs.update().where(IS_RUNNING, without_lease).values(owner=self._me))
+        connection.execute(
+            jobs.update().where(IS_RUNNING, without_lease).values(owner=self._owner_id)
+        )
 
     def release_lease(self) -> None:
         """Expire this process's lease, so that others can take over its jobs immediately."""
         with self.transaction() as connection:
-            update_lease = runners.update().where(runners.c.name == self._me)
+            update_lease = runners.update().where(runners.c.name == self._owner_id)
             connection.execute(update_lease.values(leased_until=0.0))
 
     def running(self, ids: Collection[str]) -> list[Job]:
         """Return those of the given jobs that this process is running."""
         with self.transaction():
-            filters = (IS_RUNNING, _c.owner == self._me, _c.id.in_(ids))
-            return self._select(sa.select(*_of_job).where(*filters))
+            filters = (IS_RUNNING, _c.owner == self._owner_id, _c.id.in_(ids))
+            return self._select(sa.select(*_job_columns).where(*filters))
 
     def last_ended(self, number: int) -> list[Job]:
         """Return the latest `number` successful or cancelled jobs, and as many failed ones.
@@ -366,10 +368,12 @@ class Store(Database):
             for id in ids:
                 stored = connection.execute(sa.select(_c.routers).where(_c.id == id)).scalar()
                 merged = {**routers, **json.loads(stored or "{}")}
-                filters = (_c.id == id, _c.owner == self._me)
+                filters = (_c.id == id, _c.owner == self._owner_id)
                 connection.execute(jobs.update().where(*filters).values(routers=json.dumps(merged)))
 
-    def end(self, job: Job, ended: Ended, now: float, then: Sequence[NewJob] = ()) -> bool:
+    def end(
+        self, job: Job, ended: Transition, now: float, follow_ups: Sequence[NewJob] = ()
+    ) -> bool:
         """Store the outcome of a job's call, and atomically add the jobs in `follow_ups`.
 
         Returns False if another process has taken over the job and needs the outcome.
@@ -392,10 +396,15 @@ class Store(Database):
             values |= {"due_at": ended.due_at, "attempt": job.attempt + 1}
         run = {"run_id": job.id, "run_attempt": job.attempt}
         with self.transaction() as connection:
-            if not connection.execute(_end_mine, values | run | {"me": self._me}).rowcount:
+            if not connection.execute(
+                _update_owned, values | run | {"me": self._owner_id}
+            ).rowcount:
                 # If the attempt is no longer running, an earlier try committed but lost its reply.
-                return connection.execute(sa.select(_c.id).where(*_runs), run).first() is None
-            self.add(then, now)
+                return (
+                    connection.execute(sa.select(_c.id).where(*_attempt_is_running), run).first()
+                    is None
+                )
+            self.add(follow_ups, now)
             concurrency_keys.admit(self, job.function, job.share, now)
             if ended.state in FINAL:
                 self.notify(f"ended {job.id}")
@@ -450,7 +459,7 @@ class Store(Database):
         }  # fmt: skip
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
-            connection.execute(steps.delete().where(_of_jobs(*ended), _is_to_repeat))
+            connection.execute(steps.delete().where(_of_jobs(*ended), _must_rerun))
             return connection.execute(jobs.update().where(*ended).values(**values)).rowcount
 
     def remove(self, ids: Sequence[str]) -> int:
@@ -510,25 +519,27 @@ class Store(Database):
 
     def get(self, id: str) -> Job | None:
         with self.transaction():
-            matches = self._select(sa.select(*_of_job).where(_c.id == id))
+            matches = self._select(sa.select(*_job_columns).where(_c.id == id))
             return matches[0] if matches else None
 
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
         return self._select(
-            sa.select(*_of_job).where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key).limit(100)
+            sa.select(*_job_columns)
+            .where(HAS_IDEMPOTENCY_KEY, _c.idempotency_key == key)
+            .limit(100)
         )
 
     def duplicate_of(self, job: NewJob) -> Job | None:
         """Return the stored job that this one duplicates, or None."""
-        matches = self._select(_same(job).with_only_columns(*_of_job))
+        matches = self._select(_select_duplicate(job).with_only_columns(*_job_columns))
         return matches[0] if matches else None
 
     def replaced_by(self, job: NewJob) -> list[str]:
         """Return the IDs of the jobs that this job's debounce key would cancel."""
         if not job.debounce:
             return []
-        same = (_c.debounce == job.debounce, *_of(job.function, job.caller), _c.id != job.id)
+        same = (_c.debounce == job.debounce, *_filters(job.function, job.caller), _c.id != job.id)
         with self.transaction() as connection:
             self.lock()  # otherwise, two concurrent submissions wouldn't see each other
             query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
@@ -547,17 +558,20 @@ class Store(Database):
         state: str = "",
         caller: str | None = None,
         limit: int = 100,
-        beginning: int = 0,
+        body_prefix_bytes: int = 0,
     ) -> list[Job]:
         """Return the newest jobs, without results. A `caller` of None matches all callers.
 
         Bodies are truncated to `body_prefix_bytes`, or omitted if that is 0.
         """
-        body = sa.func.coalesce(sa.func.substr(_c.body, 1, beginning), b"", type_=sa.LargeBinary)
-        columns = (
-            body if beginning and column.name == "body" else column for column in _without_bodies
+        body = sa.func.coalesce(
+            sa.func.substr(_c.body, 1, body_prefix_bytes), b"", type_=sa.LargeBinary
         )
-        query = sa.select(*columns).where(*_of(function, caller))
+        columns = (
+            body if body_prefix_bytes and column.name == "body" else column
+            for column in _without_bodies
+        )
+        query = sa.select(*columns).where(*_filters(function, caller))
         query = query.order_by(_c.created_at.desc()).limit(limit)
         matches = []
         with self.transaction():
@@ -568,14 +582,14 @@ class Store(Database):
 
     def ids(self, function: str, state: str, *, caller: str | None = None) -> list[str]:
         """Return the IDs of a function's jobs in a state. A `caller` of None matches all."""
-        filters = (_c.function == function, _c.state == state, *_of("", caller))
+        filters = (_c.function == function, _c.state == state, *_filters("", caller))
         query = sa.select(_c.id).where(*filters)
         with self.transaction() as connection:
             return [*connection.scalars(query)]
 
     def count(self, *, function: str = "", caller: str | None = None) -> dict[str, int]:
         """Return the number of jobs in each state. A `caller` of None matches all callers."""
-        query = sa.select(_c.state, sa.func.count()).where(*_of(function, caller))
+        query = sa.select(_c.state, sa.func.count()).where(*_filters(function, caller))
         with self.transaction() as connection:
             counts = {row[0]: int(row[1]) for row in connection.execute(query.group_by(_c.state))}
         return {state: counts.get(state, 0) for state in State}
@@ -615,7 +629,7 @@ class Store(Database):
                 if id and job.debounce:
                     for replaced in self.replaced_by(job._replace(id=id)):
                         self.cancel(replaced, now)
-                id = id or connection.execute(_same(job)).scalar()
+                id = id or connection.execute(_select_duplicate(job)).scalar()
             return id
 
 
@@ -623,13 +637,13 @@ def _of_jobs(*conditions: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
     return steps.c.job.in_(sa.select(_c.id).where(*conditions))
 
 
-def _of(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
+def _filters(function: str, caller: str | None) -> list[sa.ColumnElement[bool]]:
     """Return filters for a function's and a caller's jobs. "" and None respectively match all."""
     of_function = [_c.function == function] if function else []
     return of_function if caller is None else [*of_function, _c.caller == caller]
 
 
-def _same(job: NewJob) -> sa.Select[str]:
+def _select_duplicate(job: NewJob) -> sa.Select[str]:
     key = (_c.caller == job.caller, _c.idempotency_key == job.idempotency_key, HAS_IDEMPOTENCY_KEY)
     return sa.select(_c.id).where(
         sa.or_(
@@ -643,7 +657,7 @@ def _same(job: NewJob) -> sa.Select[str]:
 _functions_due = distinct_values(_c.function, IS_DUE)
 _size_of_body = sa.func.length(_c.body)
 _other = steps.alias()
-_has_gone_on = sa.exists().where(
+_has_later_step = sa.exists().where(
     _other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position
 )
-_is_to_repeat = (steps.c.state == State.RUNNING) | ((steps.c.state == State.DEAD) & ~_has_gone_on)
+_must_rerun = (steps.c.state == State.RUNNING) | ((steps.c.state == State.DEAD) & ~_has_later_step)

@@ -29,8 +29,8 @@ class StoreThread:
     def __init__(self, store: Store) -> None:
         self.store = store
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-store")
-        self._waiting: list[tuple[Callable[[Store], Any], asyncio.Future[Any]]] = []
-        self._working: asyncio.Task[None] | None = None
+        self._queue: list[tuple[Callable[[Store], Any], asyncio.Future[Any]]] = []
+        self._drain_task: asyncio.Task[None] | None = None
 
     async def run(self, work: Callable[[Store], T]) -> T:
         """Run `work` in a transaction, and return the result after the commit.
@@ -38,16 +38,16 @@ class StoreThread:
         Propagates exceptions from `work` and from the store.
         """
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._waiting.append((work, future))
-        if self._working is None:
-            self._working = asyncio.create_task(self._work())
+        self._queue.append((work, future))
+        if self._drain_task is None:
+            self._drain_task = asyncio.create_task(self._drain())
         return await future
 
-    async def _work(self) -> None:
+    async def _drain(self) -> None:
         loop = asyncio.get_running_loop()
-        while self._waiting:
-            batch = self._waiting[:MAX_BATCH_SIZE]
-            self._waiting = self._waiting[MAX_BATCH_SIZE:]
+        while self._queue:
+            batch = self._queue[:MAX_BATCH_SIZE]
+            self._queue = self._queue[MAX_BATCH_SIZE:]
             outcomes = await loop.run_in_executor(
                 self._thread, self._commit, [work for work, _ in batch]
             )
@@ -58,7 +58,7 @@ class StoreThread:
                     future.set_exception(outcome)
                 else:
                     future.set_result(outcome)
-        self._working = None
+        self._drain_task = None
 
     def _commit(
         self, batch: list[Callable[[Store], Any]], retries: int = DEADLOCK_RETRIES
@@ -78,7 +78,7 @@ class StoreThread:
         return [outcome for work in batch for outcome in self._commit([work])]
 
 
-async def keep_trying(attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_available(attempt: Callable[[], Awaitable[T]]) -> T:
     """Retry until the store is available again. Repeats of the same error aren't logged."""
     last_error = ""
     while True:

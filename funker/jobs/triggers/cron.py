@@ -7,7 +7,7 @@ import math
 from collections.abc import Container, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from funker.jobs.queue.serialize import time_text
+from funker.jobs.queue.serialize import format_time
 from funker.jobs.queue.store import FINAL, NewJob, Store
 from funker.protocol.status import HealthReport
 from funker.spec import Triggers
@@ -67,15 +67,15 @@ def add_runs(store: Store, functions: Mapping[str, Triggers], now: float) -> Nex
         if stored_schedule != triggers.schedule:  # a new schedule starts now
             last = math.floor(now)
             store.set_metadata(metadata_key(name), json.dumps([triggers.schedule, last]))
-        previous_job = store.duplicate_of(_run(name, last))
+        previous_job = store.duplicate_of(_scheduled_job(name, last))
         is_running = previous_job is not None and previous_job.state not in FINAL
         if ticks := due_runs(triggers, last=last, now=now, is_running=is_running):
             last = ticks[-1]
-            jobs = [_run(name, tick) for tick in ticks]
+            jobs = [_scheduled_job(name, tick) for tick in ticks]
             store.add(jobs, now, notes={metadata_key(name): json.dumps([triggers.schedule, last])})
         next_tick = Schedule(triggers.schedule).after(last) or math.inf
         is_blocked = next_tick <= now and not triggers.overlap
-        if is_blocked and (blocker := store.duplicate_of(_run(name, last))):
+        if is_blocked and (blocker := store.duplicate_of(_scheduled_job(name, last))):
             blocking.append(blocker.id)
         next_at = min(next_at, next_tick)
     return NextCheck(next_at, blocking)
@@ -94,7 +94,7 @@ def missed_runs(
         stored_schedule, last = _last_run(store, name)
         if stored_schedule != triggers.schedule:
             continue  # `add_runs` will see the new schedule first
-        previous_job = store.duplicate_of(_run(name, last))
+        previous_job = store.duplicate_of(_scheduled_job(name, last))
         is_running = previous_job is not None and previous_job.state not in FINAL
         late = due_runs(triggers, last=last, now=now - LATE_AFTER_S, is_running=is_running)
         if is_running and name in stopped:
@@ -110,15 +110,15 @@ def describe_schedules(
     for name, triggers in sorted(functions.items()):
         if triggers.schedule:
             _, last = _last_run(store, name)
-            job = store.duplicate_of(_run(name, last))
+            job = store.duplicate_of(_scheduled_job(name, last))
             schedules.append(
                 {
                     "function": name,
                     "schedule": triggers.schedule,
-                    "last_at": None if job is None else time_text(last),
+                    "last_at": None if job is None else format_time(last),
                     "last_id": None if job is None else job.id,
                     "last_state": None if job is None else job.state,
-                    "next_at": time_text(Schedule(triggers.schedule).after(now)),
+                    "next_at": format_time(Schedule(triggers.schedule).after(now)),
                 }
             )
     return schedules
@@ -134,6 +134,6 @@ def metadata_key(name: str) -> str:
     return f"schedule:{name}"
 
 
-def _run(name: str, tick: int) -> NewJob:
+def _scheduled_job(name: str, tick: int) -> NewJob:
     """Build the job for a tick. Its ID is random, because a caller could claim a predictable ID."""
     return NewJob(name, source=f"schedule:{name}@{tick}")

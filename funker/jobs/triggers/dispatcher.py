@@ -64,7 +64,7 @@ class TriggeredJobs:
 
     async def run(self) -> None:
         """Start scheduled runs until the connection to the router is closed."""
-        watch_task = asyncio.create_task(self._follow_router())
+        watch_task = asyncio.create_task(self._watch_router())
         while not watch_task.done():
             self._changed.clear()
             try:
@@ -77,7 +77,7 @@ class TriggeredJobs:
             self._runner.wake()
             with contextlib.ExitStack() as stack:
                 completions = [
-                    stack.enter_context(self._runner.end_of(id)) for id in check.blocking
+                    stack.enter_context(self._runner.watch_completion(id)) for id in check.blocking
                 ]
                 changed = asyncio.create_task(self._changed.wait())
                 events: list[asyncio.Future[Any]] = [changed, watch_task, *completions]
@@ -117,7 +117,7 @@ class TriggeredJobs:
             for number, fields in enumerate(events)
         ]
         await self._refresh()
-        targets = self._reached(environment, call)
+        targets = self._target_environments(environment, call)
         reachable_functions = {
             name: triggers
             for name, triggers in self._functions.items()
@@ -148,7 +148,7 @@ class TriggeredJobs:
             for event in parsed_events
         ]
 
-    def _reached(self, environment: str, call: Call) -> list[Environment]:
+    def _target_environments(self, environment: str, call: Call) -> list[Environment]:
         """Return the environments that receive a publisher's events. Raises `SpecError`."""
         named = self.environments.named(environment)
         if environment and not named:
@@ -167,7 +167,7 @@ class TriggeredJobs:
         if len(named) > 1 and named[0].is_preview:
             hint = f"Name the project, too: {named[0].qualified_name}."
             raise SpecError("environment", f"several projects have {environment}", hint=hint)
-        return named or self.environments.reached_from(call.service, call.caller)
+        return named or self.environments.event_targets(call.service, call.caller)
 
     async def _refresh(self) -> None:
         """Query the router for new functions, because the long poll's updates are rate-limited."""
@@ -192,7 +192,7 @@ class TriggeredJobs:
         """Return a health report for each schedule that is late or blocked."""
         return [*missed_runs(store, self._functions, self._runner.stopped, now)]
 
-    async def _follow_router(self) -> None:
+    async def _watch_router(self) -> None:
         async for status in self._router.statuses():
             await self._update(status)
 
@@ -202,7 +202,7 @@ class TriggeredJobs:
             for name, function in status.functions.items()
             if function.triggers is not None
         }
-        if not status.has_list:
+        if not status.has_catalogue:
             return
         self.environments = Environments(map(Environment.from_json, status.environments))
         self._runner.stopped = {name for name in functions if is_stopped(status.functions[name])}

@@ -19,7 +19,7 @@ from funker.backends.base import Backend
 from funker.backends.deployment import with_replicas
 from funker.backends.errors import Overtaken
 from funker.backends.models import DeployedFunction, Deployment
-from funker.progress_log import steps_of
+from funker.progress_log import progress_prefix
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import FLEET
 from funker.reconciler.api.deploy_permissions import last_applied_settings
@@ -28,11 +28,11 @@ from funker.spec import FunctionConfig, FunctionSpec, Triggers
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.labels import write_policies
-from funker.spec.versions import About
+from funker.spec.versions import DeployInfo
 
 if TYPE_CHECKING:
     from funker.deploy.deployer import Deployer
-    from funker.project.reader import Wanted
+    from funker.project.reader import DesiredFunction
 
 
 log = logging.getLogger(__name__)
@@ -64,16 +64,16 @@ class DeployOptions(Request):
     message: str = ""
     commit: str = ""
 
-    def about(self) -> About:
+    def metadata(self) -> DeployInfo:
         message = self.message or f"by a call of {FLEET}"
-        return About(by=self.by, message=message, commit=self.commit)
+        return DeployInfo(by=self.by, message=message, commit=self.commit)
 
-    def wanted(
+    def desired_function(
         self, config: FunctionConfig, current: FunctionSpec | None, base: str | None
-    ) -> Wanted:
+    ) -> DesiredFunction:
         """Return the desired function. The operator-only settings of `current` are preserved."""
         from funker.project import last_applied
-        from funker.project.reader import Wanted
+        from funker.project.reader import DesiredFunction
 
         previous_settings = last_applied.read(current.labels, current.env) if current else {}
         settings = last_applied_settings(self.said, previous_settings, config)
@@ -83,7 +83,9 @@ class DeployOptions(Request):
             # labels, it could impersonate that function's owner.
             inherited = {OWN_NAMES, PROJECT_LABEL} - self.config.labels.keys()
             labels = {name: text for name, text in labels.items() if name not in inherited}
-        return Wanted(config.name, config.changed(base=base, labels=labels), settings, self.project)
+        return DesiredFunction(
+            config.name, config.changed(base=base, labels=labels), settings, self.project
+        )
 
 
 @dataclass(frozen=True, eq=False)
@@ -98,29 +100,29 @@ class BackgroundDeploy:
     image: Future[None] = field(default_factory=Future)
     #: Resolved when the replicas are running.
     replicas: Future[Deployment] = field(default_factory=Future)
-    _writing: threading.Lock = field(default_factory=threading.Lock)
-    _withdrawn: threading.Event = field(default_factory=threading.Event)
+    _write_lock: threading.Lock = field(default_factory=threading.Lock)
+    _cancelled: threading.Event = field(default_factory=threading.Event)
 
-    def withdraw(self) -> None:
+    def cancel(self) -> None:
         """Block further writes by this deploy, because the function was removed or redeployed."""
-        with self._writing:
-            self._withdrawn.set()
+        with self._write_lock:
+            self._cancelled.set()
 
     @contextlib.contextmanager
     def permit(self) -> Iterator[None]:
         """A `Permit` that guards each write. Raises `Overtaken` after `cancel`."""
-        with self._writing:
-            if self._withdrawn.is_set():
+        with self._write_lock:
+            if self._cancelled.is_set():
                 raise Overtaken(f"{self.config.name} was removed or redeployed in the meantime")
             yield
 
     @property
-    def is_under_way(self) -> bool:
+    def is_in_progress(self) -> bool:
         return not self.replicas.done()
 
     @property
     def problem(self) -> str:
-        if self.is_under_way:
+        if self.is_in_progress:
             return "its deploy is in progress"
         return f"its last deploy has failed: {self.replicas.exception()}"
 
@@ -147,13 +149,13 @@ class BackgroundDeploys:
         self._base = base
         #: The latest deploy of each function, if it is in progress or has failed.
         self.latest: OrderedDict[str, BackgroundDeploy] = OrderedDict()
-        self._deploying = ThreadPoolExecutor(
+        self._executor = ThreadPoolExecutor(
             MAX_CONCURRENT_DEPLOYS, thread_name_prefix="funker-fleet-deploy"
         )
 
-    def coming(self) -> list[DeployedFunction]:
+    def pending_functions(self) -> list[DeployedFunction]:
         """Return the functions that are being deployed through the API, in their desired state."""
-        return [deploy.function() for deploy in [*self.latest.values()] if deploy.is_under_way]
+        return [deploy.function() for deploy in [*self.latest.values()] if deploy.is_in_progress]
 
     def begin(self, request: DeployOptions, config: FunctionConfig) -> BackgroundDeploy:
         """Start a deploy in the background. Its progress is available in `latest`.
@@ -162,44 +164,44 @@ class BackgroundDeploys:
         image is unavailable.
         """
         deploy = BackgroundDeploy(request, config)
-        self.withdraw(config.name)
+        self.cancel(config.name)
         self.latest[config.name] = deploy
         self.latest.move_to_end(config.name)
-        failed = [name for name, entry in [*self.latest.items()] if not entry.is_under_way]
+        failed = [name for name, entry in [*self.latest.items()] if not entry.is_in_progress]
         for name in failed[:-MAX_FAILED_DEPLOYS]:
             self.latest.pop(name, None)
-        self._deploying.submit(self._deploy, deploy)
+        self._executor.submit(self._deploy, deploy)
         with contextlib.suppress(TimeoutError):
             deploy.image.result(IMAGE_WAIT_S)
         return deploy
 
-    def withdraw(self, name: str) -> None:
+    def cancel(self, name: str) -> None:
         if (deploy := self.latest.pop(name, None)) is not None:
-            deploy.withdraw()
+            deploy.cancel()
 
     def spec_for(
         self, request: DeployOptions, config: FunctionConfig, deployer: Deployer
     ) -> FunctionSpec:
         """Prepare the image, and return the spec to deploy. Raises `FunkerError`."""
-        desired = request.wanted(config, deployer.before.get(config.name), self._base)
+        desired = request.desired_function(config, deployer.before.get(config.name), self._base)
         spec = deployer.spec_for(desired, None)
         return spec.changed(image_name=request.image_name or config.image)
 
     def _deploy(self, deploy: BackgroundDeploy) -> None:
         # Imported lazily, so that the controller starts faster.
         from funker.deploy.deployer import Deployer
-        from funker.deploy.smoke_tests import check, without_files
+        from funker.deploy.smoke_tests import check, encode_without_files
 
         name = deploy.config.name
         try:
-            with steps_of(name):
+            with progress_prefix(name):
                 deployer = Deployer(
                     self._backend,
-                    about=deploy.request.about(),
+                    about=deploy.request.metadata(),
                     is_named=deploy.request.named,
                     is_guarded=False,
                     permit=deploy.permit,
-                    check=functools.partial(check, read=without_files),
+                    check=functools.partial(check, read=encode_without_files),
                 )
                 spec = self.spec_for(deploy.request, deploy.config, deployer)
                 deploy.image.set_result(None)

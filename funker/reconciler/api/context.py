@@ -26,7 +26,7 @@ class FleetContext:
         """Return all functions, including functions being deployed."""
         # Read the pending deploys first. One that finishes in between is then listed by the
         # backend.
-        pending = {function.name: function for function in self.deploys.coming()}
+        pending = {function.name: function for function in self.deploys.pending_functions()}
         deployed = {function.name: function for function in self.backend.functions()}
         return [function for _, function in sorted((pending | deployed).items())]
 
@@ -34,7 +34,7 @@ class FleetContext:
         """Return a function by its name. Raises `FunctionNotFound`, `AmbiguousFunction`."""
         deploy = self.deploys.latest.get(name)
         # Check this before querying the backend, since the deploy may finish in between.
-        is_pending = deploy is not None and deploy.is_under_way
+        is_pending = deploy is not None and deploy.is_in_progress
         try:
             return self.backend.find(name)
         except FunctionNotFound as error:
@@ -45,7 +45,7 @@ class FleetContext:
             error.hint = f"{deploy.problem[:1].upper()}{deploy.problem[1:]}"
             raise
 
-    def require_previews(self, caller: str, preview_name: str) -> None:
+    def require_preview_permission(self, caller: str, preview_name: str) -> None:
         """Raise `Unauthorized` unless the caller may manage the previews of this project."""
         project = preview_name.partition("/")[0]
         keys = self.backend.keys()
@@ -65,7 +65,7 @@ class FleetRequest(Request):
     """A request, with its arguments as fields."""
 
     #: Whether the request is allowed only with `funker up --remote-deploy`.
-    is_deployers: ClassVar[bool] = False
+    requires_remote_deploy: ClassVar[bool] = False
 
     def handle(self, fleet: FleetContext) -> object:
         """Handle the request. Runs in a worker thread. Raises `FunkerError`."""

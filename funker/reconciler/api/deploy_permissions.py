@@ -35,7 +35,7 @@ _OPERATOR_SUBFIELDS = [
 _OPERATOR_HINT = "An operator can change it with `funker deploy`."
 
 
-def with_operators(
+def with_operator_settings(
     config: FunctionConfig, current: FunctionSettings | None, secrets: Collection[str]
 ) -> FunctionConfig:
     """Return a deployer's config with the operator-only settings copied from `current`.

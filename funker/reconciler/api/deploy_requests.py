@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from pydantic import Field
 
-from funker.backends.route_conflicts import require_free
+from funker.backends.route_conflicts import require_free_address
 from funker.deploy import deployed_environment
 from funker.protocol.errors import FunkerError
 from funker.reconciler.api import preview_permissions
 from funker.reconciler.api.background_deploys import MAX_CONCURRENT_DEPLOYS, DeployOptions
 from funker.reconciler.api.context import FleetContext, FleetRequest
-from funker.reconciler.api.deploy_permissions import with_operators
+from funker.reconciler.api.deploy_permissions import with_operator_settings
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.environments import is_preview
 from funker.spec.reserved_names import check_function_name
@@ -32,18 +32,22 @@ class Deploy(DeployOptions, FleetRequest):
     """
 
     do = "deploy"
-    is_deployers = True
+    requires_remote_deploy = True
 
-    def allowed(self, fleet: FleetContext) -> FunctionConfig:
+    def authorized_config(self, fleet: FleetContext) -> FunctionConfig:
         """Return the config after the permission checks. Raises `FunkerError`."""
         current = fleet.backend.deployed().get(self.config.name)
-        return with_operators(self.config, current, fleet.backend.secrets(of_deployers=True))
+        return with_operator_settings(
+            self.config, current, fleet.backend.secrets(deployer_owned=True)
+        )
 
     def handle(self, fleet: FleetContext) -> object:
         name = self.config.name
-        config = self.allowed(fleet)
+        config = self.authorized_config(fleet)
         deployed = fleet.backend.functions()
-        require_free(config, deployed)  # check now: a later failure wouldn't reach the caller
+        require_free_address(
+            config, deployed
+        )  # check now: a later failure wouldn't reach the caller
         created = all(function.name != name for function in deployed)
         check_function_name(name, exists=not created)
         deploy = fleet.deploys.begin(self, config)
@@ -55,12 +59,12 @@ class Deploy(DeployOptions, FleetRequest):
 class DeployPreview(Deploy):
     """Deploy a function of a preview. `project` is its full name, such as `shop/preview/42`."""
 
-    def allowed(self, fleet: FleetContext) -> FunctionConfig:
-        fleet.require_previews(self.by, self.project)
-        return preview_permissions.with_rights(
+    def authorized_config(self, fleet: FleetContext) -> FunctionConfig:
+        fleet.require_preview_permission(self.by, self.project)
+        return preview_permissions.authorize_preview(
             self.config,
             self.project,
-            there=fleet.functions(),
+            deployed=fleet.functions(),
             secrets=fleet.backend.secrets(),
             domain=fleet.backend.preview_host(),
             now=time.time(),
@@ -75,7 +79,7 @@ class Begin(FleetRequest):
     """
 
     do = "begin"
-    is_deployers = True
+    requires_remote_deploy = True
     #: The request class that deploys each function.
     kind: ClassVar[type[Deploy]] = Deploy
     #: The fields of each function's `deploy`.
@@ -95,7 +99,7 @@ class Begin(FleetRequest):
         )
 
         def validate(request: Deploy) -> tuple[FunctionSpec, bool]:
-            spec = fleet.deploys.spec_for(request, request.allowed(fleet), deployer)
+            spec = fleet.deploys.spec_for(request, request.authorized_config(fleet), deployer)
             return spec, deployer.validate(spec, request.config.checks)
 
         with ThreadPoolExecutor(
@@ -134,16 +138,16 @@ class RmPreview(FleetRequest):
     """
 
     do = "rm"
-    is_deployers = True
+    requires_remote_deploy = True
     environment: str = Field(pattern=r"^[^/]+/[^/]+/.+$")
     keep: tuple[str, ...] = ()
     by: str = ""
 
     def handle(self, fleet: FleetContext) -> object:
-        fleet.require_previews(self.by, self.environment)
+        fleet.require_preview_permission(self.by, self.environment)
         for name, deploy in [*fleet.deploys.latest.items()]:
             if deploy.request.project == self.environment and name not in self.keep:
-                fleet.deploys.withdraw(name)
+                fleet.deploys.cancel(name)
         functions = deployed_environment.functions_of(self.environment, fleet.backend.deployed())
         functions = {name: spec for name, spec in functions.items() if is_preview(spec.labels)}
         warnings = deployed_environment.remove(fleet.backend, functions, keep=self.keep)

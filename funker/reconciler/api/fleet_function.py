@@ -72,7 +72,7 @@ class FleetFunction:
     async def __call__(self, call: Call) -> object:
         """Handle a call on behalf of `BuiltinFunction`. Raises `FunkerError`."""
         request_type, fields = read_request(call, SCOPES.get(call.function, REQUESTS))
-        if request_type.is_deployers and not self.context.remote_deploy:
+        if request_type.requires_remote_deploy and not self.context.remote_deploy:
             raise Unauthorized(
                 f"{request_type.do}: remote deploys are disabled on this control plane",
                 hint="`funker up --remote-deploy` allows it to callers of funker.fleet.",

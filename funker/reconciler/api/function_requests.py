@@ -14,7 +14,7 @@ from pydantic import AwareDatetime, BeforeValidator, Field
 from funker import __version__
 from funker.backends.errors import NoPolicy
 from funker.backends.models import DeployedFunction, LogLine
-from funker.backends.route_conflicts import require_free
+from funker.backends.route_conflicts import require_free_address
 from funker.deploy import pending_deploys
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
@@ -27,7 +27,7 @@ from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.parse.values import rfc3339
 from funker.spec.versions import (
     MAX_MESSAGE_CHARS,
-    About,
+    DeployInfo,
     Version,
     rollback_target,
     rolled_back_numbers,
@@ -60,14 +60,14 @@ class Ls(FleetRequest):
     do = "ls"
 
     def handle(self, fleet: FleetContext) -> object:
-        return [described(function, fleet.deploys.latest) for function in fleet.functions()]
+        return [describe_function(function, fleet.deploys.latest) for function in fleet.functions()]
 
 
-class _OfOne(FleetRequest):
+class _FunctionRequest(FleetRequest):
     name: str
 
 
-class Inspect(_OfOne):
+class Inspect(_FunctionRequest):
     """Describe a function. `config` has all of the backend's details."""
 
     do = "inspect"
@@ -77,10 +77,10 @@ class Inspect(_OfOne):
         config = {}
         with contextlib.suppress(FunctionNotFound):  # its first deploy may be in progress
             config = fleet.backend.inspect(function.name)
-        return {**described(function, fleet.deploys.latest), "config": config}
+        return {**describe_function(function, fleet.deploys.latest), "config": config}
 
 
-class Logs(_OfOne):
+class Logs(_FunctionRequest):
     """Return the tail of a function's log. Pass the returned `until` as the next `since`."""
 
     do = "logs"
@@ -101,7 +101,7 @@ class Logs(_OfOne):
         return {
             "lines": [
                 {"at": line.time, "replica": line.replica, "call": line.call, "text": line.text}
-                for line in _last(lines, self.tail)
+                for line in _tail(lines, self.tail)
             ],
             "until": rfc3339(until, "microseconds"),
         }
@@ -116,7 +116,7 @@ class Nodes(FleetRequest):
         return [asdict(node) for node in fleet.backend.nodes()]
 
 
-class Scale(_OfOne):
+class Scale(_FunctionRequest):
     """Set the number of replicas, clamped to the function's scaling policy.
 
     With `auto`, autoscaling resumes from that number.
@@ -141,7 +141,7 @@ class Scale(_OfOne):
         return {"replicas": replicas}
 
 
-class Versions(_OfOne):
+class Versions(_FunctionRequest):
     """List the function's versions, newest first."""
 
     do = "versions"
@@ -150,15 +150,16 @@ class Versions(_OfOne):
         versions = fleet.backend.versions(fleet.find(self.name).name)
         rolled_back = rolled_back_numbers(versions)
         return [
-            _version(version, is_rolled_back=version.number in rolled_back) for version in versions
+            _describe_version(version, is_rolled_back=version.number in rolled_back)
+            for version in versions
         ]
 
 
-class Rollback(_OfOne):
+class Rollback(_FunctionRequest):
     """Roll back immediately, like `funker rollback`, and return the restored version's number."""
 
     do = "rollback"
-    is_deployers = True
+    requires_remote_deploy = True
     #: Defaults to the newest earlier version that wasn't rolled back.
     version: int | None = None
     message: str = Field(default="", max_length=MAX_MESSAGE_CHARS)
@@ -169,22 +170,22 @@ class Rollback(_OfOne):
         name = fleet.find(self.name).name
         target = rollback_target(name, backend.versions(name), self.version)
         assert target.spec is not None
-        require_free(target.spec, backend.functions())
-        fleet.deploys.withdraw(name)
-        metadata = About(by=self.by, message=self.message)
+        require_free_address(target.spec, backend.functions())
+        fleet.deploys.cancel(name)
+        metadata = DeployInfo(by=self.by, message=self.message)
         deployment = backend.roll_back(target, about=metadata)
         return {"version": target.number, "replicas": deployment.replicas}
 
 
-class Rm(_OfOne):
+class Rm(_FunctionRequest):
     """Remove a function gracefully: in-flight calls may finish."""
 
     do = "rm"
-    is_deployers = True
+    requires_remote_deploy = True
 
     def handle(self, fleet: FleetContext) -> object:
         name = fleet.find(self.name).name
-        fleet.deploys.withdraw(name)
+        fleet.deploys.cancel(name)
         labels = {function.name: function.labels for function in fleet.backend.functions()}
         # Remove the canary too, or it would take the function's place.
         canaries = [canary_of(name)] if CANARY_LABEL in labels.get(canary_of(name), {}) else []
@@ -196,7 +197,7 @@ class Rm(_OfOne):
         return {}
 
 
-def described(
+def describe_function(
     function: DeployedFunction, deploys: Mapping[str, BackgroundDeploy]
 ) -> dict[str, Any]:
     """Return a function's JSON representation, including the state of its background deploy."""
@@ -222,7 +223,7 @@ def described(
     }
 
 
-def _version(version: Version, *, is_rolled_back: bool) -> dict[str, Any]:
+def _describe_version(version: Version, *, is_rolled_back: bool) -> dict[str, Any]:
     metadata = version.about
     spec = version.spec
     return {
@@ -239,7 +240,7 @@ def _version(version: Version, *, is_rolled_back: bool) -> dict[str, Any]:
     }
 
 
-def _last(lines: list[LogLine], max_lines: int) -> list[LogLine]:
+def _tail(lines: list[LogLine], max_lines: int) -> list[LogLine]:
     """Return up to `max_lines` lines from the end, limited by `MAX_LOG_CHARS`."""
     size = 0
     first = len(lines)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 from funker.backends.errors import NameTaken
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
-from funker.reconciler.api.deploy_permissions import with_operators
+from funker.reconciler.api.deploy_permissions import with_operator_settings
 from funker.spec import FunctionConfig, SpecError, Triggers, check_name, previews
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel, read
 from funker.spec.function import FunctionSettings
@@ -23,11 +23,11 @@ _PREVIEW_SETTINGS_HINT = (
 )
 
 
-def with_rights(
+def authorize_preview(
     config: FunctionConfig,
     preview_name: str,
     *,
-    there: Iterable[DeployedFunction],
+    deployed: Iterable[DeployedFunction],
     secrets: Collection[str],
     domain: str,
     now: float,
@@ -46,11 +46,11 @@ def with_rights(
         raise SpecError(
             "http-host", "the operator chooses a preview's host names", hint=_PREVIEW_SETTINGS_HINT
         )
-    for other in there:
+    for other in deployed:
         owner = other.labels.get(PROJECT_LABEL, "")
         names = (other.name, *other.names)
         hosts = (*(other.spec.address or ())[:1], *map(previews.placeholder_host, names))
-        has_same_host = host and (host in hosts or previews.below(domain, host) in hosts)
+        has_same_host = host and (host in hosts or previews.with_domain(domain, host) in hosts)
         if owner != preview_name and (config.name in names or has_same_host):
             raise NameTaken(
                 f"{config.name} would take the place of {other.name} of {owner or 'no project'}",
@@ -70,10 +70,12 @@ def with_rights(
         name=config.name,
         may_call=config.may_call,
         triggers=Triggers(subscribe=config.triggers.subscribe),  # to the preview's own events
-        **previews.at(config.address),
+        **previews.address_settings(config.address),
     )
     try:
-        return with_operators(config.changed(**previews.at(config.address)), allowed, secrets)
+        return with_operator_settings(
+            config.changed(**previews.address_settings(config.address)), allowed, secrets
+        )
     except SpecError as error:
         raise SpecError(error.field, error.problem, hint=_PREVIEW_SETTINGS_HINT) from None
 

@@ -15,7 +15,7 @@ class Secrets(FleetRequest):
     """List the secrets created by operators and deployers."""
 
     do = "secrets"
-    is_deployers = True
+    requires_remote_deploy = True
 
     def handle(self, fleet: FleetContext) -> object:
         return fleet.backend.secrets()
@@ -25,7 +25,7 @@ class SecretSet(FleetRequest):
     """Store a secret. `value` is base64-encoded."""
 
     do = "secret_set"
-    is_deployers = True
+    requires_remote_deploy = True
     name: str = Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")
     value: str = Field(repr=False)
     replace: bool = False
@@ -36,7 +36,7 @@ class SecretSet(FleetRequest):
             value = base64.b64decode(self.value, validate=True)
         except ValueError:
             raise SpecError("value", "it isn't base64") from None
-        fleet.backend.set_secret(self.name, value, replace=self.replace, of_deployers=True)
+        fleet.backend.set_secret(self.name, value, replace=self.replace, deployer_owned=True)
         return {}
 
 
@@ -44,7 +44,7 @@ class SecretRm(FleetRequest):
     """Remove a secret."""
 
     do = "secret_rm"
-    is_deployers = True
+    requires_remote_deploy = True
     name: str
 
     def handle(self, fleet: FleetContext) -> object:

@@ -23,7 +23,7 @@ from funker.reconciler.autoscaling.recommender import (
 )
 from funker.reconciler.commands import Command, LogMessage, SetReplicas
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
-from funker.spec.versions import number_in
+from funker.spec.versions import version_number_of
 
 #: Minimum seconds between log messages about a replica count that changes in the same direction.
 SCALE_LOG_INTERVAL_S = 10.0
@@ -47,25 +47,25 @@ class Autoscaler:
         self._states: dict[str, _ScaleState] = {}
 
     @property
-    def is_short(self) -> bool:
+    def has_queued_calls(self) -> bool:
         """Whether any autoscaled function has queued calls."""
-        return any(state.is_scaled and state.status.queued for state in self._states.values())
+        return any(state.is_autoscaled and state.status.queued for state in self._states.values())
 
-    def see(self, function: DeployedFunction, now: float) -> list[Command]:
+    def observe(self, function: DeployedFunction, now: float) -> list[Command]:
         state = self._states.get(function.name)
         if state is None:
             self._states[function.name] = _ScaleState(function, ScaleHistory(since=now))
             return []
-        return state.see(function, now)
+        return state.observe(function, now)
 
-    def expects(self, name: str) -> int | None:
+    def expected_replicas(self, name: str) -> int | None:
         """Return the count that the autoscaler set. None if the function isn't autoscaled."""
         state = self._states.get(name)
-        return state.number if state is not None and state.is_scaled else None
+        return state.applied_replicas if state is not None and state.is_autoscaled else None
 
-    def number(self, name: str) -> int:
+    def desired_replicas(self, name: str) -> int:
         """Return the function's desired replica count, whether or not it is autoscaled."""
-        return self._states[name].seen.wanted
+        return self._states[name].function.wanted
 
     def forget(self, name: str) -> None:
         del self._states[name]
@@ -82,23 +82,27 @@ class Autoscaler:
         capacities = start_capacity({name: state.stats() for name, state in self._states.items()})
         for name in sorted(functions.keys() & self._states.keys()):
             state = self._states[name]
-            if state.is_scaled:
+            if state.is_autoscaled:
                 state.decide(capacities[name], now)
         self._divide_start_capacity(max(capacities.values(), default=0))
-        return [command for _, state in sorted(self._states.items()) for command in state.next(now)]
+        return [
+            command
+            for _, state in sorted(self._states.items())
+            for command in state.next_commands(now)
+        ]
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         if (state := self._states.get(name)) is not None:
             state.on_scaled(replicas, now)
 
-    def on_not_scaled(self, name: str, reason: str, now: float) -> None:
+    def on_scale_failed(self, name: str, reason: str, now: float) -> None:
         if (state := self._states.get(name)) is not None:
-            state.on_not_scaled(reason, now)
+            state.on_scale_failed(reason, now)
 
     def problem(self, name: str) -> str:
         """Return why scaling fails, or why the function is in crash backoff. Empty if neither."""
         state = self._states[name]
-        if state.is_scaled and (state.history.resting or state.history.trying):
+        if state.is_autoscaled and (state.history.is_suspended or state.history.is_probing):
             return (
                 state.scale_error
                 or "its replicas exit before they are ready: retrying with backoff"
@@ -121,28 +125,32 @@ class Autoscaler:
     def _divide_start_capacity(self, capacity: int) -> None:
         """Divide the start capacity among the functions that are scaling up."""
         growths = {
-            name: Growth(state.choice - state.number, state.stats().starting, not state.number)
+            name: ScaleUp(
+                state.target_replicas - state.applied_replicas,
+                state.stats().starting,
+                not state.applied_replicas,
+            )
             for name, state in self._states.items()
-            if state.is_scaled and state.choice > state.number
+            if state.is_autoscaled and state.target_replicas > state.applied_replicas
         }
         if len(growths) < 2:
             return
         for name, granted in allocate_starts(growths, capacity).items():
-            self._states[name].choice = self._states[name].number + granted
+            self._states[name].target_replicas = self._states[name].applied_replicas + granted
 
 
 @dataclass(slots=True)
 class _ScaleState:
     """The autoscaler's state for one function. Times are seconds on a monotonic clock."""
 
-    seen: DeployedFunction
+    function: DeployedFunction
     history: ScaleHistory
     #: The latest status from the router.
     status: FunctionStatus = field(default_factory=FunctionStatus)
     #: The replica count that was last applied or adopted.
-    number: int = 0
+    applied_replicas: int = 0
     #: The replica count to apply next.
-    choice: int = 0
+    target_replicas: int = 0
     decision: ScaleDecision | None = None
     #: Why the replica count last changed.
     reason: str = ""
@@ -152,10 +160,10 @@ class _ScaleState:
     #: When the router's latest status arrived.
     status_at: float = 0.0
     #: Deadline for a rollout's first replica. Cleared as soon as a replica works or fails.
-    awaits_replica_until: float = 0.0
+    first_replica_deadline: float = 0.0
     #: Why the last scaling operation failed. Empty if it succeeded.
     scale_error: str = ""
-    delay: float = 0.0
+    retry_delay_s: float = 0.0
     retry_at: float = 0.0
     #: The replica count in the last log message. The next three fields describe that message too.
     logged_replicas: int = 0
@@ -165,48 +173,52 @@ class _ScaleState:
     #: When each limit was last in effect, to suppress repeated saturation warnings.
     limit_seen_at: dict[str, float] = field(default_factory=dict)
     #: When the replica count was last changed manually.
-    hand_at: float = float("-inf")
+    manual_change_at: float = float("-inf")
 
     def __post_init__(self) -> None:
-        self.accept(self.seen, self.history.since)
+        self.adopt(self.function, self.history.since)
         self.changed_at = self.served_at = self.history.since
-        self.awaits_replica_until = self.history.since + FIRST_REPLICA_TIMEOUT_S
+        self.first_replica_deadline = self.history.since + FIRST_REPLICA_TIMEOUT_S
 
     @property
-    def is_scaled(self) -> bool:
+    def is_autoscaled(self) -> bool:
         # The router has no metrics on the calls or replicas of an unrouted function.
-        return self.seen.spec.scale is not None and not self.seen.pinned and self.seen.routed
+        return (
+            self.function.spec.scale is not None
+            and not self.function.pinned
+            and self.function.routed
+        )
 
-    def accept(self, function: DeployedFunction, now: float) -> None:
+    def adopt(self, function: DeployedFunction, now: float) -> None:
         """Adopt the function's current replica count as if the autoscaler had just chosen it."""
-        self.history.highest(function.wanted, now)
-        self.number = self.choice = self.logged_replicas = function.wanted
+        self.history.record_target(function.wanted, now)
+        self.applied_replicas = self.target_replicas = self.logged_replicas = function.wanted
         self.decision = None
         self.reason = ""
 
-    def see(self, function: DeployedFunction, now: float) -> list[Command]:
-        previous = self.seen
-        self.seen = function
+    def observe(self, function: DeployedFunction, now: float) -> list[Command]:
+        previous = self.function
+        self.function = function
         was_scaled = previous.spec.scale is not None and not previous.pinned
-        if was_redeployed := _deployed(function) != _deployed(previous):
+        if was_redeployed := _deploy_fingerprint(function) != _deploy_fingerprint(previous):
             self.history.since = self.served_at = now
-            self.awaits_replica_until = now + FIRST_REPLICA_TIMEOUT_S
-            self.history.forgive()
-        if function.wanted == self.number:
+            self.first_replica_deadline = now + FIRST_REPLICA_TIMEOUT_S
+            self.history.reset_backoff()
+        if function.wanted == self.applied_replicas:
             return []
-        if not (was_scaled and self.is_scaled):
-            self.accept(function, now)
+        if not (was_scaled and self.is_autoscaled):
+            self.adopt(function, now)
             return []
         assert function.spec.scale is not None
         # A deploy starts at least one replica to test the handler. Scaling to the minimum through
         # `funker.fleet` is deliberate too, and holds until the next call.
         minimum = function.spec.scale.min
         if was_redeployed or function.updating or function.wanted in (minimum, max(1, minimum)):
-            self.accept(function, now)
+            self.adopt(function, now)
             self.history.since = now
             return []
-        was_logged = now < self.hand_at + MANUAL_CHANGE_LOG_INTERVAL_S
-        self.hand_at = now
+        was_logged = now < self.manual_change_at + MANUAL_CHANGE_LOG_INTERVAL_S
+        self.manual_change_at = now
         if was_logged:
             return []
         name = function.name
@@ -214,7 +226,7 @@ class _ScaleState:
         return [
             LogMessage(
                 f"{name}: its number of replicas was set to {manual_count}, but the autoscaler "
-                f"decides: back to {self.number}. `funker scale {name}={manual_count}` pins a "
+                f"decides: back to {self.applied_replicas}. `funker scale {name}={manual_count}` pins a "
                 "number",
                 name,
             )
@@ -225,17 +237,17 @@ class _ScaleState:
         has_finished_calls = status.calls != self.status.calls and not status.failing
         if is_serving := status.free or status.busy or status.inflight or has_finished_calls:
             self.served_at = now
-        if is_serving or status.failing or self.seen.failing or not self.number:
-            self.awaits_replica_until = 0.0
+        if is_serving or status.failing or self.function.failing or not self.applied_replicas:
+            self.first_replica_deadline = 0.0
         self.status = status
         self.status_at = now
 
     def stats(self, capacity: int = 0) -> Stats:
         status = self.status
-        function = self.seen
+        function = self.function
         is_stalled = self.status_at - self.served_at >= FAILING_AFTER_S
         return Stats(
-            wanted=self.number if self.is_scaled else function.wanted,
+            wanted=self.applied_replicas if self.is_autoscaled else function.wanted,
             ready=status.free + status.busy if function.routed else function.running,
             waiting=status.queued,
             waiting_s=status.waiting_s,
@@ -250,49 +262,51 @@ class _ScaleState:
             uses_leases=status.visits,
             calls=function.spec.calls,
             failing=is_stalled and bool(status.failing or function.failing),
-            ending=is_stalled and bool(function.failing) and not status.failing,
-            updating=function.updating or self.status_at < self.awaits_replica_until,
+            exiting=is_stalled and bool(function.failing) and not status.failing,
+            updating=function.updating or self.status_at < self.first_replica_deadline,
             cores=max(1, function.cores),
-            cores_each=status.recent.cores or 0.0,
-            missing=self._missing(),
+            cores_per_call=status.recent.cores or 0.0,
+            start_problem=self._start_problem(),
             start_capacity=capacity,
         )
 
-    def _missing(self) -> str:
-        function = self.seen
+    def _start_problem(self) -> str:
+        function = self.function
         if function.running >= function.wanted or function.failing or function.has_only_warnings:
             return ""
         return function.problem
 
     def decide(self, capacity: int, now: float) -> None:
-        assert self.seen.spec.scale is not None
+        assert self.function.spec.scale is not None
         previous = self.decision
-        self.decision = decide(self.stats(capacity), self.seen.spec.scale, self.history, now)
-        self.choice = self.decision.wanted
+        self.decision = decide(self.stats(capacity), self.function.spec.scale, self.history, now)
+        self.target_replicas = self.decision.wanted
         if previous is None or (
-            previous.cause != self.decision.cause and self.choice == self.number
+            previous.cause != self.decision.cause and self.target_replicas == self.applied_replicas
         ):
             self.reason = self.decision.reason
 
-    def next(self, now: float) -> list[Command]:
-        if not self.is_scaled or self.decision is None:
+    def next_commands(self, now: float) -> list[Command]:
+        if not self.is_autoscaled or self.decision is None:
             return []
         commands: list[Command] = []
-        if self.choice != self.seen.wanted and now >= self.retry_at:
-            commands.append(SetReplicas(self.seen.name, self.choice, self.decision.reason))
-        is_scale_up = self.number > self.logged_replicas
+        if self.target_replicas != self.function.wanted and now >= self.retry_at:
+            commands.append(
+                SetReplicas(self.function.name, self.target_replicas, self.decision.reason)
+            )
+        is_scale_up = self.applied_replicas > self.logged_replicas
         is_due = is_scale_up != self.logged_scale_up or now >= self.logged_at + SCALE_LOG_INTERVAL_S
         # Don't log each retry of a failing function with a single replica.
         is_noteworthy = self.decision.cause != "failing" or not self.logged_failing
-        if self.number != self.logged_replicas and is_due and is_noteworthy:
+        if self.applied_replicas != self.logged_replicas and is_due and is_noteworthy:
             self.logged_failing = self.decision.cause == "failing"
             commands.append(
                 LogMessage(
-                    f"{self.seen.name}: {self.logged_replicas} → {self.number} replicas: {self.reason}",
-                    self.seen.name,
+                    f"{self.function.name}: {self.logged_replicas} → {self.applied_replicas} replicas: {self.reason}",
+                    self.function.name,
                 )
             )
-            self.logged_replicas = self.number
+            self.logged_replicas = self.applied_replicas
             self.logged_at = now
             self.logged_scale_up = is_scale_up
         limit = self.decision.limit
@@ -300,48 +314,48 @@ class _ScaleState:
             limit
             and now >= self.limit_seen_at.get(limit, float("-inf")) + SATURATION_LOG_INTERVAL_S
         ):
-            saturated = f"{self.seen.name} is saturated: {self.decision.saturated}"
-            commands.append(LogMessage(saturated, self.seen.name))
+            saturated = f"{self.function.name} is saturated: {self.decision.saturated}"
+            commands.append(LogMessage(saturated, self.function.name))
         if limit:
             self.limit_seen_at[limit] = now
         return commands
 
     def on_scaled(self, replicas: int, now: float) -> None:
-        self.seen = dataclasses.replace(self.seen, wanted=replicas)
-        if replicas != self.number:
-            self.number = replicas
+        self.function = dataclasses.replace(self.function, wanted=replicas)
+        if replicas != self.applied_replicas:
+            self.applied_replicas = replicas
             self.changed_at = now
             self.reason = self.decision.reason if self.decision else ""
         self.scale_error = ""
-        self.delay = 0.0
+        self.retry_delay_s = 0.0
 
-    def on_not_scaled(self, reason: str, now: float) -> None:
+    def on_scale_failed(self, reason: str, now: float) -> None:
         self.scale_error = f"its number of replicas can't be set: {reason}"
-        self.delay = min(max(RETRY_DELAY_S, 2 * self.delay), MAX_RETRY_DELAY_S)
-        self.retry_at = now + self.delay
+        self.retry_delay_s = min(max(RETRY_DELAY_S, 2 * self.retry_delay_s), MAX_RETRY_DELAY_S)
+        self.retry_at = now + self.retry_delay_s
 
     def report(self, now: float, unix: float) -> dict[str, Any] | None:
-        policy = self.seen.spec.scale
+        policy = self.function.spec.scale
         if policy is None:
             return None
         decision = self.decision
         return {
             "min": policy.min,
             "max": policy.max,
-            "pinned": self.seen.pinned,
-            "wanted": self.choice if self.is_scaled else self.seen.wanted,
-            "reason": f"pinned at {self.seen.wanted}" if self.seen.pinned else self.reason,
+            "pinned": self.function.pinned,
+            "wanted": self.target_replicas if self.is_autoscaled else self.function.wanted,
+            "reason": f"pinned at {self.function.wanted}" if self.function.pinned else self.reason,
             "at": round(unix - (now - self.changed_at), 3),
-            "saturated": decision.saturated if decision and self.is_scaled else "",
-            "limit": decision.limit if decision and self.is_scaled else "",
+            "saturated": decision.saturated if decision and self.is_autoscaled else "",
+            "limit": decision.limit if decision and self.is_autoscaled else "",
         }
 
 
 @dataclass(frozen=True, slots=True)
-class Growth:
+class ScaleUp:
     """A request to scale up by `additional` replicas, while `starting` aren't ready yet."""
 
-    more: int
+    additional: int
     starting: int
     #: Whether the function scales from zero. Its first replica never waits for other functions.
     is_first: bool = False
@@ -361,25 +375,26 @@ def start_capacity(functions: Mapping[str, Stats]) -> dict[str, int]:
     }
 
 
-def allocate_starts(growths: Mapping[str, Growth], capacity: int) -> dict[str, int]:
+def allocate_starts(growths: Mapping[str, ScaleUp], capacity: int) -> dict[str, int]:
     """Return how many replicas each function may start, with max-min fair sharing of `capacity`.
 
     Replicas are granted one at a time to the function with the fewest starting replicas, so that a
     function that needs a hundred doesn't starve one that needs two.
     """
     granted = {
-        name: 1 if growth.is_first and growth.more > 0 else 0 for name, growth in growths.items()
+        name: 1 if growth.is_first and growth.additional > 0 else 0
+        for name, growth in growths.items()
     }
     remaining = capacity - sum(granted.values())
     level = 0
-    unsatisfied = {name for name, growth in growths.items() if growth.more > granted[name]}
+    unsatisfied = {name for name, growth in growths.items() if growth.additional > granted[name]}
     while remaining > 0 and unsatisfied:
         level = min(growths[name].starting + granted[name] for name in unsatisfied)
         for name in sorted(unsatisfied):
             if remaining and growths[name].starting + granted[name] == level:
                 granted[name] += 1
                 remaining -= 1
-                if granted[name] == growths[name].more:
+                if granted[name] == growths[name].additional:
                     unsatisfied.discard(name)
     return granted
 
@@ -400,7 +415,7 @@ def churn_hint(stats: Stats) -> str:
     )
 
 
-def _deployed(function: DeployedFunction) -> tuple[object, ...]:
+def _deploy_fingerprint(function: DeployedFunction) -> tuple[object, ...]:
     """Return the properties that only a deploy or a manual change modifies."""
-    version = number_in(function.labels)
+    version = version_number_of(function.labels)
     return function.image, version, function.spec.scale, function.pinned, function.updating

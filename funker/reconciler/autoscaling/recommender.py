@@ -92,15 +92,15 @@ class Stats:
     #: Whether the replicas can't serve calls.
     failing: bool = False
     #: Whether the replicas exit on their own.
-    ending: bool = False
+    exiting: bool = False
     #: Whether a rollout is replacing the replicas, or is waiting for the first one.
     updating: bool = False
     #: CPU cores available to the function's replicas.
     cores: int = 1
     #: Average number of cores that an in-flight call uses.
-    cores_each: float = 0.0
+    cores_per_call: float = 0.0
     #: The backend's explanation of why replicas can't start. Empty if there is none.
-    missing: str = ""
+    start_problem: str = ""
     #: How many more replicas may start now, given the starts of all functions.
     start_capacity: int = 1
 
@@ -109,11 +109,11 @@ class Stats:
         return max(0, self.wanted - self.ready)
 
     @property
-    def is_full(self) -> bool:
-        return self.inflight * self.cores_each >= CPU_SATURATION_RATIO * self.cores
+    def is_cpu_saturated(self) -> bool:
+        return self.inflight * self.cores_per_call >= CPU_SATURATION_RATIO * self.cores
 
     @property
-    def is_patient(self) -> bool:
+    def queue_drains_soon(self) -> bool:
         """Whether the queue will drain before another replica could be ready."""
         if (
             self.one_shot
@@ -156,25 +156,25 @@ class ScaleHistory:
     #: Length of the current backoff, during which the function isn't scaled up.
     backoff: float = 0.0
     #: When the current backoff ends.
-    again_at: float = -math.inf
+    backoff_until: float = -math.inf
     #: Whether the function is scaled to zero for the backoff.
-    resting: bool = False
+    is_suspended: bool = False
     #: Whether a single replica is running to test for recovery.
-    trying: bool = False
+    is_probing: bool = False
     #: The limit that is reported as keeping calls queued.
     limit: Limit = ""
     #: When the current period of queueing at a limit began.
-    short_since: float = 0.0
+    limited_since: float = 0.0
     #: When calls were last seen queued at a limit.
-    short_at: float = -math.inf
+    limited_at: float = -math.inf
 
-    def forgive(self) -> None:
+    def reset_backoff(self) -> None:
         self.backoff = 0.0
         self.failed_at = -math.inf
-        self.again_at = -math.inf
-        self.resting = self.trying = False
+        self.backoff_until = -math.inf
+        self.is_suspended = self.is_probing = False
 
-    def highest(self, target: int, now: float) -> int:
+    def record_target(self, target: int, now: float) -> int:
         """Record a target, and return the highest target in the stabilization window."""
         while self.targets and self.targets[0][0] < now - STABILIZATION_WINDOW_S:
             self.targets.popleft()
@@ -212,19 +212,19 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         target = 0
         cause = "idle"
         reason = "it has none until the next call"
-    highest = history.highest(target, now)
+    highest = history.record_target(target, now)
     _update_backoff(stats, history, now)
-    if (stats.failing or history.resting or history.trying) and target:
-        desired, reason = _held_back(stats, policy, history)
+    if (stats.failing or history.is_suspended or history.is_probing) and target:
+        desired, reason = _replicas_while_failing(stats, policy, history)
         cause = "failing"
     elif target > stats.wanted:
         # The first replica may always start, regardless of capacity and backoff.
         min_starts = 0 if stats.wanted else 1
-        max_starts = max(stats.start_capacity if now >= history.again_at else 0, min_starts)
+        max_starts = max(stats.start_capacity if now >= history.backoff_until else 0, min_starts)
         desired = min(target, stats.wanted + max_starts)
         if desired < target:
             reason = f"{reason}, as its replicas start"
-        if now < history.again_at:
+        if now < history.backoff_until:
             cause = "failing"
             reason = f"it failed until a moment ago; {reason}"
     elif target < stats.wanted and cause != "idle":
@@ -244,7 +244,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         cause = "max"
         reason = f"its maximum is {policy.max}; {reason}"
     limit = _limit(stats, policy, desired, target, history, now)
-    return ScaleDecision(desired, cause, reason, _words(limit, stats, policy), limit)
+    return ScaleDecision(desired, cause, reason, _describe_limit(limit, stats, policy), limit)
 
 
 def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
@@ -256,7 +256,7 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
         if stats.one_shot
         else 0.0
     )
-    runnable = stats.inflight + (0 if stats.is_patient else stats.waiting)
+    runnable = stats.inflight + (0 if stats.queue_drains_soon else stats.waiting)
     if (max_inflight := stats.calls.max_inflight) is not None:
         runnable = max(stats.inflight, min(runnable, max_inflight))
         rate = min(rate, max_inflight / service) if service else rate
@@ -271,7 +271,7 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     if target < policy.min:
         return policy.min, "min", f"its minimum is {policy.min}"
     if needed > staffed or (needed == staffed and stats.waiting):
-        return target, "calls", _calls_words(stats)
+        return target, "calls", _describe_calls(stats)
     if not rate:
         return target, "load", "no calls"
     formula = f"λ {rate:.2g}/s · (S {service:.2g} s + R {recycle:.2g} s) = a {load:.2g}"
@@ -281,7 +281,7 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     return target, "load", f"{formula}, a + {policy.headroom:g}·√a → {staffed}{slots}"
 
 
-def _calls_words(stats: Stats) -> str:
+def _describe_calls(stats: Stats) -> str:
     run = f"{stats.inflight} call{' runs' if stats.inflight == 1 else 's run'}"
     if not stats.waiting:
         return run
@@ -290,14 +290,16 @@ def _calls_words(stats: Stats) -> str:
     return f"{stats.waiting} call{' waits' if stats.waiting == 1 else 's wait'}"
 
 
-def _held_back(stats: Stats, policy: ScalePolicy, history: ScaleHistory) -> tuple[int, str]:
+def _replicas_while_failing(
+    stats: Stats, policy: ScalePolicy, history: ScaleHistory
+) -> tuple[int, str]:
     """Return the replica count for a failing function, and the reason."""
-    if history.resting:
+    if history.is_suspended:
         return (
             0,
             f"its replicas exit before they are ready: one starts after {history.backoff:g} s",
         )
-    if history.trying:
+    if history.is_probing:
         return 1, "one replica tries the handler"
     max_replicas = min(max(1, policy.min, math.ceil(stats.inflight / stats.slots)), policy.max)
     return min(max(1, stats.wanted), max_replicas), "its replicas can't serve"
@@ -305,19 +307,19 @@ def _held_back(stats: Stats, policy: ScalePolicy, history: ScaleHistory) -> tupl
 
 def _update_backoff(stats: Stats, history: ScaleHistory, now: float) -> None:
     if stats.ready:
-        history.resting = history.trying = False
-    if history.resting and now >= history.again_at:
-        history.resting = False
-        history.trying = True
+        history.is_suspended = history.is_probing = False
+    if history.is_suspended and now >= history.backoff_until:
+        history.is_suspended = False
+        history.is_probing = True
     if not stats.failing:
         return
     if now - history.failed_at > MAX_BACKOFF_S + history.backoff:
         history.backoff = 0.0  # the last failure was long ago
-    if now >= history.again_at:
+    if now >= history.backoff_until:
         history.backoff = min(max(INITIAL_BACKOFF_S, 2 * history.backoff), MAX_BACKOFF_S)
-        history.again_at = now + history.backoff
-        history.resting = stats.ending and not stats.updating
-        history.trying = False
+        history.backoff_until = now + history.backoff
+        history.is_suspended = stats.exiting and not stats.updating
+        history.is_probing = False
     history.failed_at = now
 
 
@@ -329,32 +331,32 @@ def _limit(
     limit: Limit = ""
     is_at_max_inflight = stats.inflight >= (stats.calls.max_inflight or math.inf)
     if stats.waiting and not stats.failing and not is_at_max_inflight:
-        if stats.missing:
+        if stats.start_problem:
             limit = "machine"
         elif stats.starting >= START_SATURATION_RATIO * max_starts or (
             not stats.start_capacity and target > desired
         ):
             limit = "engine"
-        elif stats.is_full:
+        elif stats.is_cpu_saturated:
             limit = "machine"
         elif desired >= policy.max:
             limit = "max"
     if limit:
-        if now - history.short_at > MAX_SATURATION_GAP_S:
-            history.short_since = now
-        history.short_at = now
-        if now - history.short_since >= SATURATED_AFTER_S:
+        if now - history.limited_at > MAX_SATURATION_GAP_S:
+            history.limited_since = now
+        history.limited_at = now
+        if now - history.limited_since >= SATURATED_AFTER_S:
             history.limit = limit
-    elif now - history.short_at > SATURATION_CLEARED_AFTER_S:
+    elif now - history.limited_at > SATURATION_CLEARED_AFTER_S:
         history.limit = ""
     return history.limit
 
 
-def _words(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
+def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
     cores = f"{stats.cores} core{'' if stats.cores == 1 else 's'}"
     match limit:
-        case "machine" if stats.missing:
-            return f"calls wait for replicas that can't start: {stats.missing}"
+        case "machine" if stats.start_problem:
+            return f"calls wait for replicas that can't start: {stats.start_problem}"
         case "machine":
             return (
                 f"running calls keep {cores} busy while others wait: more replicas wouldn't help, "

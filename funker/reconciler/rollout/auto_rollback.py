@@ -29,62 +29,72 @@ _CODE_ERROR = re.compile(
 class AutoRollback:
     """Tracks the versions of one stack function and its last known good version."""
 
-    __slots__ = ("_back", "_good", "_has_served", "_now", "_previous", "_since", "refused")
+    __slots__ = (
+        "_current",
+        "_has_served",
+        "_last_good",
+        "_previous",
+        "_restored",
+        "_since",
+        "rollback_reason",
+    )
 
     def __init__(self) -> None:
         #: Why the newest version was rolled back. Empty if it wasn't.
-        self.refused = ""
+        self.rollback_reason = ""
         #: The version that the rollback restored.
-        self._back = ""
+        self._restored = ""
         #: The last known good version. Cleared if it no longer loads.
-        self._good = ""
+        self._last_good = ""
         #: The last known good version before the current one.
         self._previous = ""
         #: The current version.
-        self._now = ""
+        self._current = ""
         #: When the current version was first observed.
         self._since = 0.0
         #: Whether the current version has served calls.
         self._has_served = False
 
-    def observe(self, version: str, now: float, *, failing: str, serves: bool) -> str:
+    def observe(self, version: str, now: float, *, failing: str, is_serving: bool) -> str:
         """Record the current version's state. Return the version to roll back to, or "".
 
         `failing` is the handler's load error, if any. `is_serving` means that replicas are ready or
         have just completed calls, and that no rollout is in progress.
         """
-        if version != self._now:
-            self._now = version
+        if version != self._current:
+            self._current = version
             self._since = now
             self._has_served = False
-            self._previous = "" if version in (self._back, self._good) else self._good
-            if version != self._back:
-                self.refused = self._back = ""
+            self._previous = "" if version in (self._restored, self._last_good) else self._last_good
+            if version != self._restored:
+                self.rollback_reason = self._restored = ""
         if failing:
-            if self._good == version:  # a dependency of all versions is probably down
-                self._good = ""
-            if not self._good or (
+            if self._last_good == version:  # a dependency of all versions is probably down
+                self._last_good = ""
+            if not self._last_good or (
                 now < self._since + LOAD_GRACE_S and not _CODE_ERROR.match(failing)
             ):
                 return ""
             first_line = failing.partition("\n")[0]
-            return self._go_back(self._good, "can't be loaded", first_line)
-        self._has_served |= serves
+            return self._roll_back_to(self._last_good, "can't be loaded", first_line)
+        self._has_served |= is_serving
         if self._has_served and now >= self._since + STABLE_AFTER_S:
-            self._good = version
+            self._last_good = version
         return ""
 
     def on_crash_loop(self, loop: CrashLoop, now: float, *, watch_s: float) -> str:
         """Record a crash loop of the current version. Return the version to roll back to, or ""."""
-        if self._good == self._now:
-            self._good = self._previous  # never roll back to a version that crash-loops
+        if self._last_good == self._current:
+            self._last_good = self._previous  # never roll back to a version that crash-loops
         if not self._previous or now >= self._since + watch_s:
             return ""
-        return self._go_back(self._previous, "is in a crash loop", str(loop))
+        return self._roll_back_to(self._previous, "is in a crash loop", str(loop))
 
-    def _go_back(self, version: str, problem: str, details: str) -> str:
-        self.refused = f"its new version {problem}, so the previous version is back: {details}"
-        self._back = version
-        self._good = ""
+    def _roll_back_to(self, version: str, problem: str, details: str) -> str:
+        self.rollback_reason = (
+            f"its new version {problem}, so the previous version is back: {details}"
+        )
+        self._restored = version
+        self._last_good = ""
         self._previous = ""
         return version

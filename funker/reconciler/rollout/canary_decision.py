@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from funker.names.canaries import canary_of, function_of_canary
 from funker.protocol.status import FunctionStatus
-from funker.reconciler.commands import Command, ReleaseCanary, WithdrawCanary
+from funker.reconciler.commands import AbortCanary, Command, PromoteCanary
 from funker.reconciler.rollout.regression import CallCount
 from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS
 from funker.telemetry.latency_regression import fails_more, is_failing
@@ -31,18 +31,18 @@ class _Evaluation:
         new = self.new
         old = self.old
         is_overdue = now >= self.since + CANARY_TIMEOUT_S
-        never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.rate)
+        never_works = new.errors == new.calls and is_failing(new.errors, new.calls, old.error_rate)
         is_worse = never_works or fails_more(new.calls, new.errors, old.calls, old.errors)
         # Unlike `is_worse`, this can be true while the current version has too few calls to
         # compare.
-        may_be_worse = is_failing(new.errors, new.calls, 2 * old.rate)
+        may_be_worse = is_failing(new.errors, new.calls, 2 * old.error_rate)
         if is_worse or (may_be_worse and is_overdue):
             baseline = f"{old.errors} of {old.calls} in the current version"
-            return WithdrawCanary(name, f"{new.errors} of {new.calls} calls failed, {baseline}")
+            return AbortCanary(name, f"{new.errors} of {new.calls} calls failed, {baseline}")
         if new.calls >= PROMOTION_CALLS and not may_be_worse:
-            return ReleaseCanary(name, f"{new.errors} of {new.calls} calls failed")
+            return PromoteCanary(name, f"{new.errors} of {new.calls} calls failed")
         if is_overdue:
-            return WithdrawCanary(
+            return AbortCanary(
                 name, f"it had only {new.calls} calls in {CANARY_TIMEOUT_S / 60:.0f} minutes"
             )
         return None
@@ -55,10 +55,10 @@ class Canaries:
         self._evaluations: dict[str, _Evaluation] = {}
 
     @property
-    def is_trying(self) -> bool:
+    def is_evaluating(self) -> bool:
         return any(not evaluation.is_decided for evaluation in self._evaluations.values())
 
-    def decide_again(self, name: str) -> None:
+    def reevaluate(self, name: str) -> None:
         """Reevaluate a canary because the last decision could not be executed."""
         if name in self._evaluations:
             self._evaluations[name].is_decided = False
@@ -83,7 +83,7 @@ class Canaries:
             if evaluation.is_decided:
                 continue
             command = (
-                WithdrawCanary(name, f"crash loop: {crash_loop}")
+                AbortCanary(name, f"crash loop: {crash_loop}")
                 if crash_loop
                 else evaluation.decide(name, now)
             )

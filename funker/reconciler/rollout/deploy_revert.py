@@ -6,16 +6,16 @@ import logging
 import time
 
 from funker.backends.base import Backend
-from funker.backends.route_conflicts import require_free
+from funker.backends.route_conflicts import require_free_address
 from funker.protocol.errors import FunkerError
 from funker.reconciler.commands import RevertDeploy
 from funker.reconciler.rollout.deploy_watch import AUTHOR, revert_target
-from funker.spec.versions import About, NoVersion, number_in
+from funker.spec.versions import DeployInfo, NoVersion, version_number_of
 
 log = logging.getLogger(__name__)
 
 
-def carry_out(backend: Backend, command: RevertDeploy) -> bool:
+def execute(backend: Backend, command: RevertDeploy) -> bool:
     """Roll back and log the result. Return False to request a retry.
 
     A rollback that has started is never retried, because each attempt stops the current replicas.
@@ -26,8 +26,8 @@ def carry_out(backend: Backend, command: RevertDeploy) -> bool:
     try:
         target = revert_target(name, backend.versions(name), time.time())
         assert target.spec is not None
-        require_free(target.spec, backend.functions())
-        if number_in(backend.find(name).labels) != number:
+        require_free_address(target.spec, backend.functions())
+        if version_number_of(backend.find(name).labels) != number:
             return True  # another version was deployed in the meantime
     except NoVersion as error:
         log.warning("%s stays at version %d: %s", name, number, error.message, extra=extra)
@@ -37,7 +37,7 @@ def carry_out(backend: Backend, command: RevertDeploy) -> bool:
         return False
     log.warning("%s: rolling back version %d: %s", name, number, command.reason, extra=extra)
     try:
-        backend.roll_back(target, about=About(by=AUTHOR, message=command.reason))
+        backend.roll_back(target, about=DeployInfo(by=AUTHOR, message=command.reason))
     except FunkerError as error:
         log.error("%s: the rollback has failed: %s", name, error, extra=extra)
     else:

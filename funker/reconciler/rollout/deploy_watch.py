@@ -22,10 +22,10 @@ from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import (
     NoVersion,
     Version,
-    described_in,
     is_same,
-    number_in,
     rollback_target,
+    version_from_labels,
+    version_number_of,
 )
 from funker.telemetry.function_conditions import one_line
 
@@ -58,7 +58,7 @@ class DeployWatch:
         self, function: DeployedFunction, status: FunctionStatus, now: float
     ) -> RevertDeploy | None:
         """Return the rollback if one is due, once for each version."""
-        number = number_in(function.labels)
+        number = version_number_of(function.labels)
         period_s = function.spec.watch
         if number > self._number:
             if self._number:
@@ -70,7 +70,7 @@ class DeployWatch:
         self._failing_since = min(self._failing_since, now) if is_failing else math.inf
         if not (status.crash_loop or is_failing or function.updating) or not period_s:
             return None
-        version = described_in(function.labels)
+        version = version_from_labels(function.labels)
         if version is None or function.stack or CANARY_LABEL in function.labels:
             return None
         if _is_automatic(version):
@@ -108,7 +108,7 @@ def revert_target(name: str, versions: Sequence[Version], now: float) -> Version
     current = versions[0].spec
     # Undo a manual rollback. An aborted canary's record also sets `gives_up`, but was never
     # deployed.
-    if versions[0].gives_up and current and number_in(current.labels) == versions[0].number:
+    if versions[0].gives_up and current and version_number_of(current.labels) == versions[0].number:
         return rollback_target(name, versions, versions[0].gives_up)
     while True:
         target = rollback_target(name, versions)
@@ -123,7 +123,7 @@ def revert_target(name: str, versions: Sequence[Version], now: float) -> Version
 
 def rollback_note(labels: Mapping[str, str]) -> str:
     """Describe the automatic rollback that created the current version. Empty if there was none."""
-    version = described_in(labels)
+    version = version_from_labels(labels)
     if version is None or not _is_automatic(version):
         return ""
     return (

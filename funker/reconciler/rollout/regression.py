@@ -24,33 +24,33 @@ class CallCount:
         self._last = calls, errors
 
     @property
-    def rate(self) -> float:
+    def error_rate(self) -> float:
         return self.errors / self.calls if self.calls else 0.0
 
 
 class Regression:
     """Compares the error rate of a function's current version with that of the previous one."""
 
-    __slots__ = ("_before", "_now", "_version")
+    __slots__ = ("_current", "_previous", "_version")
 
     def __init__(self) -> None:
         self._version = ""
-        self._now = CallCount()
-        self._before = CallCount()
+        self._current = CallCount()
+        self._previous = CallCount()
 
     def update(self, version: str, calls: int, errors: int) -> None:
         """Record the router's cumulative call and error counters for the function."""
         if version != self._version:
             if self._version:
-                self._before = self._now
-                self._now = CallCount()
+                self._previous = self._current
+                self._current = CallCount()
             self._version = version
-        self._now.update(calls, errors)
+        self._current.update(calls, errors)
 
     @property
     def problem(self) -> str:
-        current = self._now
-        previous = self._before
+        current = self._current
+        previous = self._previous
         if not fails_more(current.calls, current.errors, previous.calls, previous.errors):
             return ""
         return (

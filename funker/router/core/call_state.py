@@ -64,13 +64,13 @@ from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Ack, Busy, Call, Cancel, Error
 from funker.router.core.events import Action, LogCall, LogDispatch, Send
-from funker.router.core.fast_codec import header
+from funker.router.core.fast_codec import encode_call_header
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, leases_unsupported
 from funker.router.core.recovery import RECHECK_INTERVAL_S, Location, Lost, NextStep, Recovery
 from funker.router.core.scheduling.deadlocks import DeadlockDetector
-from funker.router.core.scheduling.load_shedding import hopeless, refusal
+from funker.router.core.scheduling.load_shedding import calls_to_shed, queue_full_error
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
@@ -86,8 +86,8 @@ from funker.router.core.state.open_calls import (
 )
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, FunctionPool, Orphan, Replica, Replicas
-from funker.router.core.stats.call_log import record
-from funker.router.core.stats.records import RawContents
+from funker.router.core.stats.call_log import build_record
+from funker.router.core.stats.records import RawPayloadSample
 from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
 
 log = logging.getLogger(__name__)
@@ -184,7 +184,7 @@ class CallStates:
             self.actions.append(Send(peer, Error(code="unauthorized", message=reason)))
             return
         if existing is not None:
-            self._on_repeated(existing, peer, message, now)
+            self._on_resend(existing, peer, message, now)
             return
         if ended is not None and ended.error is not STOPPED:
             if ended.error is not None:
@@ -194,29 +194,29 @@ class CallStates:
             self.ended.forget(message.id)
         if message.source not in ("", "mcp") and not self._access.may_serve(peer, JOBS):
             message = message.replace(source="")  # prevents a caller from posing as a job
-        caller = self._callers.meet(peer, now)
+        caller = self._callers.get_or_create(peer, now)
         call = OpenCall(message, caller, sum(map(len, frames[1:])), now)
         holder = self._replicas.orphan_holder(call.id) if message.resend else None
         if len(caller.calls) >= self._limits.caller:
             problem = f"this caller has {len(caller.calls)} calls in progress, which is the limit"
             hint = "wait for some of them to finish before making more"
-            self.actions.append(Send(peer, refusal(call, problem, hint)))
+            self.actions.append(Send(peer, queue_full_error(call, problem, hint)))
         elif not message.resend:
             self._admit(call, now)
-        elif holder is not None and self._may_have(call, holder):
+        elif holder is not None and self._may_hold(call, holder):
             self._add(call)
             self._claim(call, holder)
             self._query_outcome(call, now)
         else:
             self._locate(call, message, now)
 
-    def _on_repeated(self, call: OpenCall, peer: bytes, resend: Call, now: float) -> None:
+    def _on_resend(self, call: OpenCall, peer: bytes, resend: Call, now: float) -> None:
         """Handle a resend of an open call. If a replica holds the call, it repeats its response."""
         if call.caller.peer != peer:
             call.caller.calls.pop(call.id, None)
             stalled = call.caller.stalled.pop(call.id, None)
-            call.caller = self._callers.meet(peer, now)
-            call.caller.take(call)
+            call.caller = self._callers.get_or_create(peer, now)
+            call.caller.add_call(call)
             if stalled is not None:
                 call.caller.stalled[call.id] = call
         if resend.seen:  # the caller has received chunks of the result through another router
@@ -250,7 +250,7 @@ class CallStates:
         if call.phase is Phase.COMPLETED:
             return
         if call.replica is None:
-            self._end_cancelled(call, now)
+            self._fail_cancelled(call, now)
         else:
             self._send_cancel(call)
             call.hard_deadline = min(call.hard_deadline, now + OUTCOME_GRACE_S)
@@ -289,7 +289,7 @@ class CallStates:
                 self.ended.add(id, None, now)
             return
         caller = call.caller.peer
-        if peer != caller and not (call.is_patient and self._access.is_same_owner(peer, caller)):
+        if peer != caller and not (call.is_background and self._access.is_same_owner(peer, caller)):
             return
         if call.replica is not None:
             if call.phase is not Phase.COMPLETED:  # the outcome came from another replica or router
@@ -324,7 +324,7 @@ class CallStates:
 
     def _add(self, call: OpenCall) -> None:
         self._open[call.id] = call
-        call.caller.take(call)
+        call.caller.add_call(call)
         if call.parent is not None:
             self._deadlocks.add(call, call.parent)
         self._deadlines.set(call.id, call.deadline)
@@ -351,13 +351,13 @@ class CallStates:
     def _on_queued(self, pool: FunctionPool, now: float) -> None:
         if pool.load_failures.last is not None:
             self.fail_unloadable(pool, now)
-        self.hand_out(pool, now)
+        self.dispatch(pool, now)
         if not pool.free and pool.queue:
             self._scheduler.record_demand(pool)
 
-    def hand_out(self, pool: FunctionPool, now: float) -> None:
+    def dispatch(self, pool: FunctionPool, now: float) -> None:
         if self.is_closed:
-            self._give_back(pool)
+            self._return_queued(pool)
         while pool.queue and (selected := self._scheduler.next(pool, now)) is not None:
             call, replica = selected
             if replica is None:
@@ -365,13 +365,13 @@ class CallStates:
                 self._deadlines.set(call.id, min(call.deadline, now + SWEEP_INTERVAL_S))
                 continue
             if call.body_size > replica.max_body:
-                self._end(call, _too_large(call, replica), now)
+                self._fail(call, _too_large(call, replica), now)
                 continue
             if call.message.upload and not replica.ready.parts:
-                self._end(call, _cannot_stream(call), now)
+                self._fail(call, _cannot_stream(call), now)
                 continue
             if call.message.visit and not replica.ready.visits:
-                self._end(call, leases_unsupported(call), now)
+                self._fail(call, leases_unsupported(call), now)
                 continue
             self._replicas.take_slot(replica, call.id)
             replica.calls[call.id] = call
@@ -384,7 +384,7 @@ class CallStates:
             call.caller_name = caller_name = self._access.caller(
                 call.caller.peer, call.message.credential, call.message.caller
             )
-            forwarded = _forwarded(call, replica, caller_name, self._limits.body, now)
+            forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
             self.actions += [
                 LogDispatch(call.id, replica.peer),
                 Send(replica.peer, forwarded, call.id),
@@ -394,9 +394,9 @@ class CallStates:
         """Return all queued calls with BUSY, which proves to the next router that none has run."""
         self.is_closed = True
         for pool in self._replicas.pools.values():
-            self.hand_out(pool, now)
+            self.dispatch(pool, now)
 
-    def _give_back(self, pool: FunctionPool) -> None:
+    def _return_queued(self, pool: FunctionPool) -> None:
         while (call := pool.queue.pop()) is not None:
             busy = Busy(id=call.id, session=self._epoch)
             self.actions.append(Send(call.caller.peer, busy))
@@ -419,9 +419,9 @@ class CallStates:
         enter(call, Phase.QUEUED)
         call.replica = None
         if call.cancelled:
-            self._end_cancelled(call, now)
+            self._fail_cancelled(call, now)
         elif now >= call.deadline:
-            self._end(call, self._scheduler.expired_error(call, now), now)
+            self._fail(call, self._scheduler.expired_error(call, now), now)
         else:
             self._on_queued(self._scheduler.requeue(call, at_head=at_head), now)
 
@@ -433,7 +433,7 @@ class CallStates:
             return
         if isinstance(function, Error):
             safe = is_retried and not call.may_have_started
-            self._end(call, function.replace(retry_safe=safe), now)
+            self._fail(call, function.replace(retry_safe=safe), now)
             return
         call.function = function
         if is_retried and call.failure is not None:
@@ -445,16 +445,16 @@ class CallStates:
     def on_attached(self, caller: Caller, now: float) -> None:
         """Dispatch the stalled calls of a caller that is echoing PONGs again."""
         for pool in self._scheduler.unstall(caller, now):
-            self.hand_out(pool, now)
+            self.dispatch(pool, now)
 
     def fail_unloadable(self, pool: FunctionPool, now: float) -> None:
         """Fail or retry queued calls if the handler can't be loaded, rather than let them wait."""
         error = self._scheduler.loading_error(pool, now)
         while error is not None and (call := pool.queue.pop()) is not None:
             # This attempt has not started, but earlier attempts may have.
-            if not self._try_again(call, error.replace(retry_safe=True), now):
+            if not self._schedule_retry(call, error.replace(retry_safe=True), now):
                 final_error = error.replace(retry_safe=not call.may_have_started)
-                self._end(call, _last_error(call, final_error), now)
+                self._fail(call, _final_error(call, final_error), now)
 
     def fail_unserved(self, now: float) -> None:
         """Fail the calls of functions whose replicas can't start, or can't join this router."""
@@ -462,9 +462,9 @@ class CallStates:
             pool = self._replicas.pools.get(function)
             error = self._lookup.unserved_error(function, now)
             while pool and error and (call := pool.queue.pop()) is not None:
-                self._end(call, error.replace(retry_safe=not call.may_have_started), now)
+                self._fail(call, error.replace(retry_safe=not call.may_have_started), now)
 
-    def resolve_again(self, waiting: FunctionPool, now: float) -> None:
+    def reresolve(self, waiting: FunctionPool, now: float) -> None:
         """Resolve the function names of queued calls again after the catalogue has changed."""
         while (call := waiting.queue.pop()) is not None:
             function = self._lookup.function_of(call, now)
@@ -472,12 +472,12 @@ class CallStates:
                 self._wait_for_keys(call, now)
                 continue
             if isinstance(function, Error):
-                self._end(call, function.replace(retry_safe=not call.may_have_started), now)
+                self._fail(call, function.replace(retry_safe=not call.may_have_started), now)
                 continue
             call.function = function
             pool = self._replicas.pool(function)
-            pool.queue.push_back(call.id, call, call.size, patient=call.is_patient)
-            self.hand_out(pool, now)
+            pool.queue.push_back(call.id, call, call.size, background=call.is_background)
+            self.dispatch(pool, now)
 
     # Messages from the replica
 
@@ -500,9 +500,9 @@ class CallStates:
             call.message, call.function
         ):
             if self._replicas.policy(call.function).record:
-                call.beginning = bytes((call.message.body or b"")[: MAX_SAMPLE_BYTES + 1])
+                call.body_prefix = bytes((call.message.body or b"")[: MAX_SAMPLE_BYTES + 1])
             call.message = call.message.replace(body=None)
-            call.has_message = False
+            call.has_body = False
         self.actions.append(Send(call.caller.peer, frames))
 
     # Streams
@@ -556,7 +556,7 @@ class CallStates:
                 self._replicas.free_slot(replica)
         self.on_not_taken(call, now)
         if replica is not None:
-            self.hand_out(replica.pool, now)
+            self.dispatch(replica.pool, now)
 
     def on_outcome(
         self, peer: bytes, id: str, frames: Sequence[bytes], now: float, error: Error | None = None
@@ -599,11 +599,11 @@ class CallStates:
             self.actions.append(Send(call.caller.peer, call.error or frames))
             return
         assert call.replica is not None
-        replica = self._replicas.row(call.replica)
+        replica = self._replicas.require(call.replica)
         self._replicas.remove_running(replica, call.id)
         if call.sent_at is not None and not (refused or call.message.visit):
             replica.pool.demand.service.add(now - call.sent_at, now)
-        if error is not None and self._try_again(call, error, now):
+        if error is not None and self._schedule_retry(call, error, now):
             # Acknowledge on the caller's behalf. The caller never sees this attempt's error.
             call.failed_by |= {replica.peer}
             replica.calls.pop(call.id, None)
@@ -626,7 +626,7 @@ class CallStates:
         now: float,
     ) -> None:
         if error is not None and (call.attempt > 1 or error.retry_safe):
-            error = _last_error(call, error)
+            error = _final_error(call, error)
             self.actions.append(Send(call.caller.peer, error))
         else:
             self.actions.append(Send(call.caller.peer, frames))
@@ -634,7 +634,7 @@ class CallStates:
             self.actions.append(LogDispatch(call.id, replica.peer, completed=True))
         enter(call, Phase.COMPLETED)
         call.error = error
-        if call.message.seen and not call.is_patient:
+        if call.message.seen and not call.is_background:
             # The replica retains the outcome for this long.
             call.deadline = call.hard_deadline = now + OUTCOME_RETENTION_S
             self._deadlines.set(call.id, call.hard_deadline)
@@ -647,7 +647,7 @@ class CallStates:
         """
         if refused or not replica.ready.once:
             self._replicas.free_slot(replica)
-            self.hand_out(replica.pool, now)
+            self.dispatch(replica.pool, now)
         elif (
             not replica.draining
         ):  # one-shot replicas send no BYE, which could overtake the outcome
@@ -670,7 +670,7 @@ class CallStates:
             self._replicas.remove_running(replica, id)
         # Free the slot even if the call has finished, because the replica never received it.
         self._replicas.free_slot(replica)
-        self._replicas.set_aside(replica)
+        self._replicas.make_unavailable(replica)
         if call is not None:
             self._requeue(call, now)
 
@@ -686,8 +686,8 @@ class CallStates:
             self._report_stream_lost(call)
             return  # the outcome was already sent to the caller, which may still resend the call
         error = _replica_lost(call, "the call may have run")
-        if not self._try_again(call, error, now):
-            self._end(call, _last_error(call, error), now)
+        if not self._schedule_retry(call, error, now):
+            self._fail(call, _final_error(call, error), now)
 
     def _report_stream_lost(self, call: OpenCall) -> None:
         """Notify a streaming caller that chunks may have been lost with the replica."""
@@ -695,9 +695,9 @@ class CallStates:
             call.error = _replica_lost(call, "the streamed result may be incomplete")
             self.actions.append(Send(call.caller.peer, call.error))
 
-    def _try_again(self, call: OpenCall, error: Error, now: float) -> bool:
+    def _schedule_retry(self, call: OpenCall, error: Error, now: float) -> bool:
         """Schedule a retry. Return False if the error is final."""
-        retry_at = self._scheduler.next_try(call, error, now)
+        retry_at = self._scheduler.retry_at(call, error, now)
         if retry_at is None:
             return False
         enter(call, Phase.RETRYING)
@@ -743,7 +743,7 @@ class CallStates:
         if isinstance(location, Replica):
             self._adopt(call, location, now)
         elif isinstance(location, Lost):
-            self._end(call, Error(code="replica_lost", message=location.message), now)
+            self._fail(call, Error(code="replica_lost", message=location.message), now)
         elif location is NextStep.SAFE_TO_QUEUE:
             self._resume(call, now)
         else:
@@ -751,24 +751,26 @@ class CallStates:
 
     def _adopt(self, call: OpenCall, replica: Replica, now: float) -> None:
         """Treat the call as dispatched to this replica, and query its outcome."""
-        enter(call, Phase.QUERIED if self._recovery.is_proof(call, now) else Phase.RUNNING)
+        enter(
+            call, Phase.QUERIED if self._recovery.is_busy_conclusive(call, now) else Phase.RUNNING
+        )
         self._assign(call, replica)
         self._replicas.run_in_slot(replica, call.id)
         self._query_outcome(call, now)
 
     def _claim_from_other_router(self, call: OpenCall, replica: Replica) -> None:
         """Assign the call to this replica if another router may have dispatched it there."""
-        if _may_come_from_other_router(call, replica.peer) and self._may_have(call, replica):
+        if _may_come_from_other_router(call, replica.peer) and self._may_hold(call, replica):
             self._claim(call, replica)
 
-    def _may_have(self, call: OpenCall, replica: Replica) -> bool:
+    def _may_hold(self, call: OpenCall, replica: Replica) -> bool:
         """Return whether the replica can legitimately hold the call.
 
         The replica must serve the function, and no other replica may have begun to stream.
         """
         streaming_replica = call.message.accepted_by if call.message.seen else ""
         is_pinned_elsewhere = streaming_replica not in ("", replica.ready.replica)
-        return not is_pinned_elsewhere and self._lookup.is_meant(call, replica.function)
+        return not is_pinned_elsewhere and self._lookup.may_refer_to(call, replica.function)
 
     def _claim(self, call: OpenCall, replica: Replica) -> None:
         """Assign the call to the replica holding it."""
@@ -789,14 +791,14 @@ class CallStates:
     def _query_outcome(self, call: OpenCall, now: float) -> None:
         """Query the replica for the outcome. It responds with BUSY if it doesn't hold the call."""
         assert call.replica is not None
-        replica = self._replicas.row(call.replica)
+        replica = self._replicas.require(call.replica)
         pending, _ = call.pending_queries.get(call.replica, (0, now))
         call.pending_queries = {**call.pending_queries, call.replica: (pending + 1, now)}
         query = call.message.replace(
             function=replica.function,
             session=replica.ready.session,
             link=replica.ready.link,
-            deadline_ms=_left_ms(call, now),
+            deadline_ms=_remaining_ms(call, now),
             attempt=call.attempt,
             credential="",
             resend=True,
@@ -814,7 +816,7 @@ class CallStates:
             for id, call in old.calls.items():
                 if id not in replica.ready.held and call.replica == replica.peer:
                     self._on_not_held(call, replica, now, reconnected=reconnected)
-        for id in self._recovery.awaited_with(replica.peer):
+        for id in self._recovery.pop_awaited(replica.peer):
             waiting = self._open.get(id)
             if waiting is not None and waiting.phase is Phase.RECOVERING:
                 # The previous router may have made the replica discard the call, so read the
@@ -833,7 +835,7 @@ class CallStates:
                 self._acknowledge_for_caller(id, replica.peer)
             else:
                 self._keep_orphan(id, replica, now)
-        elif call.replica is None and self._may_have(call, replica):
+        elif call.replica is None and self._may_hold(call, replica):
             if replica.peer in call.failed_by:
                 self.actions.append(Send(replica.peer, Ack(id=id)))
                 return
@@ -894,11 +896,11 @@ class CallStates:
 
     # Timeouts
 
-    def end_hopeless(self, now: float) -> None:
+    def fail_blocked_calls(self, now: float) -> None:
         """Shed queued calls that can't start before their deadline, and break deadlocks."""
-        late = hopeless(self._replicas.pools.values(), now)
-        for call, error in chain(late, self._deadlocks.break_up(now)):
-            self._end(call, error, now)
+        late = calls_to_shed(self._replicas.pools.values(), now)
+        for call, error in chain(late, self._deadlocks.break_deadlocks(now)):
+            self._fail(call, error, now)
 
     def on_due(self, id: str, now: float) -> None:
         """Handle a call's timer: either its deadline, or the time of its next step."""
@@ -909,7 +911,7 @@ class CallStates:
             case Phase.RETRYING if now < call.deadline:
                 self._resume(call, now)
             case Phase.QUEUED | Phase.RETRYING | Phase.RECOVERING:
-                self._end(call, self._scheduler.expired_error(call, now), now)
+                self._fail(call, self._scheduler.expired_error(call, now), now)
             case _ if now < call.hard_deadline:
                 self._deadlines.set(call.id, call.hard_deadline)
             case Phase.COMPLETED:
@@ -922,16 +924,16 @@ class CallStates:
                 code = "deadline_exceeded" if now >= call.deadline else "cancelled"
                 message = "the replica did not report an outcome in time"
                 self._send_cancel(call)
-                self._end(call, Error(code=code, message=message), now)
+                self._fail(call, Error(code=code, message=message), now)
 
     # Finishing a call
 
-    def _end_cancelled(self, call: OpenCall, now: float) -> None:
+    def _fail_cancelled(self, call: OpenCall, now: float) -> None:
         message = "cancelled by the caller"
         safe = not call.may_have_started
-        self._end(call, Error(code="cancelled", message=message, retry_safe=safe), now)
+        self._fail(call, Error(code="cancelled", message=message, retry_safe=safe), now)
 
-    def _end(self, call: OpenCall, error: Error, now: float) -> None:
+    def _fail(self, call: OpenCall, error: Error, now: float) -> None:
         error = error.replace(id=call.id, function=call.function)
         _log_step(call, error)
         self._log(call, error, now)
@@ -989,35 +991,39 @@ class CallStates:
             return
         source = message.source or ("call" if message.http is None else "http")
         header = frames[1] if frames and error is None else b""
-        ended = record(call, error, replica, now, source=source, frames=frames)
+        ended = build_record(call, error, replica, now, source=source, frames=frames)
         if message.parent is not None and (parent := self._open.get(message.parent)) is not None:
-            total_ms = round((now - call.queued_at) * 1000) + parent.others.get(call.function, 0)
-            parent.others = {**parent.others, call.function: total_ms}
+            total_ms = round((now - call.queued_at) * 1000) + parent.downstream_ms.get(
+                call.function, 0
+            )
+            parent.downstream_ms = {**parent.downstream_ms, call.function: total_ms}
         sample = None
         if self._replicas.policy(call.function).record:
-            sample = _contents(call, error, frames)
-        self.actions.append(LogCall(ended, header, call.others, sample))
+            sample = _payload_sample(call, error, frames)
+        self.actions.append(LogCall(ended, header, call.downstream_ms, sample))
 
 
-def _contents(call: OpenCall, error: Error | None, frames: Sequence[bytes]) -> RawContents:
+def _payload_sample(
+    call: OpenCall, error: Error | None, frames: Sequence[bytes]
+) -> RawPayloadSample:
     """Return the first bytes of the input and the result. `frames` are the outcome's, if any."""
     message = call.message
-    body = call.beginning or bytes((message.body or b"")[: MAX_SAMPLE_BYTES + 1])
+    body = call.body_prefix or bytes((message.body or b"")[: MAX_SAMPLE_BYTES + 1])
     query = message.http["query"] if message.http else ""
     if error is not None:
-        return RawContents(query, body, message.content_type, traceback=error.traceback)
+        return RawPayloadSample(query, body, message.content_type, traceback=error.traceback)
     result = (
         bytes(frames[2][: MAX_SAMPLE_BYTES + 1]) if len(frames) > 2 and not message.seen else b""
     )
-    return RawContents(query, body, message.content_type, result)
+    return RawPayloadSample(query, body, message.content_type, result)
 
 
-def _left_ms(call: OpenCall, now: float) -> int:
+def _remaining_ms(call: OpenCall, now: float) -> int:
     """Return the milliseconds until the deadline, but at least 1."""
     return max(1, round((call.deadline - now) * 1000))
 
 
-def _forwarded(
+def _dispatch_frames(
     call: OpenCall, replica: Replica, caller: str, max_body: int, now: float
 ) -> list[bytes]:
     """Build the CALL frames for this replica. `caller` is the name of the caller's key.
@@ -1025,12 +1031,12 @@ def _forwarded(
     Caps the result size at `max_body` bytes, the most that the router can forward.
     """
     message = call.message
-    remaining_ms = _left_ms(call, now)
+    remaining_ms = _remaining_ms(call, now)
     if replica.max_body > max_body and not 0 < message.max_answer <= max_body:
         message = message.replace(max_answer=max_body)
     frames = [
         b"CALL",
-        header(
+        encode_call_header(
             message, replica.address, deadline_ms=remaining_ms, attempt=call.attempt, caller=caller
         ),
     ]
@@ -1065,7 +1071,7 @@ def _may_come_from_other_router(call: OpenCall, peer: bytes) -> bool:
     return is_unassigned and peer not in call.failed_by
 
 
-def _last_error(call: OpenCall, error: Error) -> Error:
+def _final_error(call: OpenCall, error: Error) -> Error:
     """Return the final error, with the attempt number and with `retry_safe` for all attempts."""
     if error.retry_safe and call.may_have_started:
         error = error.replace(retry_safe=False)

@@ -9,7 +9,7 @@ from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Message, decode
 from funker.router.core.fast_codec import read_id
 from funker.router.core.functions.catalogue import Catalogue
-from funker.router.core.stats.records import RawContents
+from funker.router.core.stats.records import RawPayloadSample
 
 
 class Received(NamedTuple):
@@ -20,7 +20,7 @@ class Received(NamedTuple):
     frames: Sequence[bytes]
 
 
-class Passing(NamedTuple):
+class Passthrough(NamedTuple):
     """A message that is forwarded by kind and call id alone, without decoding (`fast_codec`)."""
 
     peer: bytes
@@ -40,14 +40,14 @@ class Tick(NamedTuple):
     """Time has passed."""
 
 
-Event = Received | Passing | Unreachable | Catalogue | Tick
+Event = Received | Passthrough | Unreachable | Catalogue | Tick
 
 
-def read_event(peer: bytes, frames: Sequence[bytes]) -> Passing | Received:
+def read_event(peer: bytes, frames: Sequence[bytes]) -> Passthrough | Received:
     """Return the event for an incoming message. Raises `ProtocolError` if it is malformed."""
     id = read_id(frames)
     if id is not None:
-        return Passing(peer, frames[0], id, frames)
+        return Passthrough(peer, frames[0], id, frames)
     return Received(peer, decode(frames), frames)
 
 
@@ -65,8 +65,8 @@ class LogCall(NamedTuple):
     record: CallRecord
     header: bytes = b""
     #: Milliseconds that the call spent calling other functions, by function name.
-    others: Mapping[str, int] = {}
-    contents: RawContents | None = None
+    downstream_ms: Mapping[str, int] = {}
+    sample: RawPayloadSample | None = None
 
 
 class CountCalls(NamedTuple):

@@ -33,16 +33,18 @@ _ROUTER_FIELDS = {
     "caller",
 }
 #: The fields that are copied unchanged, each with its default value, which is omitted.
-_COPIED_FIELDS = {name: value for name, value in Call._sent.items() if name not in _ROUTER_FIELDS}
+_COPIED_FIELDS = {
+    name: value for name, value in Call._header_defaults.items() if name not in _ROUTER_FIELDS
+}
 
 
-def addressed(function: str, session: str, link: int) -> bytes:
+def encode_address(function: str, session: str, link: int) -> bytes:
     """Encode the header fields that address a replica. They are the same for all its calls."""
     fields: dict[str, object] = {"function": function, "session": session}
-    return _fields(fields | {"link": link} if link else fields)
+    return _encode_fields(fields | {"link": link} if link else fields)
 
 
-def header(
+def encode_call_header(
     call: Call, address: bytes, *, deadline_ms: int, attempt: int, caller: str = ""
 ) -> bytes:
     """Encode a CALL header. `address` comes from `encode_address`. The deadline is relative."""
@@ -56,11 +58,13 @@ def header(
         fields["attempt"] = attempt
     if caller:
         fields["caller"] = caller
-    rest = b"," + _fields(fields) if fields else b""
+    rest = b"," + _encode_fields(fields) if fields else b""
     return b'{"id":"%s",%s,"deadline_ms":%d%s}' % (call.id.encode(), address, deadline_ms, rest)
 
 
-def pong(number: int, epoch: bytes, *, stamp: int, known: bool, max_body: int) -> list[bytes]:
+def encode_pong(
+    number: int, epoch: bytes, *, stamp: int, known: bool, max_body: int
+) -> list[bytes]:
     """Encode a PONG exactly as `encode` would. `epoch` comes from `json_text`.
 
     For a new peer, the PONG also announces the body size limit.
@@ -74,7 +78,7 @@ def json_text(text: str) -> bytes:
     return dumps(text)
 
 
-def _fields(values: dict[str, object]) -> bytes:
+def _encode_fields(values: dict[str, object]) -> bytes:
     return dumps(values)[1:-1]
 
 
@@ -90,7 +94,7 @@ _CONTENT_TYPE = rb'(?:,"content_type":' + _TEXT + rb")?"
 _REPLICA = rb'(?:,"replica":' + _TEXT + rb")?"
 _SEEN = rb'(?:,"seen":' + _COUNT + rb")?"
 
-_headers = {
+_header_matchers = {
     b"ACCEPT": re.compile(_ID + _REPLICA + rb"\}").fullmatch,
     b"RESULT": re.compile(_ID + _CONTENT_TYPE + _REPLICA + _TIMES + _PROCESS + rb"\}").fullmatch,
     b"ACK": re.compile(_ID + rb"\}").fullmatch,
@@ -109,7 +113,7 @@ _MAX_FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
 def read_id(frames: Sequence[bytes]) -> str | None:
     """Return the call id, or None if the message needs a full `decode`."""
     kind = frames[0]
-    fullmatch = _headers.get(kind)
+    fullmatch = _header_matchers.get(kind)
     if fullmatch is None or not 2 <= len(frames) <= _MAX_FRAMES[kind]:
         return None
     match = fullmatch(frames[1])

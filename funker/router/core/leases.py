@@ -18,12 +18,7 @@ from funker.protocol.messages import Cancel, Error
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica, Replicas
-from funker.telemetry.proxy_stats import (
-    NO_LEASES,
-    SWITCHING_PROTOCOLS,
-    RequestRecord,
-    ServedRequests,
-)
+from funker.telemetry.proxy_stats import NO_LEASES, SWITCHING_PROTOCOLS, ProxyStats, RequestRecord
 
 #: Number of recent leases to remember, because a lease's report may arrive after it has ended.
 MAX_REMEMBERED_LEASES = 4096
@@ -45,20 +40,18 @@ class Leases:
     def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
         self._open = calls
         self._replicas = replicas
-        self._begun: OrderedDict[str, _Lease] = OrderedDict()
+        self._recent: OrderedDict[str, _Lease] = OrderedDict()
 
     def record_start(self, call: OpenCall) -> None:
         """Record the start of a lease."""
         if (lease := self._lease_for(call)) is not None:
-            self._begun[call.id] = lease
-            if len(self._begun) > MAX_REMEMBERED_LEASES:
-                self._begun.popitem(last=False)
+            self._recent[call.id] = lease
+            if len(self._recent) > MAX_REMEMBERED_LEASES:
+                self._recent.popitem(last=False)
 
-    def on_served(
-        self, peer: bytes, id: str, served: ServedRequests, now: float
-    ) -> Iterator[Action]:
+    def on_served(self, peer: bytes, id: str, served: ProxyStats, now: float) -> Iterator[Action]:
         """Yield actions that log the reported requests. Only the lease's holder may report."""
-        lease = self._begun.get(id)
+        lease = self._recent.get(id)
         if lease is None and (call := self._open.get(id)) is not None:
             lease = self._lease_for(call)
         if lease is None or lease.gateway != peer:

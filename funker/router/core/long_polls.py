@@ -34,7 +34,7 @@ class PendingQuery(NamedTuple):
     peer: bytes
     query: Query
     #: When to reply even if nothing has changed.
-    until: float
+    deadline: float
 
 
 class _Topic:
@@ -50,7 +50,7 @@ class _Topic:
             return self.replied_at + IDLE_TOPIC_TTL_S
         if any(poll.query.seen != self.version for poll in self.pending):
             return self.replied_at + MIN_REPLY_INTERVAL_S
-        return min(poll.until for poll in self.pending)
+        return min(poll.deadline for poll in self.pending)
 
 
 class LongPolls:
@@ -94,7 +94,7 @@ class LongPolls:
             waiting = []
             for poll in topic.pending:
                 has_changed = poll.query.seen != topic.version
-                if poll.until <= now or (has_changed and may_reply):
+                if poll.deadline <= now or (has_changed and may_reply):
                     ready.append((poll, topic.version))
                 else:
                     waiting.append(poll)

@@ -118,7 +118,7 @@ class Recovery:
             return Lost("the caller was unreachable for too long, so a router abandoned the call")
         if (replica := self._replicas.get(dispatch.peer)) is not None:
             return replica
-        if _would_have_it(dispatch, now) and self._replicas.has_left_without(
+        if _would_still_hold(dispatch, now) and self._replicas.has_left_without(
             dispatch.peer, call.id
         ):
             return NextStep.SAFE_TO_QUEUE  # the call never arrived
@@ -161,10 +161,10 @@ class Recovery:
             function = call.message.function
         return self._replicas.may_run_twice(call.message, function)
 
-    def is_proof(self, call: OpenCall, now: float) -> bool:
+    def is_busy_conclusive(self, call: OpenCall, now: float) -> bool:
         """Return whether a BUSY from the logged replica proves that the call has not run."""
         assert call.logged_dispatch is not None
-        return not call.message.accepted_by and _would_have_it(call.logged_dispatch, now)
+        return not call.message.accepted_by and _would_still_hold(call.logged_dispatch, now)
 
     def orphan_timeout_s(self, id: str, replica: Replica) -> float:
         """Return how many seconds a replica may hold a call that no caller has claimed."""
@@ -180,10 +180,10 @@ class Recovery:
             awaited = {peer: ids & self._calls.keys() for peer, ids in self._awaited.items()}
             self._awaited = {peer: ids for peer, ids in awaited.items() if ids}
 
-    def awaited_with(self, peer: bytes) -> set[str]:
+    def pop_awaited(self, peer: bytes) -> set[str]:
         return self._awaited.pop(peer, set())
 
 
-def _would_have_it(dispatch: Dispatch, now: float) -> bool:
+def _would_still_hold(dispatch: Dispatch, now: float) -> bool:
     """Return whether the replica would still hold the call, had the call reached it."""
     return not dispatch.completed and now <= dispatch.at + GUARANTEED_RETENTION_S

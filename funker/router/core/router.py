@@ -33,10 +33,18 @@ from funker.protocol.messages import (
 )
 from funker.protocol.status import FunctionStatus
 from funker.router.core.call_state import CallStates
-from funker.router.core.events import Action, Event, LogOutput, Passing, Received, Send, Unreachable
-from funker.router.core.fast_codec import json_text, pong
+from funker.router.core.events import (
+    Action,
+    Event,
+    LogOutput,
+    Passthrough,
+    Received,
+    Send,
+    Unreachable,
+)
+from funker.router.core.fast_codec import encode_pong, json_text
 from funker.router.core.functions.access import Access
-from funker.router.core.functions.catalogue import Catalogue, Names
+from funker.router.core.functions.catalogue import Catalogue, NameResolver
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, recall_leases
 from funker.router.core.long_polls import LongPolls
@@ -44,7 +52,7 @@ from funker.router.core.recovery import Recovery
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import Histogram
-from funker.router.core.state.dispatch_log import DispatchLog, Unrecorded
+from funker.router.core.state.dispatch_log import DispatchLog, NullDispatchLog
 from funker.router.core.state.liveness import (
     LOST_AFTER_S,
     REPLICA_RECONNECT_GRACE_S,
@@ -55,7 +63,7 @@ from funker.router.core.state.liveness import (
 from funker.router.core.state.open_calls import Caller, Callers, OpenCall, Phase
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
-from funker.telemetry.proxy_stats import ServedRequests
+from funker.telemetry.proxy_stats import ProxyStats
 
 #: Maximum length of a function name, which is repeated in the header of every call.
 MAX_FUNCTION_NAME_CHARS = 1024
@@ -73,7 +81,7 @@ class Router:
         now: float,
         access: Access | None = None,
         limits: Limits = Limits(),  # noqa: B008
-        dispatch_log: DispatchLog = Unrecorded(),  # noqa: B008
+        dispatch_log: DispatchLog = NullDispatchLog(),  # noqa: B008
     ) -> None:
         self._epoch = epoch
         self._epoch_text = json_text(epoch)
@@ -82,7 +90,7 @@ class Router:
         self._callers = Callers()
         self._deadlines: Deadlines[Due] = Deadlines()
         self._replicas = Replicas(limits, self._deadlines, now)
-        self._names = Names()
+        self._names = NameResolver()
         self._open: dict[str, OpenCall] = {}
         self._lookup = FunctionLookup(
             replicas=self._replicas, names=self._names, access=self.access
@@ -112,7 +120,7 @@ class Router:
             limits=limits,
             epoch=epoch,
         )
-        self._passing = {
+        self._forward_handlers = {
             b"ACCEPT": self._calls.on_accept,
             b"PART": self._calls.on_stream,
             b"MORE": self._calls.on_stream,
@@ -128,10 +136,10 @@ class Router:
         self.long_polls = LongPolls(self.stamp)
 
     def on(self, event: Event, now: float) -> list[Action]:
-        if type(event) is Passing:
+        if type(event) is Passthrough:
             peer, kind, id, frames = event
             self._record_activity(peer, now)
-            self._passing[kind](peer, id, frames, now)
+            self._forward_handlers[kind](peer, id, frames, now)
         elif type(event) is Received:
             self._record_activity(event.peer, now)
             self._on_received(event.peer, event.message, event.frames, now)
@@ -144,8 +152,8 @@ class Router:
         if now >= self._deadlines.next_at:
             self._on_due(now)
         while self._replicas.unblocked:
-            self._calls.hand_out(self._replicas.unblocked.pop(), now)
-        return self._done()
+            self._calls.dispatch(self._replicas.unblocked.pop(), now)
+        return self._take_actions()
 
     def _on_due(self, now: float) -> None:
         for due in self._deadlines.pop_due(now):
@@ -154,17 +162,17 @@ class Router:
             elif isinstance(due, Orphan):
                 self._calls.expire_orphan(due, now)
             else:
-                self._replicas.end_rest(due, now)
-                self._calls.hand_out(due.pool, now)
+                self._replicas.end_backoff(due, now)
+                self._calls.dispatch(due.pool, now)
 
     def close(self, now: float) -> list[Action]:
         """Begin a graceful shutdown. Callers receive BYE, and wait for the next router."""
         for caller in list(self._callers.values()):
-            self._say(caller.peer, Bye(replica="", session=self._epoch))
+            self._send(caller.peer, Bye(replica="", session=self._epoch))
         self._calls.close(now)
-        return self._done()
+        return self._take_actions()
 
-    def _done(self) -> list[Action]:
+    def _take_actions(self) -> list[Action]:
         actions = self._calls.actions
         self._calls.actions = []
         return actions
@@ -175,10 +183,10 @@ class Router:
 
     # Queries
 
-    def status(self, now: float, *, each_replica: bool = True) -> dict[str, FunctionStatus]:
+    def status(self, now: float, *, include_replicas: bool = True) -> dict[str, FunctionStatus]:
         """Return the status of all functions that have replicas, calls or a desired count."""
         pools = self._replicas.pools
-        desired = self._replicas.wanted
+        desired = self._replicas.desired_replicas
         functions = {
             name: FunctionStatus(starting=count)
             for name, count in desired.items()
@@ -186,30 +194,30 @@ class Router:
         }
         for name, pool in pools.items():
             status = functions[name] = pool.status(now)
-            if each_replica:
+            if include_replicas:
                 status.replicas = [replica.status(now) for replica in pool.replicas.values()]
         return functions
 
-    def meant_by(
+    def resolve(
         self, name: str, peer: bytes, credential: str, now: float, *, service: str = ""
     ) -> str | Error:
         """Resolve a name to a function that the peer may call, or return the error."""
-        return self._lookup.meant_by(name, peer, credential, "", now, service=service)
+        return self._lookup.resolve(name, peer, credential, "", now, service=service)
 
     def recycles(self) -> dict[str, Histogram]:
         """Return each function's histogram of the time taken to replace a one-shot replica."""
         return {name: pool.demand.recycles for name, pool in self._replicas.pools.items()}
 
-    def demanding(self, now: float) -> dict[str, FunctionStatus]:
+    def take_demand(self, now: float) -> dict[str, FunctionStatus]:
         """Return and clear the set of functions that need more replicas than are starting."""
-        functions = self._scheduler.demanding
-        self._scheduler.demanding = set()
+        functions = self._scheduler.needs_replicas
+        self._scheduler.needs_replicas = set()
         pools = self._replicas.pools
         return {name: pools[name].status(now) for name in functions if name in pools}
 
     @property
-    def is_demanding(self) -> bool:
-        return bool(self._scheduler.demanding)
+    def has_demand(self) -> bool:
+        return bool(self._scheduler.needs_replicas)
 
     def record(self, id: str) -> CallRecord | None:
         """Return the record of an open call, or None if no open call has this id."""
@@ -225,7 +233,7 @@ class Router:
         sender = self._replicas.get(peer) or self._callers.get(peer)
         if sender is not None:
             sender.last_seen = now
-            sender.gone_at = None
+            sender.disconnected_at = None
 
     def _on_received(
         self, peer: bytes, message: Message, frames: Sequence[bytes], now: float
@@ -242,7 +250,7 @@ class Router:
             case Ack(id=id, ids=ids) if ids:
                 self._calls.on_acks(peer, (id, *ids), now)
             case Accept(id=id) | Part(id=id) | More(id=id) | Result(id=id) | Ack(id=id):
-                self._passing[message.kind.encode()](peer, id, frames, now)
+                self._forward_handlers[message.kind.encode()](peer, id, frames, now)
             case Ready():
                 self._on_ready(peer, message, now)
             case Busy(id=id):
@@ -256,14 +264,14 @@ class Router:
             case Cancel(id=id):
                 self._calls.on_cancel(peer, id, now)
             case Served(id=id, body=body):
-                served = ServedRequests.from_json(body or b"")
+                served = ProxyStats.from_json(body or b"")
                 self._calls.actions += self._leases.on_served(peer, id, served, now)
             case Output(id=id, text=text):
                 self._calls.actions.append(LogOutput(peer, id, text))
             case _:
                 pass
 
-    def _say(self, peer: bytes, message: Message) -> None:
+    def _send(self, peer: bytes, message: Message) -> None:
         self._calls.actions.append(Send(peer, message))
 
     def _on_ping(self, peer: bytes, ping: Ping, now: float) -> None:
@@ -274,9 +282,9 @@ class Router:
         if not is_known:
             # Replicas send READY before their first PING, so any other peer is a caller.
             is_known = peer in self._callers
-            caller = self._callers.meet(peer, now)
-            if caller.would_serve and self.access.may_serve(peer, caller.would_serve):
-                caller.would_serve = ""
+            caller = self._callers.get_or_create(peer, now)
+            if caller.refused_function and self.access.may_serve(peer, caller.refused_function):
+                caller.refused_function = ""
                 is_known = False  # makes the replica repeat its READY
             if caller.record_echo(ping.echo):
                 self._calls.on_attached(caller, now)
@@ -284,7 +292,7 @@ class Router:
         self._calls.actions.append(
             Send(
                 peer,
-                pong(
+                encode_pong(
                     ping.number,
                     self._epoch_text,
                     stamp=self.stamp,
@@ -300,7 +308,7 @@ class Router:
         self.access.add_token(peer, ready.credential)
         old = self._replicas.get(peer)
         if old is not None and (old.ready.session, old.function) != (ready.session, ready.function):
-            self._on_lost(peer, now, kept=set(ready.held))
+            self._on_lost(peer, now, still_held=set(ready.held))
             old = None
         caller = self._callers.get(peer)
         if caller is not None and not caller.calls:
@@ -310,14 +318,14 @@ class Router:
         if (problem := _incompatibility(ready)) is None:
             replica.pool.load_failures.loaded()
         else:
-            self._say(peer, Error(code="protocol_error", message=problem))
+            self._send(peer, Error(code="protocol_error", message=problem))
             self._replicas.refuse(replica)
         self._calls.on_joined(replica, old, now)
         if self._replicas.make_available(replica):
-            self._calls.hand_out(replica.pool, now)
+            self._calls.dispatch(replica.pool, now)
 
     def _on_bye(self, peer: bytes, bye: Bye, now: float) -> None:
-        self._say(peer, Ack(id=bye.session))
+        self._send(peer, Ack(id=bye.session))
         replica = self._replicas.get(peer)
         if replica is None:
             return
@@ -337,8 +345,8 @@ class Router:
         if self.access.may_serve(peer, function):
             return False
         self.access.refused += 1
-        self._callers.meet(peer, now).would_serve = function
-        self._say(peer, Error(code="unauthorized", message=f"this key may not serve {function}"))
+        self._callers.get_or_create(peer, now).refused_function = function
+        self._send(peer, Error(code="unauthorized", message=f"this key may not serve {function}"))
         return True
 
     def _on_failed(self, peer: bytes, failed: Failed, now: float) -> None:
@@ -349,12 +357,12 @@ class Router:
         for call in list(replica.calls.values()) if replica is not None else ():
             if call.replica == peer:
                 self._calls.on_not_taken(call, now)
-        self._callers.meet(peer, now)  # a registered peer doesn't repeat its FAILED
+        self._callers.get_or_create(peer, now)  # a registered peer doesn't repeat its FAILED
         pool = self._replicas.pool(failed.function)
         pool.joined_at = now
         wait_s = pool.load_failures.add(failed, now)
         self.long_polls.changed("status", failed.function)
-        self._say(peer, Ack(id=failed.session, wait_ms=round(wait_s * 1000)))
+        self._send(peer, Ack(id=failed.session, wait_ms=round(wait_s * 1000)))
         self._calls.fail_unloadable(pool, now)
 
     def _on_crashed(self, peer: bytes, crashed: Crashed, now: float) -> None:
@@ -370,11 +378,11 @@ class Router:
 
     def _on_unreachable(self, peer: bytes, id: str, now: float) -> None:
         if (replica := self._replicas.get(peer)) is not None:
-            replica.unreachable(now)
-            self._replicas.set_aside(replica)
+            replica.mark_unreachable(now)
+            self._replicas.make_unavailable(replica)
             self._calls.on_unreachable(peer, id, now)
         elif (caller := self._callers.get(peer)) is not None:
-            caller.unreachable(now)
+            caller.mark_unreachable(now)
 
     def _on_catalogue(self, catalogue: Catalogue, now: float) -> None:
         for function in catalogue.changed:
@@ -382,12 +390,12 @@ class Router:
         for function in catalogue.redeployed:
             if (pool := self._replicas.pools.get(function)) is not None:
                 pool.crashes.reset()
-        self._names.learn(catalogue.functions, now, catalogue.environments)
-        self.access.learn(catalogue.keys, catalogue.public, is_recalled=catalogue.is_recalled)
+        self._names.update(catalogue.functions, now, catalogue.environments)
+        self.access.update(catalogue.keys, catalogue.public, is_cached=catalogue.is_cached)
         for replica in self._replicas:
             if not replica.draining and not self.access.may_serve(replica.peer, replica.function):
                 self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid
-        self._replicas.learn(catalogue.wanted, catalogue.policies, now)
+        self._replicas.update(catalogue.desired_replicas, catalogue.policies, now)
         self._lookup.unrouted = catalogue.unrouted
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._resolve_unknown(now)
@@ -401,7 +409,7 @@ class Router:
             if not pool.replicas:
                 self.long_polls.changed("status", function)
                 del self._replicas.pools[function]
-                self._calls.resolve_again(pool, now)
+                self._calls.reresolve(pool, now)
 
     def _sweep(self, now: float) -> None:
         if now > self._sweep_at + SUSPECT_AFTER_S:
@@ -410,25 +418,25 @@ class Router:
             peers: list[Peer] = [*self._replicas, *self._callers.values()]
             for peer in peers:
                 peer.last_seen = now
-                peer.gone_at = peer.gone_at and now
+                peer.disconnected_at = peer.disconnected_at and now
         self._sweep_at = now + SWEEP_INTERVAL_S
         if now >= self._settled_at:
-            self.access.knows_tokens = True
+            self.access.has_all_tokens = True
         for replica in self._replicas:
             if replica.calls and replica.is_suspect(now):
                 replica.silent_at = now
-            if replica.is_lost(now) and not self._was_cut_off(replica, now):
+            if replica.is_lost(now) and not self._may_be_partitioned(replica, now):
                 if replica.has_crashed:
                     at = replica.last_seen
                     how = "was killed with its replica"
                     replica.pool.crashes.add(how, at=at, uptime_s=at - replica.joined_at)
-                self._on_lost(replica.peer, now, kept=set())
+                self._on_lost(replica.peer, now, still_held=set())
                 self._calls.fail_unloadable(replica.pool, now)
                 continue
             if replica.is_ping_due(now):
-                self._say(replica.peer, Ping(number=0))
+                self._send(replica.peer, Ping(number=0))
             if not replica.is_suspect(now) and self._replicas.make_available(replica):
-                self._calls.hand_out(replica.pool, now)
+                self._calls.dispatch(replica.pool, now)
         for caller in list(self._callers.values()):
             if caller.calls and caller.is_suspect(now):
                 caller.silent_at = now
@@ -446,16 +454,16 @@ class Router:
                     if holder is not None and holder.is_suspect(now):
                         self._calls.abandon(call, now)
             elif caller.calls and caller.is_ping_due(now):
-                self._say(caller.peer, Ping(number=0))
-        self._calls.end_hopeless(now)
+                self._send(caller.peer, Ping(number=0))
+        self._calls.fail_blocked_calls(now)
         if self._names.is_overdue(now):
             self._resolve_unknown(now)  # don't keep waiting for a catalogue
-        self._calls.ended.forget_old(now)
+        self._calls.ended.prune(now)
         for function in self._replicas.drop_empty(self._names):
             self.long_polls.changed("status", function)
 
     @staticmethod
-    def _was_cut_off(replica: Replica, now: float) -> bool:
+    def _may_be_partitioned(replica: Replica, now: float) -> bool:
         """Return whether this router may be partitioned: the replica's callers are silent too.
 
         In that case the callers decide what happens to the calls, or the replica gets another
@@ -478,13 +486,13 @@ class Router:
             for holder in holders
         )
 
-    def _on_lost(self, peer: bytes, now: float, kept: set[str]) -> None:
+    def _on_lost(self, peer: bytes, now: float, still_held: set[str]) -> None:
         """Handle a lost replica. Its calls are lost too, unless its new session holds them."""
-        replica = self._replicas.row(peer)
+        replica = self._replicas.require(peer)
         self._replicas.forget(peer)
         self.long_polls.changed("status", replica.function)
         for call in list(replica.calls.values()):
-            if call.replica == peer and call.id not in kept:
+            if call.replica == peer and call.id not in still_held:
                 self._calls.on_replica_lost(call, now)
 
 

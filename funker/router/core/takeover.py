@@ -45,7 +45,7 @@ class ControlPort(Enum):
     SILENT = "no reply: the node is dead or cut off, or packets were lost"
 
 
-class ServingRouter(NamedTuple):
+class ActiveRouter(NamedTuple):
     epoch: str
     #: Seconds since the reconciler last sent the router a catalogue.
     catalogue_age_s: float
@@ -57,35 +57,37 @@ class Standby:
     def __init__(self) -> None:
         self._probed_at = float("inf")
         # How long no router has replied to a query.
-        self._mute_s = 0.0
+        self._unresponsive_s = 0.0
         # How long no router has accepted a connection.
-        self._silent_s = 0.0
+        self._unreachable_s = 0.0
 
-    def takes_over(self, ports: Collection[ControlPort], now: float, *, ahead: int = 0) -> bool:
+    def should_take_over(
+        self, ports: Collection[ControlPort], now: float, *, ahead: int = 0
+    ) -> bool:
         """Return whether the standby should become active, given a probe of all other routers.
 
         `ahead` is the number of standbys that take precedence over this one.
         """
         elapsed_s = max(0.0, min(now - self._probed_at, MAX_SILENCE_PER_PROBE_S))
         self._probed_at = now
-        self._mute_s += elapsed_s
-        self._silent_s += elapsed_s
+        self._unresponsive_s += elapsed_s
+        self._unreachable_s += elapsed_s
         if ControlPort.RESPONDING in ports:
-            self._mute_s = self._silent_s = 0.0
+            self._unresponsive_s = self._unreachable_s = 0.0
             return False
         if ControlPort.LISTENING in ports:
-            self._silent_s = 0.0
-            return self._mute_s >= HUNG_TIMEOUT_S
+            self._unreachable_s = 0.0
+            return self._unresponsive_s >= HUNG_TIMEOUT_S
         timeout_s = UNREACHABLE_TIMEOUT_S if ControlPort.SILENT in ports else 0.0
-        return self._silent_s >= timeout_s + ahead * TAKEOVER_STAGGER_S
+        return self._unreachable_s >= timeout_s + ahead * TAKEOVER_STAGGER_S
 
 
-def should_step_down(router: ServingRouter, others: Collection[ServingRouter]) -> bool:
+def should_step_down(router: ActiveRouter, others: Collection[ActiveRouter]) -> bool:
     """Return whether an active router should yield to another. Two routers never both yield."""
-    return any(_is_worse(router, other) for other in others)
+    return any(_yields_to(router, other) for other in others)
 
 
-def _is_worse(router: ServingRouter, other: ServingRouter) -> bool:
+def _yields_to(router: ActiveRouter, other: ActiveRouter) -> bool:
     if router.catalogue_age_s > other.catalogue_age_s + STALE_CATALOGUE_MARGIN_S:
         return True
     return (

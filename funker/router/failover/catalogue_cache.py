@@ -10,13 +10,13 @@ from pathlib import Path
 _FILE_NAME = "catalogue"
 
 
-def keep(directory: Path, body: bytes) -> None:
+def save(directory: Path, body: bytes) -> None:
     temporary = directory / f"{_FILE_NAME}.new"
     temporary.write_bytes(body)
     temporary.replace(directory / _FILE_NAME)
 
 
-def kept(directory: Path) -> bytes | None:
+def load(directory: Path) -> bytes | None:
     """Return the catalogue that a previous router cached, or None if there is none."""
     try:
         return (directory / _FILE_NAME).read_bytes()

@@ -34,7 +34,7 @@ class RemoteLog(NamedTuple):
 
     data: bytes
     at: float
-    shift: float
+    clock_offset: float
 
 
 class RemoteSource(Protocol):
@@ -66,8 +66,8 @@ class DispatchLogFile:
             file.flush()
             self._map = mmap.mmap(file.fileno(), 0)
         self._count = 0
-        self._read: dict[str, _LogReader] = {}
-        self._fetched: dict[str, tuple[RemoteLog, _LogReader]] = {}
+        self._local_logs: dict[str, _LogReader] = {}
+        self._remote_logs: dict[str, tuple[RemoteLog, _LogReader]] = {}
 
     def append(self, id: str, peer: bytes, stamp: int, *, completed: bool = False) -> None:
         """Record that the router is about to send the call to `peer`.
@@ -92,7 +92,7 @@ class DispatchLogFile:
         dispatched = [entry for entry in available if entry != NOT_DISPATCHED]
         # Clocks on different nodes are too imprecise to order two dispatches.
         if len(available) < len(entries) or (
-            len(dispatched) > 1 and any(log and log.shift for log in logs)
+            len(dispatched) > 1 and any(log and log.clock_offset for log in logs)
         ):
             return None
         latest = max(dispatched, key=lambda entry: entry.at, default=NOT_DISPATCHED)
@@ -106,23 +106,26 @@ class DispatchLogFile:
     def _log_of(self, epoch: str, after: float) -> _LogReader | None:
         if not _is_epoch(epoch):
             return None
-        if epoch not in self._read:
+        if epoch not in self._local_logs:
             if (log := _LogReader.of(self._directory / epoch)) is None:
                 return self._fetch(epoch, after)
-            self._read[epoch] = log
-        return self._read[epoch]
+            self._local_logs[epoch] = log
+        return self._local_logs[epoch]
 
     def _fetch(self, epoch: str, after: float) -> _LogReader | None:
         if self._remote is None or (remote_log := self._remote.fetch(epoch, after)) is None:
             return None
-        if epoch not in self._fetched or self._fetched[epoch][0] is not remote_log:
-            while len(self._fetched) >= MAX_ROUTER_LOGS:
-                del self._fetched[next(iter(self._fetched))]
-            self._fetched[epoch] = (remote_log, _LogReader(remote_log.data, remote_log.shift))
-        return self._fetched[epoch][1]
+        if epoch not in self._remote_logs or self._remote_logs[epoch][0] is not remote_log:
+            while len(self._remote_logs) >= MAX_ROUTER_LOGS:
+                del self._remote_logs[next(iter(self._remote_logs))]
+            self._remote_logs[epoch] = (
+                remote_log,
+                _LogReader(remote_log.data, remote_log.clock_offset),
+            )
+        return self._remote_logs[epoch][1]
 
 
-def written(directory: Path, epoch: str) -> bytes:
+def read_log(directory: Path, epoch: str) -> bytes:
     """Return a copy of a router's log for another node. Empty if this node doesn't have it."""
     if not _is_epoch(epoch):
         return b""
@@ -150,12 +153,12 @@ def _size(entries: int) -> int:
 class _LogReader:
     """An index over one router's log, which that router may still be appending to."""
 
-    def __init__(self, ring: mmap.mmap | bytes, shift: float = 0.0) -> None:
+    def __init__(self, ring: mmap.mmap | bytes, clock_offset: float = 0.0) -> None:
         #: Seconds to add to the router's clock to get this node's. 0 on the same node.
-        self.shift = shift
+        self.clock_offset = clock_offset
         self._ring = ring
         self._seen = 0
-        self._given: dict[bytes, Dispatch] = {}
+        self._index: dict[bytes, Dispatch] = {}
 
     @classmethod
     def of(cls, path: Path) -> _LogReader | None:
@@ -169,16 +172,16 @@ class _LogReader:
 
     def find(self, id: str, stamp: int) -> Dispatch | None:
         (count,) = _COUNT.unpack_from(self._ring, 0)
-        if len(self._given) > 2 * RING_ENTRIES:  # mostly overwritten entries, so rebuild the index
-            self._given = {}
+        if len(self._index) > 2 * RING_ENTRIES:  # mostly overwritten entries, so rebuild the index
+            self._index = {}
             self._seen = 0
         for n in range(max(self._seen, count - RING_ENTRIES), count):
             entry = self._entry(n)
-            self._given[entry[0]] = Dispatch(
-                entry[1].rstrip(b"\0"), entry[2] + self.shift, entry[4]
+            self._index[entry[0]] = Dispatch(
+                entry[1].rstrip(b"\0"), entry[2] + self.clock_offset, entry[4]
             )
         self._seen = count
-        if (dispatch := self._given.get(id.encode())) is not None:
+        if (dispatch := self._index.get(id.encode())) is not None:
             return ABANDONED if dispatch.peer == ABANDONED.peer else dispatch
         # A missing entry is conclusive only if all overwritten entries predate this stamp.
         is_complete = count <= RING_ENTRIES or self._entry(count - RING_ENTRIES)[3] < stamp

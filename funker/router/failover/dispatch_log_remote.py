@@ -16,7 +16,7 @@ from contextlib import suppress
 import zmq
 
 from funker.protocol.errors import ProtocolError
-from funker.protocol.key_files import Keys, RouterKeys, secure
+from funker.protocol.key_files import Keys, RouterKeys, enable_curve
 from funker.protocol.messages import Query, Reply, decode, encode
 from funker.router.failover.dispatch_log_file import MAX_ROUTER_LOGS, RemoteLog
 
@@ -45,7 +45,7 @@ class RemoteLogFetcher:
         self._address = (host, int(port))
         # The roles are reversed here: the router is the client, and the anchor uses the client key.
         self._keys = keys and Keys(keys.client, keys.public, keys.secret)
-        self._wanted: set[str] = set()
+        self._pending: set[str] = set()
         self._logs: dict[str, RemoteLog] = {}
         self._changed = threading.Condition()
         threading.Thread(target=self._work, name="remote-handouts", daemon=True).start()
@@ -55,8 +55,8 @@ class RemoteLogFetcher:
             remote_log = self._logs.get(epoch)
             if remote_log is not None and remote_log.at >= after:
                 return remote_log
-            if len(self._wanted) < MAX_PENDING_FETCHES:
-                self._wanted.add(epoch)
+            if len(self._pending) < MAX_PENDING_FETCHES:
+                self._pending.add(epoch)
                 self._changed.notify()
             return None
 
@@ -64,9 +64,9 @@ class RemoteLogFetcher:
         context = zmq.Context()
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._wanted)
-                epochs = self._wanted
-                self._wanted = set()
+                self._changed.wait_for(lambda: self._pending)
+                epochs = self._pending
+                self._pending = set()
             for epoch in epochs:
                 try:
                     remote_log = self._fetch_log(context, epoch)
@@ -106,7 +106,7 @@ class RemoteLogFetcher:
             for endpoint in self._anchors():
                 sock = context.socket(zmq.DEALER)
                 sockets.append(sock)
-                secure(sock, self._keys)
+                enable_curve(sock, self._keys)
                 sock.connect(endpoint)
                 sock.send_multipart(encode(query))
                 poller.register(sock, zmq.POLLIN)

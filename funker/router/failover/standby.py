@@ -23,14 +23,20 @@ import zmq
 
 from funker.protocol import dns
 from funker.protocol.connection import incoming
-from funker.protocol.key_files import CONTROL_PORT, ROUTER_NAME, ROUTER_PORT, RouterKeys, secure
+from funker.protocol.key_files import (
+    CONTROL_PORT,
+    ROUTER_NAME,
+    ROUTER_PORT,
+    RouterKeys,
+    enable_curve,
+)
 from funker.protocol.messages import Query, Reply, encode
-from funker.protocol.router_discovery import replies
+from funker.protocol.router_discovery import probe_ports
 from funker.router.core.takeover import (
     CATALOGUE_QUERY,
     STANDING_QUERY,
+    ActiveRouter,
     ControlPort,
-    ServingRouter,
     Standby,
     should_step_down,
 )
@@ -58,10 +64,10 @@ class View(NamedTuple):
     #: This router's address. Empty if the probe didn't reveal it.
     local_address: str = ""
     #: The active routers that have replied since the previous probe.
-    active_routers: tuple[ServingRouter, ...] = ()
+    active_routers: tuple[ActiveRouter, ...] = ()
 
     @property
-    def serving(self) -> str:
+    def active_address(self) -> str:
         """The address of an active router. Empty if the probe found none."""
         by_port = {port: address for address, port in self.ports.items()}
         return by_port.get(ControlPort.RESPONDING) or by_port.get(ControlPort.LISTENING) or ""
@@ -82,21 +88,21 @@ class OtherRouters:
         self._find = find
         self._context = zmq.Context()
         self._links: dict[str, _ControlLink] = {}
-        self._found: Collection[str] | None = None
+        self._addresses: Collection[str] | None = None
 
     def probe(self) -> View:
         """Probe all routers. The reply to a query may only show up in a later probe."""
         resolved = self._find()
-        self._found = self._found if resolved is None else resolved
+        self._addresses = self._addresses if resolved is None else resolved
         # Include routers that were active before, because DNS omits the containers of a node that
         # is too overloaded to announce them.
-        addresses = {*(self._found or ()), *self._links}
+        addresses = {*(self._addresses or ()), *self._links}
         ports = dict.fromkeys(addresses, ControlPort.SILENT)
         local_address = ""
         active_routers = []
-        if self._found is None:
+        if self._addresses is None:
             ports[""] = ControlPort.SILENT
-        for probe in replies(addresses, CONTROL_PORT, _CONNECT_TIMEOUT_S):
+        for probe in probe_ports(addresses, CONTROL_PORT, _CONNECT_TIMEOUT_S):
             address = probe.address
             local_address = probe.local_address
             if not probe.is_open:
@@ -109,7 +115,7 @@ class OtherRouters:
             body = self._links[address].query(STANDING_QUERY)
             ports[address] = ControlPort.LISTENING if body is None else ControlPort.RESPONDING
             if body is not None:
-                active_routers.append(_serving_router(**json.loads(body)))
+                active_routers.append(_active_router(**json.loads(body)))
         return View(ports, local_address, tuple(active_routers))
 
     def catalogue(self, address: str) -> bytes:
@@ -130,7 +136,7 @@ class _ControlLink:
         self._sent_at: dict[str, float] = {}
         self._replies: dict[str, bytes] = {}
         self._socket = context.socket(zmq.DEALER)
-        secure(self._socket, keys.as_client if keys else None)
+        enable_curve(self._socket, keys.as_client if keys else None)
         self._socket.connect(f"tcp://{address}:{CONTROL_PORT}")
 
     def query(self, what: str) -> bytes | None:
@@ -153,9 +159,9 @@ class _ControlLink:
 _QUERIES = (STANDING_QUERY, CATALOGUE_QUERY)
 
 
-def _serving_router(epoch: str, told_s: float | None) -> ServingRouter:
+def _active_router(epoch: str, told_s: float | None) -> ActiveRouter:
     # Called with the JSON fields of a `standing` reply, so the parameter names are on the wire.
-    return ServingRouter(epoch, float("inf") if told_s is None else told_s)
+    return ActiveRouter(epoch, float("inf") if told_s is None else told_s)
 
 
 def all_routers() -> list[str] | None:
@@ -174,18 +180,18 @@ def stand_by(others: OtherRouters, directory: str, is_stopping: Callable[[], boo
         while not is_stopping():
             view = others.probe()
             now = time.monotonic()
-            if standby.takes_over(view.ports.values(), now, ahead=view.ahead):
+            if standby.should_take_over(view.ports.values(), now, ahead=view.ahead):
                 return True
-            forwarder.forward_to(view.serving)
-            if directory and view.serving and now >= copied_at + ACTIVE_PROBE_INTERVAL_S:
+            forwarder.forward_to(view.active_address)
+            if directory and view.active_address and now >= copied_at + ACTIVE_PROBE_INTERVAL_S:
                 copied_at = now
-                if catalogue := others.catalogue(view.serving):
-                    catalogue_cache.keep(Path(directory), catalogue)
+                if catalogue := others.catalogue(view.active_address):
+                    catalogue_cache.save(Path(directory), catalogue)
             time.sleep(STANDBY_PROBE_INTERVAL_S)
     return False
 
 
-def watch_for_rivals(
+def watch_for_split_brain(
     others: OtherRouters,
     standing: Callable[[], tuple[str, float | None]],
     step_down: Callable[[], None],
@@ -195,7 +201,7 @@ def watch_for_rivals(
     def watch() -> None:
         while True:
             active_routers = others.probe().active_routers
-            this = _serving_router(*standing())
+            this = _active_router(*standing())
             if should_step_down(
                 this, [other for other in active_routers if other.epoch != this.epoch]
             ):
@@ -223,7 +229,7 @@ class Forwarder:
         self._port = port
         #: Number of connections that are waiting for an active router.
         self.held = 0
-        self._serving = ""
+        self._active = ""
         self._changed = asyncio.Event()
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._loop = self._runner.get_loop()
@@ -254,13 +260,13 @@ class Forwarder:
             )
             self._server = self._loop.run_until_complete(opening)
             self._thread.start()
-        self._loop.call_soon_threadsafe(self._set_serving, active)
+        self._loop.call_soon_threadsafe(self._set_active, active)
 
-    def _set_serving(self, active: str) -> None:
-        if active and active != self._serving:
+    def _set_active(self, active: str) -> None:
+        if active and active != self._active:
             self._changed.set()
             self._changed = asyncio.Event()
-        self._serving = active
+        self._active = active
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         changed = self._changed  # set when a different router becomes active
@@ -280,8 +286,8 @@ class Forwarder:
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
         """Connect to the active router. Return None if it is unreachable."""
         with contextlib.suppress(OSError):
-            if self._serving:
-                opening = asyncio.open_connection(self._serving, self._port)
+            if self._active:
+                opening = asyncio.open_connection(self._active, self._port)
                 return await asyncio.wait_for(opening, _CONNECT_TIMEOUT_S)
         return None
 

@@ -16,7 +16,7 @@ import re
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 
-from funker.spec.parse.interpolation import substituted
+from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.values import SpecError
 
 _BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
@@ -42,7 +42,7 @@ def parse_dotenv(
     """
     variables: dict[str, str] = {}
     scope = ChainMap(dict(environ), variables)
-    position = _end(_BLANKS_AND_COMMENTS, text, 0)
+    position = _match_end(_BLANKS_AND_COMMENTS, text, 0)
     while position < len(text):
         start = position
         try:
@@ -54,18 +54,18 @@ def parse_dotenv(
             position = name.end()
             if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
                 template, position = _value(text, position)
-                variables[name[1]] = substituted(template, scope, missing=missing)
+                variables[name[1]] = interpolate_variables(template, scope, missing=missing)
         except SpecError as error:
             line = text.count("\n", 0, start) + 1
             raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None
-        position = _end(_BLANKS_AND_COMMENTS, text, position)
+        position = _match_end(_BLANKS_AND_COMMENTS, text, position)
     return variables
 
 
 def _value(text: str, position: int) -> tuple[str, int]:
     """Return the uninterpolated value that starts at `position`, and the offset of its end."""
     if text[position : position + 1] not in ("'", '"'):
-        end = _end(_LINE, text, position)
+        end = _match_end(_LINE, text, position)
         return text[position:end].partition(" #")[0].rstrip(), end
     quoted = _QUOTED.match(text, position)
     if quoted is None:
@@ -81,6 +81,6 @@ def _unescaped(escape: re.Match[str]) -> str:
     return _ESCAPED.get(escape[1], escape[1]) if escape[1] else chr(int(escape[2], 8))
 
 
-def _end(pattern: re.Pattern[str], text: str, position: int) -> int:
+def _match_end(pattern: re.Pattern[str], text: str, position: int) -> int:
     match = pattern.match(text, position)
     return match.end() if match else position

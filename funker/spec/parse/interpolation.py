@@ -18,7 +18,7 @@ _EXPRESSION = re.compile(r"\$(?:(\$)|\{([^{}]*(?:\{[^{}]*\}[^{}]*)*)\}|([A-Za-z_
 _VARIABLE = re.compile(r"(\w+)(?:(:?)([-=?+])(.*))?", re.DOTALL | re.A)
 
 
-def substituted(
+def interpolate_variables(
     text: str,
     variables: Mapping[str, str],
     *,
@@ -65,6 +65,6 @@ def substituted(
         return variables.get(name, "")
 
     def expand(operand: str) -> str:
-        return substituted(operand, variables, bare=bare, missing=missing)
+        return interpolate_variables(operand, variables, bare=bare, missing=missing)
 
     return _EXPRESSION.sub(replacement, text)

@@ -135,7 +135,7 @@ def parse_positive_duration(text: str | float, *, field: str) -> float:
     return seconds
 
 
-def date_and_time(seconds: float) -> datetime:
+def utc_datetime(seconds: float) -> datetime:
     """Convert a Unix time to a UTC datetime, clamped to the supported range of dates."""
     return datetime.fromtimestamp(min(max(_MIN_TIMESTAMP, seconds), _MAX_TIMESTAMP), UTC)
 

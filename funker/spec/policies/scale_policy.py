@@ -31,7 +31,7 @@ class ScalePolicy(Value):
     headroom: float = Field(default=1.0, ge=0, le=100)
 
     @model_validator(mode="after")
-    def _is_a_range(self) -> ScalePolicy:
+    def _check_range(self) -> ScalePolicy:
         if self.min > self.max:
             raise SpecError(
                 "min",

@@ -38,6 +38,6 @@ class Triggers(Value):
     #: Patterns of the event types that the function subscribes to.
     subscribe: Annotated[tuple[str, ...], BeforeValidator(_split)] = ()
 
-    def subscribed(self, patterns: Iterable[str]) -> Triggers:
+    def with_subscriptions(self, patterns: Iterable[str]) -> Triggers:
         """Return a copy that also subscribes to these patterns."""
         return Triggers(**{**dict(self), "subscribe": (*self.subscribe, *patterns)})

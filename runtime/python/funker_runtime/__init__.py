@@ -35,7 +35,7 @@ from typing import TYPE_CHECKING, NoReturn
 from funker_runtime.handlers.loader import load
 from funker_runtime.invocation.handler import Handler
 from funker_runtime.isolation import worker
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.sdk.wrapping import prepare_handler
 from funker_runtime.settings import (
     GATEWAY_URL,
     SettingError,
@@ -61,7 +61,9 @@ def handle(handler: Handler) -> NoReturn:
             "funker.handle: this program is run for each call, so it can't wait for one; make "
             'it the ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"], not the CMD'
         )
-    _serve(lambda _: prepared(handler), default_name=getattr(handler, "__name__", "function"))
+    _serve(
+        lambda _: prepare_handler(handler), default_name=getattr(handler, "__name__", "function")
+    )
 
 
 def main() -> NoReturn:
@@ -74,7 +76,7 @@ def main() -> NoReturn:
 
 def _load(settings: Settings) -> Handler:
     gc.enable()  # disabled by `__main__`; the main process enables it once the handler has loaded
-    _give_back_environment()
+    _restore_environment()
     is_long_lived = settings.isolation == "none"
     if command := sys.argv[1:] or os.environ.get("FUNKER_COMMAND"):
         from funker_runtime.handlers.command import parse
@@ -105,7 +107,7 @@ def _load(settings: Settings) -> Handler:
     return load(settings.handler)
 
 
-def _give_back_environment() -> None:
+def _restore_environment() -> None:
     """Restore the function's own PYTHONPATH for child processes.
 
     The main process starts without PYTHONPATH, so that the function's modules can't shadow the
@@ -122,7 +124,7 @@ def _give_back_environment() -> None:
         sys.path[:0] = [os.path.abspath(directory) for directory in directories]  # noqa: PTH100
 
 
-def _serve(loader: worker.Finder, default_name: str) -> NoReturn:
+def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
     if snapshot := os.environ.get("FUNKER_COPY_OF"):
         from funker_runtime import scratch_copy
 
@@ -141,14 +143,14 @@ def _serve(loader: worker.Finder, default_name: str) -> NoReturn:
     except SettingError as error:
         # Report this to callers like a load failure, so that the replica doesn't crash-loop.
         settings = Settings(listen=endpoint(os.environ))
-        loader = functools.partial(_refuse, error)
+        loader = functools.partial(_raise_setting_error, error)
     # The order matters: threads, DNS lookups and the ZeroMQ import must come after the fork. The
     # last two then overlap with the worker loading the handler.
     if settings.isolation == "process":
         from funker_runtime.isolation import zygote
         from funker_runtime.sandbox import shared_memory
 
-        start_times = shared_memory.Beginnings(settings.slots)
+        start_times = shared_memory.CallStartTimes(settings.slots)
         forked = worker.fork(lambda link: zygote.main(link, loader, settings, start_times))
     elif settings.isolation == "none":
         from funker_runtime.isolation import concurrent_calls, shared_process_starter
@@ -184,5 +186,5 @@ def _serve(loader: worker.Finder, default_name: str) -> NoReturn:
     MainLoop(settings, replica_identity, workers, log).run()
 
 
-def _refuse(error: SettingError, _: Settings) -> NoReturn:
+def _raise_setting_error(error: SettingError, _: Settings) -> NoReturn:
     raise error

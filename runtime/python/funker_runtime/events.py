@@ -89,7 +89,7 @@ class ResultChunk(Event):
     slot: int = 0
 
 
-class BodyTaken(Event):
+class BodyConsumed(Event):
     """The worker has consumed `size` bytes of the request body so far."""
 
     size: int
@@ -178,7 +178,7 @@ class ExtendWindow(Record):
     slot: int = 0
 
 
-class GiveBody(Record):
+class FeedBody(Record):
     """Pass a chunk of the request body to the worker. `last` marks the final chunk."""
 
     data: bytes
@@ -186,7 +186,7 @@ class GiveBody(Record):
     slot: int = 0
 
 
-class EndStreams(Record):
+class CloseStreams(Record):
     """Close the slot's streams, even if the worker is still using them."""
 
     slot: int = 0
@@ -222,8 +222,8 @@ Action = (
     Send
     | Start
     | ExtendWindow
-    | GiveBody
-    | EndStreams
+    | FeedBody
+    | CloseStreams
     | Release
     | Kill
     | Reconnect

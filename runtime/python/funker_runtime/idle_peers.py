@@ -22,15 +22,15 @@ class IdlePeers:
         """Record that the replica has reported itself idle to this peer."""
         self._idle_sent_at[peer] = now
         if len(self._idle_sent_at) > PRUNE_THRESHOLD:
-            self._forget_old(now)
+            self._prune(now)
 
     def forget(self, peer: bytes) -> None:
         """Forget a peer that has disconnected, or no longer expects the replica to be idle."""
         self._idle_sent_at.pop(peer, None)
 
-    def send(self, bye: Bye, now: float) -> list[Send]:
+    def send_bye(self, bye: Bye, now: float) -> list[Send]:
         """Return a BYE for each peer, and start waiting for their acknowledgements."""
-        self._forget_old(now)
+        self._prune(now)
         self._ack_deadline = now + BYE_ACK_TIMEOUT_S
         return [Send(peer, bye) for peer in self._idle_sent_at]
 
@@ -44,7 +44,7 @@ class IdlePeers:
         """Return the deadline for acknowledgements, or infinity if none is outstanding."""
         return self._ack_deadline if self._idle_sent_at else float("inf")
 
-    def _forget_old(self, now: float) -> None:
+    def _prune(self, now: float) -> None:
         self._idle_sent_at = {
             peer: sent_at
             for peer, sent_at in self._idle_sent_at.items()

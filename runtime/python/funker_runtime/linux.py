@@ -81,14 +81,14 @@ def die_with_parent(parent: int, grandparent: int) -> None:
     Skipped, which saves importing ctypes, if PID 1 exits with the parent: the kernel kills all
     processes in a PID namespace when its init process exits.
     """
-    if not LINUX or parent == 1 or (grandparent == 1 and _init_ends_with_its_child()):
+    if not LINUX or parent == 1 or (grandparent == 1 and _init_exits_with_child()):
         return
     signal_on_parent_death(parent, signal.SIGKILL)
 
 
-def all_end_with(pid: int) -> bool:
+def namespace_ends_with(pid: int) -> bool:
     """Return whether the exit of process `pid` kills every process in this PID namespace."""
-    return pid == 1 or (parent(pid) == 1 and _init_ends_with_its_child())
+    return pid == 1 or (parent(pid) == 1 and _init_exits_with_child())
 
 
 def parent(pid: int) -> int:
@@ -100,25 +100,25 @@ def parent(pid: int) -> int:
 
 def signal_on_parent_death(parent: int, signum: int) -> None:
     """Have the kernel send this process a signal when its parent dies. Linux only."""
-    death_signal(signum)()
+    prepare_death_signal(signum)()
     if os.getppid() != parent:  # the parent died before prctl took effect
         os._exit(1)
 
 
-def death_signal(signum: int) -> Callable[[], int]:
+def prepare_death_signal(signum: int) -> Callable[[], int]:
     """Return a function that sets the calling process's parent-death signal."""
     pr_set_pdeathsig = 1
-    return prepared("prctl", pr_set_pdeathsig, signum)
+    return prepare_c_call("prctl", pr_set_pdeathsig, signum)
 
 
 def adopt_orphans() -> None:
     """Become a child subreaper, so that orphaned descendants are reparented to this process."""
     if LINUX:
         pr_set_child_subreaper = 36
-        prepared("prctl", pr_set_child_subreaper, 1)()
+        prepare_c_call("prctl", pr_set_child_subreaper, 1)()
 
 
-def prepared(name: str, *arguments: int) -> Callable[[], int]:
+def prepare_c_call(name: str, *arguments: int) -> Callable[[], int]:
     """Bind a C function to its arguments, for a process that is forked later to call.
 
     Looking up the function and converting the arguments after the fork would copy 30 more pages of
@@ -136,13 +136,13 @@ def _c_library() -> Any:
     return ctypes.CDLL(None, use_errno=True)
 
 
-def _init_ends_with_its_child() -> bool:
+def _init_exits_with_child() -> bool:
     with contextlib.suppress(OSError), open("/proc/1/comm") as file:
         return file.read().strip() in ("tini", "docker-init")
     return False
 
 
-def computed(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
     """Return the CPU seconds of a running or not yet reaped process, or 0 if unknown."""
     try:
         return time.clock_gettime((~pid << 3) | 2)  # like the C library's `clock_getcpuclockid`
@@ -158,11 +158,11 @@ def peak_memory(pid: int) -> int:
     return 0
 
 
-def memory(pid: int) -> int:
+def total_rss(pid: int) -> int:
     """Return the RSS of a process and all its descendants in bytes, or 0 if unknown."""
     with contextlib.suppress(OSError), open(f"/proc/{pid}/statm", "rb", buffering=0) as file:
         rss = int(file.readall().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-        return rss + sum(map(memory, children(pid)))
+        return rss + sum(map(total_rss, children(pid)))
     return 0
 
 
@@ -176,7 +176,7 @@ def children(pid: int) -> list[int]:
     return pids
 
 
-def death_watch(pid: int) -> int:
+def open_exit_fd(pid: int) -> int:
     """Return a descriptor that becomes readable when the child process `pid` exits.
 
     Waiting for EOF on a pipe wouldn't work, because the worker's children keep the pipe open.

@@ -45,10 +45,10 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 class Source(Protocol):
     """An output that the log thread reads. See `worker_output.Output`."""
 
-    in_hand: bool
+    is_processing: bool
 
     @property
-    def sources(self) -> Iterable[int]: ...
+    def fds(self) -> Iterable[int]: ...
     def add(self, fd: int, data: bytes) -> None: ...
     def end(self) -> None: ...
     def close(self) -> None: ...
@@ -66,23 +66,23 @@ class Log:
         self._function = _encode(function)
         self._plain = plain
         self._wakeup_read_fd, self._wakeup_write_fd = os.pipe()
-        self.ended, self._end = os.pipe()
-        for fd in (self._wakeup_read_fd, self._wakeup_write_fd, self.ended):
+        self.drained_fd, self._drained_write_fd = os.pipe()
+        for fd in (self._wakeup_read_fd, self._wakeup_write_fd, self.drained_fd):
             os.set_blocking(fd, False)
         self._tasks: deque[Callable[[], None]] = deque()
-        self._endings: deque[Source] = deque()
+        self._drained: deque[Source] = deque()
         self._sources: dict[int, Source] = {}
-        self._waiting = {1: bytearray(), 2: bytearray()}
+        self._buffers = {1: bytearray(), 2: bytearray()}
         self._written = threading.Event()
         self._written.set()
         # Keeps `_written` from being set while a newly queued task has yet to run.
-        self._handing = threading.Lock()
+        self._tasks_lock = threading.Lock()
         #: When the buffer passed its high-water mark or last made progress. None while below it.
         self._full_since: float | None = None
         threading.Thread(target=self._run, name="log", daemon=True).start()
 
     def watch(self, output: Source) -> None:
-        self.run_in_thread(lambda: self._sources.update(dict.fromkeys(output.sources, output)))
+        self.run_in_thread(lambda: self._sources.update(dict.fromkeys(output.fds, output)))
 
     def finish(self, output: Source) -> None:
         self.run_in_thread(lambda: self._finish(output))
@@ -97,16 +97,16 @@ class Log:
         Output that is pending in `after` is logged first.
         """
         if after is not None:
-            self.run_in_thread(functools.partial(self._read_all, after))
+            self.run_in_thread(functools.partial(self._drain, after))
         for line in text.splitlines():
             self.run_in_thread(functools.partial(self.line, line, call=call, stream=2))
 
-    def endings(self) -> list[Source]:
+    def take_drained(self) -> list[Source]:
         with contextlib.suppress(BlockingIOError):
-            os.read(self.ended, READ_SIZE)
+            os.read(self.drained_fd, READ_SIZE)
         outputs = []
-        while self._endings:
-            outputs.append(self._endings.popleft())
+        while self._drained:
+            outputs.append(self._drained.popleft())
         return outputs
 
     def flush(self, seconds: float) -> None:
@@ -115,7 +115,7 @@ class Log:
 
     def run_in_thread(self, task: Callable[[], None]) -> None:
         """Run a task in the log thread, after all earlier tasks."""
-        with self._handing:
+        with self._tasks_lock:
             self._tasks.append(task)
             self._written.clear()
         with contextlib.suppress(BlockingIOError):  # the pipe is full, so the thread will wake up
@@ -123,36 +123,36 @@ class Log:
 
     def _run(self) -> None:
         while True:
-            for fd, event in self._ready():
+            for fd, event in self._poll():
                 if fd == self._wakeup_read_fd:
                     os.read(self._wakeup_read_fd, READ_SIZE)
-                    self._do_tasks()
+                    self._run_tasks()
                 elif fd in STREAM_NAMES:
                     self._write(fd)
                 elif event and fd in self._sources:
                     self._read(fd)
-            with self._handing:
-                if not (self._tasks or any(self._waiting.values())):
+            with self._tasks_lock:
+                if not (self._tasks or any(self._buffers.values())):
                     self._written.set()
 
-    def _ready(self) -> list[tuple[int, int]]:
+    def _poll(self) -> list[tuple[int, int]]:
         """Poll for work. Worker pipes are left out while backpressure applies."""
-        poller = self._writable()
+        poller = self._write_poller()
         poller.register(self._wakeup_read_fd, select.POLLIN)
-        delay = self._delay_left()
+        delay = self._stall_remaining_s()
         if delay <= 0:
             for fd in self._sources:
                 poller.register(fd, select.POLLIN)
         return poller.poll(delay * 1000 if delay > 0 else None)
 
-    def _writable(self) -> select.poll:
+    def _write_poller(self) -> select.poll:
         poller = select.poll()
-        for fd, buffer in self._waiting.items():
+        for fd, buffer in self._buffers.items():
             if buffer:
                 poller.register(fd, select.POLLOUT)
         return poller
 
-    def _delay_left(self) -> float:
+    def _stall_remaining_s(self) -> float:
         """Return the remaining seconds of backpressure, or at most 0 if there is none."""
         if self._full_since is None:
             return 0.0
@@ -160,21 +160,21 @@ class Log:
 
     def is_blocked(self) -> bool:
         """Return whether new output must be dropped because stdout is still blocked."""
-        if self._full_since is None or self._delay_left() > 0:
+        if self._full_since is None or self._stall_remaining_s() > 0:
             return False
         # Try to write before deciding: this thread may just have been starved of CPU time.
-        writable = self._writable().poll(0)
+        writable = self._write_poller().poll(0)
         for fd, _ in writable:
             self._write(fd)
         return not writable
 
-    def _do_tasks(self) -> None:
+    def _run_tasks(self) -> None:
         while self._tasks:
             self._tasks.popleft()()
 
     def _read(self, fd: int) -> bytes:
         output = self._sources[fd]
-        output.in_hand = True
+        output.is_processing = True
         try:
             data = os.read(fd, READ_SIZE)
             if not data:
@@ -183,37 +183,37 @@ class Log:
         except BlockingIOError:
             return b""
         finally:
-            output.in_hand = False
+            output.is_processing = False
         return data
 
     def _finish(self, output: Source) -> None:
-        self._read_all(output)
-        for fd in output.sources:
+        self._drain(output)
+        for fd in output.fds:
             self._sources.pop(fd, None)
         output.close()
-        self._end_of(output)
+        self._notify_drained(output)
 
     def _end_call(self, output: Source) -> None:
-        self._read_all(output)
+        self._drain(output)
         output.end()
-        self._end_of(output)
+        self._notify_drained(output)
 
-    def _read_all(self, output: Source) -> None:
-        for fd in output.sources:
+    def _drain(self, output: Source) -> None:
+        for fd in output.fds:
             remaining = MAX_DRAIN_BYTES
             while remaining > 0 and fd in self._sources and (data := self._read(fd)):
                 remaining -= len(data)
 
-    def _end_of(self, output: Source) -> None:
-        self._endings.append(output)
-        os.write(self._end, b"x")
+    def _notify_drained(self, output: Source) -> None:
+        self._drained.append(output)
+        os.write(self._drained_write_fd, b"x")
 
     def line(self, text: str, *, call: str | None, stream: int) -> None:
         """Log a line, given without its newline. A long line is split into several records."""
         if self._plain:
             self.raw(f"{text}\n".encode(errors="replace"), stream)
             return
-        prefix = f'{{"time":"{_now()}","function":{self._function},"call":{_encode(call)}'
+        prefix = f'{{"time":"{_timestamp()}","function":{self._function},"call":{_encode(call)}'
         prefix += f',"stream":"{STREAM_NAMES[stream]}","text":'
         pieces = [text]
         while pieces:
@@ -223,38 +223,38 @@ class Log:
                 middle = len(piece) // 2
                 pieces += [piece[middle:], piece[:middle]]
             else:
-                self._put(line, stream)
+                self._enqueue(line, stream)
 
     def raw(self, data: bytes, stream: int) -> bool:
         """Pass bytes through unchanged if the log format is plain, and return whether it is."""
         if self._plain:
-            self._put(data, stream)
+            self._enqueue(data, stream)
         return self._plain
 
-    def _put(self, data: bytes, stream: int) -> None:
+    def _enqueue(self, data: bytes, stream: int) -> None:
         if self.is_blocked():
             return
         self._written.clear()
-        self._waiting[stream] += data
-        self._count()
+        self._buffers[stream] += data
+        self._update_backpressure()
 
-    def _count(self, *, taken: bool = False) -> None:
-        if sum(map(len, self._waiting.values())) < HIGH_WATER_BYTES:
+    def _update_backpressure(self, *, progressed: bool = False) -> None:
+        if sum(map(len, self._buffers.values())) < HIGH_WATER_BYTES:
             self._full_since = None
-        elif self._full_since is None or taken:
+        elif self._full_since is None or progressed:
             self._full_since = time.monotonic()
 
     def _write(self, stream: int) -> None:
-        buffer = self._waiting[stream]
+        buffer = self._buffers[stream]
         try:
             del buffer[: os.write(stream, buffer[:WRITE_SIZE])]
         except BlockingIOError:
             return
         except OSError:  # a closed terminal or a full disk must not fail a call
             buffer.clear()
-        self._count(taken=True)
+        self._update_backpressure(progressed=True)
 
 
-def _now() -> str:
+def _timestamp() -> str:
     seconds, fraction = divmod(time.time_ns() // 1000, 1_000_000)
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{fraction:06d}Z"

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NoReturn
 import zmq
 
 from funker.protocol.call_ledger import Identity
-from funker.protocol.connection import guard, receive, send
+from funker.protocol.connection import receive, send, set_socket_limits
 from funker.protocol.debug_log import step_log
 from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.protocol.errors import ProtocolError
@@ -28,12 +28,12 @@ from funker_runtime import health
 from funker_runtime.events import (
     ROUTER,
     Action,
+    CloseStreams,
     Died,
-    EndStreams,
     Event,
     Exit,
     ExtendWindow,
-    GiveBody,
+    FeedBody,
     Kill,
     Loaded,
     PeerDisconnected,
@@ -84,14 +84,14 @@ class MainLoop:
             identity,
             settings,
             now=time.monotonic(),
-            kept=self._parent_pipe is not None,
+            supervised=self._parent_pipe is not None,
             health_check="" if self._parent_pipe else health.command(),
         )
         self._workers = workers
         self._log = log
         self._loaded = False
         self._log_step = step_log(identity.replica)
-        self._signals = _signal_descriptor()
+        self._signal_fd = _signal_descriptor()
         self._context = zmq.Context()
         self._socket = _listen(self._context, settings)
         self._router: RouterConnection | None = None
@@ -104,10 +104,10 @@ class MainLoop:
         self._result_streams: ResultStreams | None = None
         self._body_streams: BodyStreams | None = None
         self._poller = zmq.Poller()
-        for source in (self._socket, self._signals):
+        for source in (self._socket, self._signal_fd):
             self._poller.register(source, zmq.POLLIN)
-        self._reported = False  # see `_report_startup`
-        self._health: socket.socket | None = None
+        self._startup_reported = False  # see `_report_startup`
+        self._health_socket: socket.socket | None = None
         if self._parent_pipe is not None:
             self._parent_pipe.send({"worker": workers.leader})
             self._poller.register(self._parent_pipe.fd, zmq.POLLIN)
@@ -130,30 +130,30 @@ class MainLoop:
         if self._result_streams is not None:
             wakeup = min(wakeup, self._result_streams.wakeup())
         ready = dict(self._poller.poll(int(min(max(wakeup - now, 0.0), 3600.0) * 1000) + 1))
-        if self._signals in ready:
-            os.read(self._signals, 64)
-            self._happened(Terminate())
+        if self._signal_fd in ready:
+            os.read(self._signal_fd, 64)
+            self._dispatch(Terminate())
         if self._parent_pipe is not None and self._parent_pipe.fd in ready:
             self._poller.unregister(self._parent_pipe.fd)
             self._parent_pipe = None
-            self._happened(Terminate(orphaned=True))
+            self._dispatch(Terminate(orphaned=True))
         for streams in (self._result_streams, self._body_streams):
             for stream_event in streams.events() if streams is not None else ():
-                self._happened(stream_event)
+                self._dispatch(stream_event)
         for event in self._workers.events(ready):
             if type(event) is Died and self._result_streams is not None:
-                for chunk in self._result_streams.rest(event.slot):
-                    self._happened(chunk)
-            self._happened(event)
+                for chunk in self._result_streams.drain(event.slot):
+                    self._dispatch(chunk)
+            self._dispatch(event)
         if self._socket in ready:
             self._receive()
         if self._router is not None:
             for event in self._router.events(ready):
-                self._happened(event)
+                self._dispatch(event)
         if time.monotonic() >= self._replica.wakeup():
-            self._happened(Tick())
+            self._dispatch(Tick())
 
-    def _happened(self, event: Event) -> None:
+    def _dispatch(self, event: Event) -> None:
         if not self._loaded and type(event) is Loaded:
             self._loaded = True
             gc.freeze()  # objects created so far live as long as the process
@@ -165,15 +165,15 @@ class MainLoop:
         for action in self._replica.on(event, time.monotonic()):
             if self._log_step is not None:
                 self._log_step(action)
-            self._act(action)
-        if not self._reported:
-            self._report()
+            self._execute(action)
+        if not self._startup_reported:
+            self._report_startup()
 
     def _start_result_stream(self, started: ResultStreamStarted) -> None:
         if self._result_streams is None:
             from funker_runtime.streams import ResultStreams  # most replicas never need it
 
-            self._give_memory_back()
+            self._enable_malloc_trim()
             self._result_streams = ResultStreams(self._poller)
         self._result_streams.begin(started.slot, started.source)
 
@@ -184,56 +184,56 @@ class MainLoop:
         if self._body_streams is None:
             from funker_runtime.streams import BodyStreams
 
-            self._give_memory_back()
+            self._enable_malloc_trim()
             self._body_streams = BodyStreams(self._poller)
         self._workers.start(call, slot, self._body_streams.begin(slot))
 
-    def _give_memory_back(self) -> None:
+    def _enable_malloc_trim(self) -> None:
         if self._result_streams is None and self._body_streams is None:
             from funker.util import malloc_trim
 
-            malloc_trim.give_back()
+            malloc_trim.start_trimming()
 
     def _close_streams(self, slot: int) -> None:
         for streams in (self._result_streams, self._body_streams):
             if streams is not None:
                 streams.close(slot)
 
-    def _report(self) -> None:
+    def _report_startup(self) -> None:
         """Report the outcome of loading once, to the parent process or to the health check."""
         match self._replica.state:
             case State.IDLE:
-                self._reported = True
+                self._startup_reported = True
                 if self._parent_pipe is not None:
                     self._parent_pipe.send({"state": "idle"})
                 else:
-                    self._health = health.bind_socket()
+                    self._health_socket = health.bind_socket()
             case State.FAILED:
-                self._reported = True
+                self._startup_reported = True
                 if self._parent_pipe is not None:
                     self._parent_pipe.send({"state": "failed", **self._replica.failure})
 
-    def _act(self, action: Action) -> None:
+    def _execute(self, action: Action) -> None:
         match action:
             case Send(peer, message):
                 if not self._send(peer, message):
-                    self._happened(PeerDisconnected(peer))
+                    self._dispatch(PeerDisconnected(peer))
             case Start(call, slot):
                 self._start(call, slot)
             case Release(slot):
                 self._workers.release(slot)
             case ExtendWindow(room, slot) if self._result_streams is not None:
-                self._result_streams.admit(slot, room)
-            case GiveBody(data, last, slot) if self._body_streams is not None:
+                self._result_streams.extend_window(slot, room)
+            case FeedBody(data, last, slot) if self._body_streams is not None:
                 self._body_streams.feed(slot, data, last=last)
-            case EndStreams(slot):
+            case CloseStreams(slot):
                 self._close_streams(slot)
             case Kill(slot):
                 self._workers.kill(slot)
                 self._close_streams(slot)  # the worker may be blocked on one of them
             case Reconnect() if self._router is not None:
                 self._router.redial()
-                self._happened(PeerDisconnected(ROUTER))
+                self._dispatch(PeerDisconnected(ROUTER))
             case WriteLog(text):
                 self._log.message(f"funker: {text}\n")
                 if self._parent_pipe is not None and self._replica.crash:
@@ -257,7 +257,7 @@ class MainLoop:
                 if frames[:1] != [b"ERROR"]:
                     self._send(peer, Error(code=error.code, message=error.message))
                 continue
-            self._happened(Received(peer, message))
+            self._dispatch(Received(peer, message))
 
     def _send(self, peer: bytes, message: Message) -> bool:
         """Send a message. Return False if the peer is gone."""
@@ -281,7 +281,7 @@ class MainLoop:
         dealer = self._context.socket(zmq.DEALER)
         dealer.connect(endpoint)
         self._poller.register(dealer, zmq.POLLIN)
-        _rehearse()
+        _run_dummy_call()
         for number in range(WARM_UP_ROUNDS):
             dealer.send_multipart(encode(Ping(number=number)))
             while not dealer.poll(0):
@@ -299,7 +299,7 @@ class MainLoop:
         os._exit(status)
 
 
-def _rehearse() -> None:
+def _run_dummy_call() -> None:
     """Run the state machine and the codec through a dummy call, to speed up the first real call."""
     id = "0" * 32
     dummy = Replica(Identity("f", ("f",), "f.1", id), Settings(max_body=16), now=0.0)
@@ -320,7 +320,7 @@ def _listen(context: zmq.Context[zmq.Socket[bytes]], settings: Settings) -> zmq.
     sock = context.socket(zmq.ROUTER)
     sock.setsockopt(zmq.ROUTER_MANDATORY, 1)  # fail if the peer is gone
     sock.setsockopt(zmq.SNDHWM, 0)  # never drop an outcome
-    guard(sock, settings.max_body)
+    set_socket_limits(sock, settings.max_body)
     deadline = time.monotonic() + LOAD_FAILURE_DELAY_S
     while True:
         try:

@@ -37,7 +37,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S, CallLedger, Identity, Verdict
 from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, LOAD_FAILURE_DELAY_S
-from funker.protocol.heartbeat import ACCEPT_DELAY_S, NEVER, RouterPresence
+from funker.protocol.heartbeat import ACCEPT_DELAY_S, NEVER, RouterHeartbeat
 from funker.protocol.messages import (
     Ack,
     Call,
@@ -55,13 +55,13 @@ from funker.protocol.messages import (
 from funker_runtime.events import (
     ROUTER,
     Action,
-    BodyTaken,
+    BodyConsumed,
+    CloseStreams,
     Died,
-    EndStreams,
     Event,
     Exit,
     ExtendWindow,
-    GiveBody,
+    FeedBody,
     Kill,
     Loaded,
     LoadFailed,
@@ -87,7 +87,7 @@ from funker_runtime.slot import (
     WORKER_EXIT_TIMEOUT_S,
     Run,
     Slot,
-    Worker,
+    WorkerState,
 )
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ class Replica:
         settings: Settings,
         *,
         now: float,
-        kept: bool = False,
+        supervised: bool = False,
         health_check: str = "",
     ) -> None:
         # BOOT, DRAINING, FAILED, or IDLE for any replica in service. `state` refines IDLE.
@@ -147,18 +147,18 @@ class Replica:
         self._identity = identity
         self._peers = IdlePeers()
         self._ledger = CallLedger(
-            identity, max_body=settings.max_body, remembered=MAX_REMEMBERED_CALLS
+            identity, max_body=settings.max_body, history_size=MAX_REMEMBERED_CALLS
         )
-        self._router = RouterPresence()
+        self._router = RouterHeartbeat()
         self._settings = settings
-        self._kept = kept
+        self._supervised = supervised
         #: Whether the replica exits after a single call.
         self._once = settings.isolation == "container"
         self._health_check = health_check
-        self._residue = ""
-        self._status = 0  # the exit status
+        self._sandbox_status = ""
+        self._exit_status = 0  # the exit status
         self._actions: list[Action] = []
-        self._load_by = now + settings.load_timeout
+        self._load_deadline = now + settings.load_timeout
         self._failure = LoadFailed("", "")
         self._failed_until = 0.0
         self._ready_at = 0.0
@@ -170,17 +170,17 @@ class Replica:
         # stays here until the process exits.
         self._runs: dict[str, Run] = {}
         # A lower bound on the next timer of any call or slot. Saves scanning thousands of them.
-        self._quiet_until = NEVER
+        self._next_timer_at = NEVER
         for slot in self._slots:
             self._schedule(slot)
         # Whether the replica has stopped accepting calls.
         self._closed = False
         # Whether it was closed by SIGTERM.
-        self._dismissed = False
+        self._terminating = False
         # How long to wait for a router while draining.
         self._drain_timeout_s = DRAIN_TIMEOUT_S
         # When a draining replica exits at the latest.
-        self._exit_by = 0.0
+        self._exit_deadline = 0.0
 
     @property
     def state(self) -> State:
@@ -201,8 +201,8 @@ class Replica:
                 self._on_result_stream_started(self._slots[slot], event)
             case ResultChunk(data, slot):
                 self._on_result_chunk(self._slots[slot].run, data, now)
-            case BodyTaken(size, slot):
-                self._on_body_taken(self._slots[slot].run, size, now)
+            case BodyConsumed(size, slot):
+                self._on_body_consumed(self._slots[slot].run, size, now)
             case Loaded(slot=slot):
                 self._on_loaded(self._slots[slot], event, now)
             case Died():
@@ -225,7 +225,7 @@ class Replica:
                 self._register_with_router(now)
                 self._send(ROUTER, self._router.ping(now))
             case PeerDisconnected(peer):
-                self._on_gone(peer, now)
+                self._on_disconnect(peer, now)
             case LoadFailed() if self._stage is State.BOOT:
                 self._fail(event, now)
             case LoadFailed():
@@ -242,13 +242,13 @@ class Replica:
             case Tick():
                 # Timers run only on a Tick, not after other events: a worker that looks overdue may
                 # already have exited, and the next event may bring its replacement.
-                self._on_time(now)
+                self._on_tick(now)
         if self._stage is State.DRAINING:
             peers_notified = self._peers.all_acknowledged(now) and not self._is_awaited(now)
             if (
-                peers_notified and all(slot.has_ended for slot in self._slots)
-            ) or now >= self._exit_by:
-                self._exit(self._status)
+                peers_notified and all(slot.is_finished for slot in self._slots)
+            ) or now >= self._exit_deadline:
+                self._exit(self._exit_status)
         return self._actions
 
     @property
@@ -268,17 +268,17 @@ class Replica:
     def _due(self) -> float:
         match self._stage:
             case State.BOOT:
-                return self._load_by
+                return self._load_deadline
             case State.FAILED:
                 return self._failed_until
             case State.DRAINING:
-                return min(self._peers.due(), self._exit_by)
+                return min(self._peers.due(), self._exit_deadline)
             case _:
-                return self._quiet_until
+                return self._next_timer_at
 
     def _schedule(self, changed: Run | Slot) -> None:
         """Schedule the next timer of a call or slot. Call this after every change to either."""
-        self._quiet_until = min(self._quiet_until, changed.due())
+        self._next_timer_at = min(self._next_timer_at, changed.due())
 
     def _on_message(self, peer: bytes, message: Message, now: float) -> None:
         if peer == ROUTER:
@@ -293,13 +293,13 @@ class Replica:
                 if id == self._identity.session:
                     self._peers.forget(peer)
                     if peer == ROUTER:
-                        self._router.has_ready = False
+                        self._router.is_registered = False
                     if self._stage is State.FAILED and wait_ms is not None:
                         self._failed_until = now + wait_ms / 1000
                 for call_id in (id, *message.ids):
                     run = self._runs.get(call_id)
                     if self._stage is State.IDLE and run is not None and run.outcome is not None:
-                        self._forget_outcome(run, now)
+                        self._drop_outcome(run, now)
             case More(id=id) if id in self._runs:
                 self._on_more(self._runs[id], message, now)
             case Part(id=id) if id in self._runs:
@@ -341,10 +341,10 @@ class Replica:
             if run.outcome is None and run.started_at is not None:
                 self._send(peer, self._identity.accept(run.call.id))
                 if run.body is not None and not run.body.is_complete:
-                    self._request_body(run, again=True)
-            self._repeat_messages(run)
+                    self._request_body(run, retransmit=True)
+            self._retransmit(run)
             return
-        verdict = self._ledger.judge(
+        verdict = self._ledger.check_admission(
             call,
             link=self._router.link,
             is_free=self._is_free(),
@@ -352,7 +352,7 @@ class Replica:
             failure=self._load_error() if self._stage is State.FAILED else None,
         )
         if verdict is Verdict.ACCEPT:
-            self._take(peer, call, now)
+            self._accept(peer, call, now)
         elif not isinstance(verdict, Verdict):
             self._send(peer, verdict)
 
@@ -360,7 +360,7 @@ class Replica:
         failure = self._failure
         return Error(code="init_failed", message=failure.message, traceback=failure.traceback)
 
-    def _on_gone(self, peer: bytes, now: float) -> None:
+    def _on_disconnect(self, peer: bytes, now: float) -> None:
         self._peers.forget(peer)
         if peer == ROUTER:
             self._router.disconnected()
@@ -382,12 +382,12 @@ class Replica:
             return iter(())
         return (slot for slot in self._slots if slot.is_free)
 
-    def _take(self, peer: bytes, call: Call, now: float) -> None:
-        parked = (slot for slot in self._free_slots() if slot.worker is Worker.IDLE)
+    def _accept(self, peer: bytes, call: Call, now: float) -> None:
+        parked = (slot for slot in self._free_slots() if slot.worker is WorkerState.IDLE)
         slot = next(parked, None) or next(self._free_slots())
         run = Run(call, peer, slot, settings=self._settings, now=now)
         self._runs[call.id] = run
-        if slot.worker is Worker.IDLE:
+        if slot.worker is WorkerState.IDLE:
             self._start(slot, run, now)
         else:
             self._schedule(run)
@@ -405,10 +405,10 @@ class Replica:
         if run.call.upload:
             from funker.protocol.flow_control import (  # most replicas never need it
                 WINDOW_BYTES,
-                Inflow,
+                FlowReceiver,
             )
 
-            run.body = Inflow()
+            run.body = FlowReceiver()
             run.window_end = WINDOW_BYTES
             run.record_chunk(now)
             self._request_body(run)
@@ -421,13 +421,14 @@ class Replica:
         slot.on_worker_ready(now)
         if self._stage is State.BOOT:
             self._stage = State.IDLE
-            self._residue = loaded.residue
+            self._sandbox_status = loaded.residue
             if loaded.slots:
                 del self._slots[loaded.slots :]
             self._ready_at = now
             if (
                 self._once
-                and now < self._load_by - self._settings.load_timeout + HEALTH_CHECK_MIN_LOAD_S
+                and now
+                < self._load_deadline - self._settings.load_timeout + HEALTH_CHECK_MIN_LOAD_S
             ):
                 self._health_check = ""
             self._register_with_router(now)
@@ -441,7 +442,7 @@ class Replica:
         if not run.call.stream or run.stream is not None:  # this runtime's workers never do this
             self._actions.append(Kill(slot.number))
             return
-        from funker.protocol.flow_control import Outflow
+        from funker.protocol.flow_control import FlowSender
 
         first_chunk = Part(
             id=run.call.id,
@@ -450,7 +451,7 @@ class Replica:
             http=started.http,
             items=started.items,
         )
-        run.stream = Outflow(first_chunk, run.call.stream)
+        run.stream = FlowSender(first_chunk, run.call.stream)
         self._actions.append(ExtendWindow(run.stream.window_end, slot.number))
 
     def _on_result_chunk(self, run: Run | None, data: bytes, now: float) -> None:
@@ -464,9 +465,9 @@ class Replica:
         """Handle MORE: the caller has consumed more of the streamed result."""
         if run.stream is None:
             return
-        has_grown = run.stream.more(more.seen, more.room)
+        has_grown = run.stream.update_window(more.seen, more.room)
         if more.again:
-            self._repeat_messages(run)
+            self._retransmit(run)
         if has_grown and run.is_undecided and run.slot is not None:
             run.record_chunk(now)
             self._actions.append(ExtendWindow(more.room, run.slot.number))
@@ -477,14 +478,14 @@ class Replica:
             return
         if chunk.body and chunk.at >= run.window_end:
             return  # beyond the flow control window
-        if (data := run.body.take(chunk)) is None:
+        if (data := run.body.receive(chunk)) is None:
             if run.body.is_new_gap():
-                self._request_body(run, again=True)
+                self._request_body(run, retransmit=True)
         elif data or chunk.last:
             run.record_chunk(now)
-            self._actions.append(GiveBody(data, chunk.last, run.slot.number))
+            self._actions.append(FeedBody(data, chunk.last, run.slot.number))
 
-    def _on_body_taken(self, run: Run | None, size: int, now: float) -> None:
+    def _on_body_consumed(self, run: Run | None, size: int, now: float) -> None:
         """Extend the upload window as the worker consumes the request body."""
         if run is None or run.body is None or not run.is_undecided:
             return
@@ -495,14 +496,14 @@ class Replica:
             self._request_body(run)
         run.record_chunk(now)
 
-    def _request_body(self, run: Run, *, again: bool = False) -> None:
+    def _request_body(self, run: Run, *, retransmit: bool = False) -> None:
         assert run.body is not None
-        more = More(id=run.call.id, seen=run.body.seen, room=run.window_end, again=again)
+        more = More(id=run.call.id, seen=run.body.seen, room=run.window_end, again=retransmit)
         self._send(run.caller, more)
 
-    def _repeat_messages(self, run: Run) -> None:
+    def _retransmit(self, run: Run) -> None:
         """Retransmit the chunks and the outcome that the caller may have missed."""
-        for chunk in run.stream.again() if run.stream is not None else ():
+        for chunk in run.stream.unacknowledged() if run.stream is not None else ():
             self._send(run.caller, chunk)
         if run.outcome is not None:
             self._send(run.caller, run.outcome)
@@ -513,7 +514,7 @@ class Replica:
             return
         outcome: Result | Error
         size = max(returned.size, len(returned.body))
-        if (error := self._ledger.too_large(run.call, size)) is not None:
+        if (error := self._ledger.check_result_size(run.call, size)) is not None:
             outcome = error.replace(process=returned.process)
         else:
             outcome = Result(
@@ -532,8 +533,8 @@ class Replica:
 
     def _fail_call(self, run: Run, error: Error, now: float) -> None:
         """Fail a call, but delay the outcome until the dying worker's last output has arrived."""
-        run.verdict = error
-        run.verdict_by = now + WORKER_EXIT_TIMEOUT_S
+        run.pending_error = error
+        run.pending_error_deadline = now + WORKER_EXIT_TIMEOUT_S
         self._schedule(run)
 
     def _stop_call(self, run: Run, error: Error, now: float) -> None:
@@ -546,24 +547,26 @@ class Replica:
 
     def _on_death(self, slot: Slot, death: Died, now: float) -> None:
         run = slot.run
-        was_idle = slot.worker is Worker.IDLE
+        was_idle = slot.worker is WorkerState.IDLE
         if (
             was_idle and self._settings.isolation != "none"
         ):  # a shared process is reported separately
-            self._on_idle_death(death, now - slot.parked_at)
+            self._on_idle_death(death, now - slot.idle_since)
         slot.on_worker_exit(now)
         self._schedule(slot)
         if self._once and (self._stage is State.BOOT or (self._stage is State.IDLE and was_idle)):
             # An idle worker can die because of a background thread, or an out-of-memory kill.
-            is_transient = death.killed or self._kept or now >= self._ready_at + MIN_STABLE_UPTIME_S
+            is_transient = (
+                death.killed or self._supervised or now >= self._ready_at + MIN_STABLE_UPTIME_S
+            )
             if self._stage is State.IDLE and is_transient:
-                self._status = 1
+                self._exit_status = 1
                 self._send_bye(now)
                 self._start_draining(now)
                 return
             self._fail(_death_before_call(death), now)
         elif run is not None and run.started_at is not None:
-            error = run.verdict or Error(
+            error = run.pending_error or Error(
                 code="function_crashed",
                 message=f"the function's process {death.how} before it returned a result",
             )
@@ -577,7 +580,9 @@ class Replica:
     def _on_idle_death(self, death: Died | PoolDied, uptime_s: float) -> None:
         """Report the death of a process that wasn't running a call."""
         # A call in another slot may have used up the replica's memory.
-        has_calls = any(slot.worker in (Worker.BUSY, Worker.EXITING) for slot in self._slots)
+        has_calls = any(
+            slot.worker in (WorkerState.BUSY, WorkerState.EXITING) for slot in self._slots
+        )
         self._report_crash(death.how, uptime_s, 0 if death.killed and has_calls else 1)
 
     def _report_crash(self, how: str, uptime_s: float, count: int) -> None:
@@ -600,7 +605,7 @@ class Replica:
 
     def _finish(self, run: Run, outcome: Result | Error, now: float) -> None:
         if isinstance(outcome, Error):
-            outcome = self._ledger.signed(outcome.replace(id=run.call.id))
+            outcome = self._ledger.with_identity(outcome.replace(id=run.call.id))
         run.outcome = outcome
         if run.call.body:  # frees memory
             run.call = run.call.replace(body=None)
@@ -614,21 +619,21 @@ class Replica:
         run.accept_at = NEVER
         if (slot := run.slot) is not None:
             if run.stream is not None or run.body is not None:
-                self._actions.append(EndStreams(slot.number))
+                self._actions.append(CloseStreams(slot.number))
             slot.free(now)
             self._schedule(slot)
         self._schedule(run)
         self._send(run.caller, outcome)
 
-    def _forget_outcome(self, run: Run, now: float) -> None:
+    def _drop_outcome(self, run: Run, now: float) -> None:
         """Drop an outcome that has been acknowledged, has expired, or has no caller any more."""
         if self._closed and len(self._runs) == 1:
             self._start_draining(now)
             return
         del self._runs[run.call.id]
-        self._ledger.is_over(run.call)
+        self._ledger.mark_finished(run.call)
 
-    def _return_call(self, run: Run, now: float) -> None:
+    def _reject_call(self, run: Run, now: float) -> None:
         """Reject a call that never got a worker with BUSY, which guarantees that it didn't run."""
         del self._runs[run.call.id]
         if run.slot is not None:
@@ -644,11 +649,11 @@ class Replica:
             case State.FAILED:
                 self._exit(1)
             case State.IDLE if not self._closed:
-                self._dismissed = True
+                self._terminating = True
                 self._close(now)
                 if self._runs:
                     return
-                self._actions += [Kill(slot.number) for slot in self._slots if not slot.has_ended]
+                self._actions += [Kill(slot.number) for slot in self._slots if not slot.is_finished]
                 self._start_draining(now)
             case _:
                 pass
@@ -658,12 +663,12 @@ class Replica:
         if self._stage is State.BOOT:
             self._fail(failure, now)
         elif self._stage is State.IDLE:
-            self._status = 1
+            self._exit_status = 1
             if not self._closed:
                 self._close(now)
             for run in list(self._runs.values()):
                 if run.started_at is None and run.outcome is None:
-                    self._return_call(run, now)
+                    self._reject_call(run, now)
             if not self._runs and self._stage is State.IDLE:
                 self._start_draining(now)
 
@@ -672,7 +677,7 @@ class Replica:
         self._stage = State.FAILED
         self._failure = failure
         self._failed_until = now + (
-            KILLED_EXIT_DELAY_S if failure.killed and self._kept else LOAD_FAILURE_DELAY_S
+            KILLED_EXIT_DELAY_S if failure.killed and self._supervised else LOAD_FAILURE_DELAY_S
         )
         self._register_with_router(now)
 
@@ -682,7 +687,7 @@ class Replica:
 
     def _start_draining(self, now: float) -> None:
         self._stage = State.DRAINING
-        self._exit_by = now + (
+        self._exit_deadline = now + (
             self._drain_timeout_s if self._is_awaited(now) else WORKER_EXIT_TIMEOUT_S
         )
         for slot in self._slots:
@@ -690,66 +695,70 @@ class Replica:
 
     def _is_relied_on(self, now: float) -> bool:
         """Return whether the current or next router must be notified that this replica exits."""
-        return self._dismissed and self._router.relies(now)
+        return self._terminating and self._router.depends_on_replica(now)
 
     def _is_awaited(self, now: float) -> bool:
         """Return whether a router may still need to learn which calls never arrived here."""
-        return self._is_relied_on(now) or (self._dismissed and self._router.is_new)
+        return self._is_relied_on(now) or (self._terminating and self._router.in_resend_window)
 
     def _exit(self, status: int) -> None:
         self._actions.append(Exit(status))
 
     def _send_bye(self, now: float) -> None:
-        self._actions += self._peers.send(self._identity.bye(self._runs), now)
+        self._actions += self._peers.send_bye(self._identity.bye(self._runs), now)
 
-    def _on_time(self, now: float) -> None:
+    def _on_tick(self, now: float) -> None:
         if self._stage is State.IDLE:
-            if now >= self._quiet_until:
+            if now >= self._next_timer_at:
                 for run in list(self._runs.values()):
-                    self._on_time_of(run, now)
+                    self._run_timers(run, now)
                 for slot in self._slots:
-                    self._actions += slot.on_time(now)
-                self._quiet_until = NEVER
+                    self._actions += slot.on_tick(now)
+                self._next_timer_at = NEVER
                 for run in self._runs.values():
                     self._schedule(run)
                 for slot in self._slots:
                     self._schedule(slot)
-        elif self._stage is State.BOOT and now >= self._load_by:
+        elif self._stage is State.BOOT and now >= self._load_deadline:
             self._actions.append(Kill())
             reason = f"loading the handler took longer than {self._settings.load_timeout:g} s"
             self._fail(LoadFailed(reason, ""), now)
         elif self._stage is State.FAILED and now >= self._failed_until:
             self._exit(1)
         if self._router.is_silent(now):
-            self._router.gave_up()
+            self._router.timed_out()
             self._actions.append(Reconnect())
         elif self._router.is_ping_due(now):
             self._send(ROUTER, self._router.ping(now))
 
-    def _on_time_of(self, run: Run, now: float) -> None:
+    def _run_timers(self, run: Run, now: float) -> None:
         if now < run.due():
             return
-        is_stranded = run.call.visit and self._dismissed and self._router.is_gone(now)
+        is_stranded = run.call.visit and self._terminating and self._router.is_gone(now)
         gone = is_stranded or now >= run.reconnect_deadline()
-        if run.is_undecided and now >= run.overdue_at:
-            self._stop_call(run, run.overdue(), now)
+        if run.is_undecided and now >= run.timeout_at:
+            self._stop_call(run, run.timeout_error(), now)
         if run.is_undecided and gone:
             self._stop_call(run, Error(code="cancelled", message="its caller is gone"), now)
-        if run.is_undecided and now >= run.give_back_at:
-            self._return_call(run, now)
+        if run.is_undecided and now >= run.reject_at:
+            self._reject_call(run, now)
             return
         if now >= run.accept_at:
             run.accept_at = NEVER
             self._send(ROUTER, self._identity.accept(run.call.id))
         if run.is_undecided and now >= run.remind_at:
             run.remind_at = now + OUTCOME_RETENTION_S
-            self._request_body(run, again=True)
-        if run.verdict is not None and run.outcome is None and now >= run.verdict_by:
-            self._finish(run, run.verdict, now)
+            self._request_body(run, retransmit=True)
+        if (
+            run.pending_error is not None
+            and run.outcome is None
+            and now >= run.pending_error_deadline
+        ):
+            self._finish(run, run.pending_error, now)
         if run.outcome is not None and (gone or now >= run.hold_until):
-            self._forget_outcome(run, now)
-        elif now >= run.next_beat:
-            run.next_beat = now + HEARTBEAT_INTERVAL_S
+            self._drop_outcome(run, now)
+        elif now >= run.next_heartbeat_at:
+            run.next_heartbeat_at = now + HEARTBEAT_INTERVAL_S
             if run.caller_gone_at is None and run.caller != ROUTER:
                 self._send(run.caller, self._identity.pong(0, "busy"))
 
@@ -767,7 +776,7 @@ class Replica:
         if not in_service and not self._is_relied_on(now):
             return  # not ready yet, or closed
         self._peers.record(ROUTER, now)
-        self._router.has_ready = True
+        self._router.is_registered = True
         ready = self._identity.ready(
             link=self._router.link,
             slots=len(self._slots),
@@ -776,7 +785,7 @@ class Replica:
             held=tuple(run.call.id for run in held),
             keep_ms=max((run.call.keep_ms for run in held), default=0),
             once=self._once,
-            residue=self._residue,
+            residue=self._sandbox_status,
             visits=self._settings.accepts_leases,
             parts=True,
         )

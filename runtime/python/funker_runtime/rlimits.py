@@ -30,7 +30,7 @@ def parse(text: str) -> dict[str, int]:
     return limits
 
 
-def impose(limits: Mapping[str, int]) -> None:
+def apply(limits: Mapping[str, int]) -> None:
     """Irreversibly set limits for this process and its children.
 
     Never raises an existing hard limit. Ignores limits that the system doesn't support, such as the

@@ -34,7 +34,7 @@ class RouterConnection(Connection):
             reconnect_max_ms=RECONNECT_MAX_MS,
             immediate=True,
         )
-        self._complained = False
+        self._refusal_logged = False
 
     def wakeup(self) -> float:
         """Return the latest time at which `events` must be called."""
@@ -47,10 +47,10 @@ class RouterConnection(Connection):
             changes
             and self.refusal
             and not 0 < self.refusals < REFUSALS_BEFORE_WARNING
-            and not self._complained
+            and not self._refusal_logged
         ):
             # Log this once. Nothing else in the replica reports it.
-            self._complained = True
+            self._refusal_logged = True
             warning = f"the router {self.address} refuses this replica: {self.refusal}"
             print(f"funker: {warning}", file=sys.stderr, flush=True)
         if changes or self.dealer in ready:

@@ -55,7 +55,7 @@ from funker.protocol.defaults import (
 )
 from funker.protocol.errors import FunkerError
 from funker.protocol.http_tokens import credential, http_token
-from funker.protocol.key_files import client_keys, takes_direct_calls
+from funker.protocol.key_files import accepts_direct_calls, client_keys
 from funker.protocol.messages import MAX_BODY, REPLICA_PORT
 from funker_runtime import linux
 
@@ -119,7 +119,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         max_body=_bytes(environ, "FUNKER_MAX_BODY", MAX_BODY),
         listen=endpoint(environ),
         router=_router(environ),
-        direct=takes_direct_calls(environ),
+        direct=accepts_direct_calls(environ),
         log=_log(environ),
         log_limit=_bytes(environ, "FUNKER_LOG_LIMIT", DEFAULT_LOG_LIMIT),
         isolation=isolation,
@@ -133,7 +133,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
     )
 
 
-def time_limit_ms(call: Mapping[str, Any]) -> float:
+def call_timeout_ms(call: Mapping[str, Any]) -> float:
     """Return a call's timeout: the replica's, or the caller's if that is shorter."""
     replica_timeout_ms = 1000 * _seconds(os.environ, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)
     return min(replica_timeout_ms, call.get("timeout_ms") or replica_timeout_ms)

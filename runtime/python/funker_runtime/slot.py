@@ -23,7 +23,7 @@ from funker.protocol.messages import Call, Error, Result
 from funker_runtime.events import Action, Kill, Release, Start
 
 if TYPE_CHECKING:
-    from funker.protocol.flow_control import Inflow, Outflow
+    from funker.protocol.flow_control import FlowReceiver, FlowSender
     from funker_runtime.settings import Settings
 
 #: How long a disconnected caller has to reconnect and resend its call.
@@ -40,7 +40,7 @@ WORKER_EXIT_TIMEOUT_S = 1.0
 REFILL_TIMEOUT_S = 2.0
 
 
-class Worker(Enum):
+class WorkerState(Enum):
     """The state of a slot's worker."""
 
     ABSENT = "absent"
@@ -59,20 +59,20 @@ class Run:
         "caller",
         "caller_gone_at",
         "deadline_at",
-        "give_back_at",
         "hold_until",
+        "idle_timeout_s",
         "is_streamed",
-        "next_beat",
+        "next_heartbeat_at",
         "outcome",
-        "overdue_at",
+        "pending_error",
+        "pending_error_deadline",
+        "reject_at",
         "remind_at",
-        "silence",
         "slot",
         "started_at",
         "stream",
         "timeout",
-        "verdict",
-        "verdict_by",
+        "timeout_at",
         "window_end",
     )  # fmt: skip
 
@@ -90,27 +90,27 @@ class Run:
             timeout = min(timeout, call.timeout_ms / 1000)
         self.timeout = timeout
         self.deadline_at = NEVER if call.deadline_ms is None else now + call.deadline_ms / 1000
-        self.overdue_at = self.deadline_at
+        self.timeout_at = self.deadline_at
         self.started_at: float | None = None
         #: When to reject the call with BUSY if it still has no worker.
-        self.give_back_at = now + REFILL_TIMEOUT_S
-        self.next_beat = now + HEARTBEAT_INTERVAL_S
+        self.reject_at = now + REFILL_TIMEOUT_S
+        self.next_heartbeat_at = now + HEARTBEAT_INTERVAL_S
         #: When to send ACCEPT to the router. NEVER if already sent or the caller isn't the router.
         self.accept_at = NEVER
         #: An error that is held back until the worker has exited, so it can include the last
         #: output.
-        self.verdict: Error | None = None
-        self.verdict_by = 0.0
+        self.pending_error: Error | None = None
+        self.pending_error_deadline = 0.0
         self.outcome: Result | Error | None = None
         self.hold_until = 0.0
         #: Flow control state of a streamed result.
-        self.stream: Outflow | None = None
+        self.stream: FlowSender | None = None
         #: Whether a chunk has been transferred in either direction.
         self.is_streamed = False
         #: The maximum time between two chunks, in seconds.
-        self.silence = timeout
+        self.idle_timeout_s = timeout
         #: Flow control state of a streamed request body.
-        self.body: Inflow | None = None
+        self.body: FlowReceiver | None = None
         #: The byte offset up to which the caller may send the request body.
         self.window_end = 0
         #: When to repeat a lease's MORE. Checked at each heartbeat, so `due` ignores it.
@@ -118,12 +118,12 @@ class Run:
 
     @property
     def is_undecided(self) -> bool:
-        return self.outcome is None and self.verdict is None
+        return self.outcome is None and self.pending_error is None
 
     def start(self, now: float) -> None:
         self.started_at = now
-        self.give_back_at = NEVER
-        self.overdue_at = min(now + self.timeout, self.deadline_at)
+        self.reject_at = NEVER
+        self.timeout_at = min(now + self.timeout, self.deadline_at)
 
     def record_chunk(self, now: float) -> None:
         """Extend the deadline after a chunk of the result or of the request body.
@@ -135,16 +135,16 @@ class Run:
         self.accept_at = NEVER
         self.is_streamed = True
         if self.call.visit:  # a lease: the gateway times out each request instead
-            self.overdue_at = NEVER
+            self.timeout_at = NEVER
             if self.body is not None:
                 self.remind_at = now + OUTCOME_RETENTION_S
             return
-        self.silence = (
+        self.idle_timeout_s = (
             max(self.timeout, OUTCOME_RETENTION_S) if self._awaits_caller else self.timeout
         )
-        self.overdue_at = now + self.silence
+        self.timeout_at = now + self.idle_timeout_s
         if self.call.firm:
-            self.overdue_at = min(self.overdue_at, self.deadline_at)
+            self.timeout_at = min(self.timeout_at, self.deadline_at)
 
     @property
     def _awaits_caller(self) -> bool:
@@ -153,14 +153,16 @@ class Run:
             return is_full
         return is_full or self.body.seen < self.window_end  # otherwise the worker is the bottleneck
 
-    def overdue(self) -> Error:
+    def timeout_error(self) -> Error:
         """Return the error for a call that has reached `timeout_at`."""
         if self.is_streamed:
-            if self.overdue_at == self.deadline_at:
+            if self.timeout_at == self.deadline_at:
                 message = "the caller's deadline passed before the result was complete"
                 return Error(code="deadline_exceeded", message=message)
             if self._awaits_caller:
-                message = f"the caller has neither read nor sent anything for {self.silence:g} s"
+                message = (
+                    f"the caller has neither read nor sent anything for {self.idle_timeout_s:g} s"
+                )
                 return Error(code="cancelled", message=message)
             message = (
                 f"neither produced nor consumed a chunk within its timeout of {self.timeout:g} s"
@@ -182,14 +184,14 @@ class Run:
     def due(self) -> float:
         """Return when this call's next timer is due."""
         if self.outcome is not None:
-            return min(self.next_beat, self.hold_until, self.reconnect_deadline())
-        if self.verdict is not None:
-            return min(self.next_beat, self.accept_at, self.verdict_by)
+            return min(self.next_heartbeat_at, self.hold_until, self.reconnect_deadline())
+        if self.pending_error is not None:
+            return min(self.next_heartbeat_at, self.accept_at, self.pending_error_deadline)
         return min(
-            self.next_beat,
+            self.next_heartbeat_at,
             self.accept_at,
-            self.overdue_at,
-            self.give_back_at,
+            self.timeout_at,
+            self.reject_at,
             self.reconnect_deadline(),
         )
 
@@ -198,13 +200,13 @@ class Slot:
     """Capacity for one call at a time, and the worker that runs it."""
 
     __slots__ = (
-        "end_by",
+        "exit_deadline",
         "finished_run",
-        "is_late",
+        "idle_since",
+        "is_refill_overdue",
         "number",
         "once",
-        "parked_at",
-        "refill_by",
+        "refill_deadline",
         "release_at",
         "run",
         "worker",
@@ -213,12 +215,12 @@ class Slot:
     def __init__(self, number: int, *, once: bool, now: float) -> None:
         self.number = number
         self.once = once
-        self.worker = Worker.ABSENT
+        self.worker = WorkerState.ABSENT
         #: When the worker became idle.
-        self.parked_at = now
+        self.idle_since = now
         #: The deadline for the next worker to become ready.
-        self.refill_by = NEVER if once else now + REFILL_TIMEOUT_S
-        self.is_late = False
+        self.refill_deadline = NEVER if once else now + REFILL_TIMEOUT_S
+        self.is_refill_overdue = False
         #: The current call, which has no outcome yet.
         self.run: Run | None = None
         #: The call that has returned a result while its worker is still exiting.
@@ -226,37 +228,39 @@ class Slot:
         #: When to allow the worker to exit after a result. NEVER if done or not needed.
         self.release_at = NEVER
         #: When to kill a worker that hasn't exited.
-        self.end_by = NEVER
+        self.exit_deadline = NEVER
 
     @property
     def is_free(self) -> bool:
         """Whether a new call would start now, or with the next worker."""
-        return self.run is None and not self.is_late
+        return self.run is None and not self.is_refill_overdue
 
     @property
     def has_worker(self) -> bool:
         """Whether a worker is idle or running a call."""
-        return self.worker in (Worker.IDLE, Worker.BUSY)
+        return self.worker in (WorkerState.IDLE, WorkerState.BUSY)
 
     @property
-    def has_ended(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether the replica can exit without waiting for this slot."""
-        return self.worker is Worker.ABSENT or (self.worker is Worker.IDLE and not self.once)
+        return self.worker is WorkerState.ABSENT or (
+            self.worker is WorkerState.IDLE and not self.once
+        )
 
     def on_worker_ready(self, now: float) -> None:
         """Record that a worker is idle, either a new one or the same one after a call."""
-        self.worker = Worker.IDLE
-        self.parked_at = now
+        self.worker = WorkerState.IDLE
+        self.idle_since = now
         self.finished_run = None
-        self.refill_by = NEVER
-        self.end_by = NEVER
-        self.is_late = False
+        self.refill_deadline = NEVER
+        self.exit_deadline = NEVER
+        self.is_refill_overdue = False
 
     def start(self, now: float) -> Action:
         """Dispatch the call to the idle worker."""
         assert self.run is not None
         self.run.start(now)
-        self.worker = Worker.BUSY
+        self.worker = WorkerState.BUSY
         return Start(self.run.call, self.number)
 
     def on_result(self, run: Run, now: float) -> None:
@@ -270,18 +274,18 @@ class Slot:
         if self.run is not None:
             self.run.slot = None
         self.run = None
-        if self.worker is Worker.BUSY:
-            self.worker = Worker.EXITING
+        if self.worker is WorkerState.BUSY:
+            self.worker = WorkerState.EXITING
             if not self.once:
-                self.end_by = now + WORKER_EXIT_TIMEOUT_S
+                self.exit_deadline = now + WORKER_EXIT_TIMEOUT_S
 
     def on_worker_exit(self, now: float) -> None:
         """Record that the worker has exited."""
-        self.worker = Worker.ABSENT
+        self.worker = WorkerState.ABSENT
         self.release_at = NEVER
-        self.end_by = NEVER
+        self.exit_deadline = NEVER
         if not self.once:
-            self.refill_by = now + REFILL_TIMEOUT_S
+            self.refill_deadline = now + REFILL_TIMEOUT_S
 
     def release(self) -> list[Action]:
         """Allow the worker to exit after its result. Returns the action only once."""
@@ -292,13 +296,13 @@ class Slot:
 
     def due(self) -> float:
         """Return when `on_tick` must next be called."""
-        return min(self.release_at, self.end_by, self.refill_by)
+        return min(self.release_at, self.exit_deadline, self.refill_deadline)
 
-    def on_time(self, now: float) -> list[Action]:
-        if now >= self.refill_by:
-            self.refill_by = NEVER
-            self.is_late = True
-        if now >= self.end_by:
-            self.end_by = NEVER
+    def on_tick(self, now: float) -> list[Action]:
+        if now >= self.refill_deadline:
+            self.refill_deadline = NEVER
+            self.is_refill_overdue = True
+        if now >= self.exit_deadline:
+            self.exit_deadline = NEVER
             return [Kill(self.number)]
         return self.release() if now >= self.release_at else []

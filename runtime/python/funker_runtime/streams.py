@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 import zmq
 
-from funker_runtime.events import BodyTaken, ResultChunk
+from funker_runtime.events import BodyConsumed, ResultChunk
 
 #: Maximum bytes per read.
 READ_SIZE = 128 * 1024
@@ -42,27 +42,27 @@ class ResultStreams:
         self.close(slot)
         self._streams[slot] = _ResultStream(slot, fd)
 
-    def admit(self, slot: int, window_end: int) -> None:
+    def extend_window(self, slot: int, window_end: int) -> None:
         """Allow reading the result up to byte offset `window_end`."""
         if (stream := self._streams.get(slot)) is not None:
             stream.window_end = window_end
-            if stream.rests_until == _NEVER:
-                self._watch(stream)
+            if stream.paused_until == _NEVER:
+                self._update_polling(stream)
 
     def close(self, slot: int) -> None:
         if (stream := self._streams.pop(slot, None)) is not None:
             stream.socket.close()  # also removes it from the epoll
 
     def wakeup(self) -> float:
-        return min((stream.rests_until for stream in self._streams.values()), default=_NEVER)
+        return min((stream.paused_until for stream in self._streams.values()), default=_NEVER)
 
     def events(self) -> list[ResultChunk]:
         now = time.monotonic()
         chunks = []
         for stream in self._streams.values():
-            if stream.rests_until <= now:
-                stream.rests_until = _NEVER
-                self._watch(stream)
+            if stream.paused_until <= now:
+                stream.paused_until = _NEVER
+                self._update_polling(stream)
         ready = {fd for fd, _ in self._epoll.poll(0)}
         readable = [stream for stream in self._streams.values() if stream.socket.fileno() in ready]
         for stream in readable:
@@ -70,22 +70,24 @@ class ResultStreams:
                 continue
             chunks.append(chunk)
             if len(chunk.data) < _SMALL_READ_BYTES:
-                stream.rests_until = now + COALESCE_DELAY_S
-            self._watch(stream)
+                stream.paused_until = now + COALESCE_DELAY_S
+            self._update_polling(stream)
         return chunks
 
-    def rest(self, slot: int) -> Iterator[ResultChunk]:
+    def drain(self, slot: int) -> Iterator[ResultChunk]:
         """Yield the chunks that are left in a dead worker's socket."""
         stream = self._streams.get(slot)
         while (
-            stream is not None and stream.read < stream.window_end and (chunk := self._read(stream))
+            stream is not None
+            and stream.bytes_read < stream.window_end
+            and (chunk := self._read(stream))
         ):
             yield chunk
 
     def _read(self, stream: _ResultStream) -> ResultChunk | None:
         """Read a chunk, or return None if there is none. Closes the socket at EOF."""
         try:
-            limit = min(READ_SIZE, stream.window_end - stream.read)
+            limit = min(READ_SIZE, stream.window_end - stream.bytes_read)
             data = stream.socket.recv(limit, socket.MSG_DONTWAIT)
         except BlockingIOError:
             return None
@@ -94,12 +96,12 @@ class ResultStreams:
         if not data:
             self.close(stream.slot)
             return None
-        stream.read += len(data)
+        stream.bytes_read += len(data)
         return ResultChunk(data, stream.slot)
 
-    def _watch(self, stream: _ResultStream) -> None:
+    def _update_polling(self, stream: _ResultStream) -> None:
         """Poll the socket only while the window is open and reading isn't paused."""
-        watched = stream.read < stream.window_end and stream.rests_until == _NEVER
+        watched = stream.bytes_read < stream.window_end and stream.paused_until == _NEVER
         if watched != stream.is_watched:
             stream.is_watched = watched
             if watched:
@@ -112,10 +114,10 @@ class _ResultStream:
     def __init__(self, slot: int, fd: int) -> None:
         self.slot = slot
         self.socket = socket.socket(fileno=fd)
-        self.read = 0
+        self.bytes_read = 0
         self.window_end = 0
         self.is_watched = False
-        self.rests_until = _NEVER
+        self.paused_until = _NEVER
 
 
 class BodyStreams:
@@ -129,7 +131,7 @@ class BodyStreams:
     def __init__(self, poller: zmq.Poller) -> None:
         self._epoll = select.epoll()
         poller.register(self._epoll.fileno(), zmq.POLLIN)
-        self._bodies: dict[int, _Body] = {}
+        self._bodies: dict[int, _BodyStream] = {}
 
     def begin(self, slot: int) -> socket.socket:
         """Add a slot's body stream. Return the worker's end, which the caller must close."""
@@ -137,14 +139,14 @@ class BodyStreams:
         main_end, worker_end = socket.socketpair()
         main_end.setblocking(False)
         worker_end.send(b"x")
-        self._bodies[slot] = _Body(slot, main_end)
+        self._bodies[slot] = _BodyStream(slot, main_end)
         self._epoll.register(main_end, 0)
         return worker_end
 
     def feed(self, slot: int, data: bytes, *, last: bool) -> None:
         """Queue `data` until the worker can read it. `last` marks the final chunk."""
         if (body := self._bodies.get(slot)) is not None:
-            body.waiting.append(memoryview(data))
+            body.pending.append(memoryview(data))
             body.is_complete = last
             self._epoll.modify(body.socket, select.EPOLLOUT)
 
@@ -153,7 +155,7 @@ class BodyStreams:
         if (body := self._bodies.pop(slot, None)) is not None:
             body.socket.close()
 
-    def events(self) -> list[BodyTaken]:
+    def events(self) -> list[BodyConsumed]:
         ready = dict(self._epoll.poll(0))
         bodies = [body for body in self._bodies.values() if body.socket.fileno() in ready]
         for body in bodies:
@@ -161,34 +163,34 @@ class BodyStreams:
                 self.close(body.slot)  # the worker has died or closed its end
         return [event for body in bodies if (event := self._write(body)) is not None]
 
-    def _write(self, body: _Body) -> BodyTaken | None:
+    def _write(self, body: _BodyStream) -> BodyConsumed | None:
         if body.socket.fileno() < 0:
             return None
         previous_size = body.size
         try:
-            while body.waiting:
-                sent = body.socket.send(body.waiting[0])
+            while body.pending:
+                sent = body.socket.send(body.pending[0])
                 body.size += sent
-                body.waiting[0] = body.waiting[0][sent:]
-                if not body.waiting[0]:
-                    body.waiting.popleft()
+                body.pending[0] = body.pending[0][sent:]
+                if not body.pending[0]:
+                    body.pending.popleft()
         except BlockingIOError:
             pass
         except OSError:  # the next poll reports EPOLLHUP
             return None
-        if not body.waiting:
+        if not body.pending:
             self._epoll.modify(body.socket, 0)
             if body.is_complete:
                 with contextlib.suppress(OSError):
                     body.socket.shutdown(socket.SHUT_WR)
-        return BodyTaken(body.size, body.slot) if body.size > previous_size else None
+        return BodyConsumed(body.size, body.slot) if body.size > previous_size else None
 
 
-class _Body:
+class _BodyStream:
     def __init__(self, slot: int, sock: socket.socket) -> None:
         self.slot = slot
         self.socket = sock
-        self.waiting: deque[memoryview] = deque()
+        self.pending: deque[memoryview] = deque()
         #: Bytes written to the worker so far.
         self.size = 0
         #: Whether the final chunk has been queued.

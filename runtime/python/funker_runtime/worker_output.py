@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable
 
 from funker.protocol.defaults import MAX_LOG_LINE_BYTES
-from funker.protocol.messages import strip_partial_utf8, text_of_end
+from funker.protocol.messages import decode_tail, strip_partial_utf8
 from funker_runtime.log import Log
 
 #: How much of the end of a call's output is sent with an error.
@@ -32,61 +32,61 @@ class CallOutput:
     def __init__(self, log: Log, call: str | None = None) -> None:
         self._log = log
         self._call = call
-        self._left = log.limit
+        self._bytes_left = log.limit
         self._tail = b""
-        self._rests = {1: b"", 2: b""}
+        self._partial_lines = {1: b"", 2: b""}
         # Bytes left out of the log because the call exceeded its limit.
-        self._beyond = 0
+        self._bytes_over_limit = 0
         # Bytes dropped because the log was blocked.
-        self._lost = 0
+        self._bytes_dropped = 0
 
     def begin(self, call: str) -> None:
         """Attribute further output to a call, and reset the limit."""
         self._call = call
-        self._left = self._log.limit
+        self._bytes_left = self._log.limit
 
     def tail(self) -> str:
         """Return the end of the output, including any bytes that the log dropped."""
-        return text_of_end(self._tail)
+        return decode_tail(self._tail)
 
     def add(self, data: bytes, stream: int) -> None:
         """Process more output. Empty `data` means EOF."""
         log = self._log
         self._tail = (self._tail + data)[-TAIL_BYTES:]
         if log.is_blocked():
-            self._lost += len(data)
+            self._bytes_dropped += len(data)
             return
         allowed = data
-        if len(data) > self._left:
-            allowed = strip_partial_utf8(data[: self._left])
-            self._left = 0
+        if len(data) > self._bytes_left:
+            allowed = strip_partial_utf8(data[: self._bytes_left])
+            self._bytes_left = 0
         else:
-            self._left -= len(data)
-        self._beyond += len(data) - len(allowed)
+            self._bytes_left -= len(data)
+        self._bytes_over_limit += len(data) - len(allowed)
         if not log.raw(allowed, stream):
-            *lines, partial_line = (self._rests[stream] + allowed).split(b"\n")
+            *lines, partial_line = (self._partial_lines[stream] + allowed).split(b"\n")
             if len(partial_line) >= MAX_LOG_LINE_BYTES:
                 lines.append(strip_partial_utf8(partial_line))
                 partial_line = partial_line[len(lines[-1]) :]
-            self._rests[stream] = partial_line
+            self._partial_lines[stream] = partial_line
             for line in lines:
                 self._line(line, stream)
 
     def end(self) -> None:
         """Log unterminated lines, and how many bytes were dropped."""
-        for stream, partial_line in self._rests.items():
+        for stream, partial_line in self._partial_lines.items():
             if partial_line:
                 self._line(partial_line, stream)
-            self._rests[stream] = b""
+            self._partial_lines[stream] = b""
         for count, reason in (
-            (self._beyond, f"a call may log {self._log.limit} bytes (FUNKER_LOG_LIMIT)"),
-            (self._lost, "it was blocked"),
+            (self._bytes_over_limit, f"a call may log {self._log.limit} bytes (FUNKER_LOG_LIMIT)"),
+            (self._bytes_dropped, "it was blocked"),
         ):
             if count:
                 text = f"funker: {count} bytes of output are not in the log: {reason}"
                 self._log.line(text, call=self._call, stream=2)
-        self._beyond = 0
-        self._lost = 0
+        self._bytes_over_limit = 0
+        self._bytes_dropped = 0
 
     def _line(self, line: bytes, stream: int) -> None:
         self._log.line(line.decode(errors="replace"), call=self._call, stream=stream)
@@ -107,14 +107,14 @@ class Output:
         self._call: str | None = None
         self._current = CallOutput(log)
         #: True while the log thread is processing bytes that it has read.
-        self.in_hand = False
-        self._full = select.poll()
+        self.is_processing = False
+        self._poller = select.poll()
         for fd in self._streams:
-            self._full.register(fd, select.POLLIN)
+            self._poller.register(fd, select.POLLIN)
         log.watch(self)
 
     @property
-    def sources(self) -> Iterable[int]:
+    def fds(self) -> Iterable[int]:
         return self._streams
 
     def begin(self, call: str) -> None:
@@ -126,7 +126,9 @@ class Output:
         self._current.begin(call)
 
     def _has_unread(self) -> bool:
-        return self.in_hand or any(events & select.POLLIN for _, events in self._full.poll(0))
+        return self.is_processing or any(
+            events & select.POLLIN for _, events in self._poller.poll(0)
+        )
 
     def tail(self) -> str:
         """Return the end of the current or last call's output."""
@@ -139,7 +141,7 @@ class Output:
     def is_quiet(self) -> bool:
         """Return whether nothing was printed since `clear`. Valid once all writers have stopped."""
         # Check the stages in the order in which bytes pass through them, so that none are missed.
-        return not (self._full.poll(0) or self.in_hand or self._current.tail())
+        return not (self._poller.poll(0) or self.is_processing or self._current.tail())
 
     def end_call(self) -> None:
         """End the call's output, but keep the pipes for the next worker.

@@ -10,7 +10,7 @@ import sys
 import pytest
 import zmq
 
-from funker.protocol.key_files import client_keys, secure
+from funker.protocol.key_files import client_keys, enable_curve
 from funker.protocol.messages import Query, decode, encode
 from tests.ports import free_port
 from tests.waiting import until
@@ -74,7 +74,7 @@ def known(router):
     """Returns the router's status of the function: known()."""
     with zmq.Context() as context, context.socket(zmq.DEALER) as sock:
         sock.setsockopt(zmq.LINGER, 0)
-        secure(sock, client_keys(router))
+        enable_curve(sock, client_keys(router))
         sock.connect(f"tcp://{router['FUNKER_ROUTER']}")
 
         def ask():

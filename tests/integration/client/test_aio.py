@@ -165,7 +165,7 @@ def test_news_of_calls_comes_when_a_call_ends(pool, hub, monkeypatch):
     async def main():
         async with funker.aio.Client() as client:
             await until_free(client, "work")
-            news = client.news("calls", function="work")
+            news = client.watch("calls", function="work")
             assert await anext(news) == []
             waiting = asyncio.ensure_future(anext(news))
             assert await client.call("work", n=1) == 1

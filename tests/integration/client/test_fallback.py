@@ -271,10 +271,10 @@ def test_clients_rarely_retry_a_router_with_another_key(hub, monkeypatch):
     hub.client_file.write_text("".join(f"{name}={value}\n" for name, value in fields.items()))
     ways = open_transport(os.environ)
     connection = ways._routed._session.connection
-    until(lambda: connection.hang_ups >= MAX_ABORTED_HANDSHAKES, "the first attempts")
-    started, before = time.monotonic(), connection.hang_ups
+    until(lambda: connection.aborted_handshakes >= MAX_ABORTED_HANDSHAKES, "the first attempts")
+    started, before = time.monotonic(), connection.aborted_handshakes
     time.sleep(1.5)
-    attempts = connection.hang_ups - before
+    attempts = connection.aborted_handshakes - before
     assert attempts <= 2 * (time.monotonic() - started), "at most two a second"
     ways.close()
 

@@ -121,7 +121,7 @@ def test_a_program_that_leaves_the_loop_and_exits_cancels_the_call(pool, hub, co
     command = [sys.executable, "-c", f"import asyncio, funker, os, signal\n{code}"]
     for number in range(1, 6):
         subprocess.run(command, stderr=subprocess.DEVNULL, check=False)
-        for ended in shared_transports.transport().news("calls", function="count"):
+        for ended in shared_transports.transport().watch("calls", function="count"):
             if len(ended) == number:
                 break
         assert ended[0]["outcome"] == "cancelled"

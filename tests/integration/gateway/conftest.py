@@ -175,7 +175,7 @@ def function(hub: Hub, serve: Callable[..., Served]) -> Callable[..., Served]:
         served = serve(code, name=name, FUNKER_KEY_FILE=str(hub.client_file), **variables)
         keys = client_keys({"FUNKER_KEY_FILE": str(hub.client_file)})
         with contextlib.closing(Routed(hub.endpoint, keys=keys)) as router:
-            next(news for news in router.news("status") if name in news["functions"])
+            next(news for news in router.watch("status") if name in news["functions"])
         return served
 
     return start

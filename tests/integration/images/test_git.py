@@ -24,7 +24,7 @@ from funker.images.source.git import NoSuchRef, open_source
 from funker.images.source.git_cache import CACHE_TTL_S, RepositoryCache
 from funker.images.source.git_command import FetchError, Unreachable
 from funker.images.source.reader import Source
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 from tests.command_line import FUNKER
 
 HANDLER = "def handle(x, y):\n    return x + y\n"
@@ -87,7 +87,7 @@ def fetch(told: list[str]) -> Callable[..., Source]:
 
     def open_it(address: str | Path, **options: object) -> Source:
         told.clear()
-        with shown_by(told.append):
+        with progress_handler(told.append):
             return open_source(address, **options)  # type: ignore[arg-type]
 
     return open_it

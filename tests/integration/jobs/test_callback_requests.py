@@ -146,6 +146,6 @@ async def test_the_next_address_of_a_host_is_tried(
                 other.listen(0)
             if first == "is silent":  # with a full backlog, the kernel ignores new connections
                 filler.connect(("127.0.0.2", port))
-            hosts = AllowedHosts.read("127.0.0.1" if first == "is forbidden" else "")
+            hosts = AllowedHosts.parse("127.0.0.1" if first == "is forbidden" else "")
             await callback_sender.CallbackSender(hosts)(a_call(f"http://shop.test:{port}"))
         assert len(heads) == 1

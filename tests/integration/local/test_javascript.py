@@ -13,7 +13,7 @@ import pytest
 from funker.backends.errors import DeployFailed
 from funker.backends.local.backend import Local
 from funker.images.source.reader import read_source
-from funker.progress_log import shown_by
+from funker.progress_log import progress_handler
 from funker.protocol.errors import FunctionError
 from tests.waiting import until
 
@@ -107,6 +107,6 @@ def test_without_node_on_path_the_one_of_images_is_installed(machine: Any) -> No
     backend = Local({**machine.environ, "PATH": str(programs)})
     source = _write(machine, "add", handler_js="exports.handle = () => 1\n")
     told: list[str] = []
-    with shown_by(told.append):
+    with progress_handler(told.append):
         backend.prepare(read_source(source, name="add"))
     assert any("PATH has no Node.js 18" in line for line in told)

@@ -105,7 +105,7 @@ def test_keys_survive_the_controller(up: Any, tmp_path: Path) -> None:
 
 def test_a_key_that_has_expired_is_refused(up: Any, tmp_path: Path) -> None:
     up.deploy(ADD)
-    made = create_key(up.backend, "shop", call=["add"], serve=[], lasts=2)
+    made = create_key(up.backend, "shop", call=["add"], serve=[], ttl_s=2)
     with up.backend.controller() as controller:
         until(lambda: not controller.query("key", id=made.key.public), "the end of the key")
     assert time.time() >= made.key.expires

@@ -188,7 +188,7 @@ def test_each_package_comes_from_the_index_that_the_lock_file_names(
     write(up.sources / "f", {name: text.replace("INDEX", index), "handler.py": handler})
     own = {f"{credentials}_USERNAME": "ann", f"{credentials}_PASSWORD": "s3cret"}
     environ = {**up.environ, **own}
-    uv = tool(UV, environ, has="bin/uv") / "bin"
+    uv = tool(UV, environ, expected_path="bin/uv") / "bin"
     inside = {"PIPENV_VENV_IN_PROJECT": "1", "POETRY_VIRTUALENVS_IN_PROJECT": "1"}
     locking = {**environ, **inside, "PATH": f"{uv}:{environ['PATH']}"}
     subprocess.run(lock.split(), cwd=up.sources / "f", env=locking, check=True)

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import BackendError
-from funker.backends.local import running
+from funker.backends.local import is_running
 from funker.backends.local.state import StateDirectory, StateUnusable
 from funker.protocol.key_files import _local_file
 from tests.waiting import result_of, until
@@ -82,12 +82,12 @@ def test_up_ignores_files_of_an_earlier_controller(machine: Any) -> None:
 
 
 def test_running_needs_no_answer_from_the_agent(machine: Any) -> None:
-    assert not running(machine.environ)
+    assert not is_running(machine.environ)
     machine.up()
     os.kill(machine.status()["pid"], signal.SIGSTOP)
-    assert result_of(lambda: running(machine.environ))
+    assert result_of(lambda: is_running(machine.environ))
     machine.kill_all()
-    until(lambda: not running(machine.environ), "the end of its socket")
+    until(lambda: not is_running(machine.environ), "the end of its socket")
 
 
 def test_only_the_owner_can_enter_the_directory(up: Any) -> None:

@@ -21,7 +21,7 @@ import zmq.asyncio
 
 from funker.backends.errors import BackendError, ControllerFailed, EngineUnavailable
 from funker.client.transport.event_loop import LoopTransport
-from funker.protocol.key_files import Keys, make_keys, parse, secure
+from funker.protocol.key_files import Keys, enable_curve, make_keys, parse
 from funker.protocol.messages import Call, Ping, Query, decode, encode
 from funker.reconciler import loop
 from funker.reconciler.loop import Reconciler
@@ -78,7 +78,7 @@ class Router:
         names = ("ROUTER_PUBLIC", "CLIENT_PUBLIC", "CLIENT_SECRET")
         dealer = self._context.socket(zmq.DEALER)
         try:
-            secure(dealer, Keys(*(self._client[name].encode() for name in names)))
+            enable_curve(dealer, Keys(*(self._client[name].encode() for name in names)))
             dealer.setsockopt(zmq.RECONNECT_IVL, 10)
             dealer.connect(f"tcp://{self.address}")
             async with asyncio.timeout(PATIENCE):
@@ -93,7 +93,7 @@ class Router:
         names = ("ROUTER_PUBLIC", "CLIENT_PUBLIC", "CLIENT_SECRET")
         dealer = self._context.socket(zmq.DEALER)
         try:
-            secure(dealer, Keys(*(self._client[name].encode() for name in names)))
+            enable_curve(dealer, Keys(*(self._client[name].encode() for name in names)))
             dealer.connect(f"tcp://{self.address}")
             await dealer.send_multipart(encode(Ping(number=1)))
             assert decode(await dealer.recv_multipart()).kind == "PONG"
@@ -158,11 +158,11 @@ class Fleet:
     def wake(self):
         self._changed.set()
 
-    def scale(self, numbers):
+    def scale(self, replica_counts):
         self.threads.add(threading.get_ident())
         if self.refusal is not None:
-            return dict.fromkeys(numbers, self.refusal)
-        for name, replicas in numbers.items():
+            return dict.fromkeys(replica_counts, self.refusal)
+        for name, replicas in replica_counts.items():
             self.scaled.append((name, replicas))
             self.put(self.functions[name], wanted=replicas)
         return {}
@@ -193,7 +193,7 @@ class Sayings(logging.Handler):
         super().__init__()
         self.lines = []
         self._news = asyncio.Event()
-        self._line = process_log.Line("", as_json=False)
+        self._line = process_log.LineFormatter("", as_json=False)
 
     def emit(self, record):
         self.lines.append(self._line.format(record).removeprefix(": "))

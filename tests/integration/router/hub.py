@@ -12,7 +12,7 @@ import time
 
 import zmq
 
-from funker.protocol.key_files import Keys, secure
+from funker.protocol.key_files import Keys, enable_curve
 from funker.protocol.messages import (
     Accept,
     Call,
@@ -148,7 +148,7 @@ class Guest:
         self.socket = context.socket(zmq.DEALER)
         self.socket.setsockopt(zmq.ROUTING_ID, name or b"G" + secrets.token_bytes(8))
         self.socket.setsockopt(zmq.RECONNECT_IVL, 10)
-        secure(self.socket, keys)
+        enable_curve(self.socket, keys)
         self.monitor = self.socket.get_monitor_socket()
         self.socket.connect(endpoint)
         self._numbers = itertools.count(1)

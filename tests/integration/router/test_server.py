@@ -209,7 +209,7 @@ def test_without_the_right_keys_there_is_no_answer(hub, which):
     hub.learn()
     stranger = Keys(hub.keys.router, *zmq.curve_keypair())
     if which == "another router":
-        stranger = hub.keys._replace(router=zmq.curve_keypair()[0])
+        stranger = hub.keys._recycle_if_due(router=zmq.curve_keypair()[0])
     guest = hub.stranger(None if which == "none" else stranger)
     guest.try_to_send(Ping(number=1), Query(number=2, what="status"))
     guest.happens(
@@ -848,9 +848,9 @@ def test_open_calls_end_when_the_client_is_closed(hub, threads):
 
     calling = threads.submit(work(), n=1)
     hub.until("work", queued=1)
-    for made in shared_transports._made.values():
+    for made in shared_transports._instances.values():
         made.close()
-    shared_transports._made.clear()
+    shared_transports._instances.clear()
     with pytest.raises(funker.RouterUnavailable, match="closed"):
         calling.result()
 

@@ -43,7 +43,7 @@ from funker.backends.swarm.services.placement import Placement
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
-    replicas_wanted,
+    desired_replicas,
     variables_of,
 )
 from funker.cli import main, session
@@ -155,7 +155,7 @@ class SwarmController(Controller):
         yield components, "address", lambda *_: ""
 
     def _make(self, _: object, wanted: Mapping[str, Any], *__: object) -> list[str]:
-        nothing = compose.Identities(networks=defaultdict(str), secrets=defaultdict(str))
+        nothing = compose.ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
         specs = compose.service_specs(wanted, "funker", nothing)
         self._subnet = compose.subnet(wanted)
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
@@ -163,7 +163,7 @@ class SwarmController(Controller):
 
     def _add_registry(self, _: object, base: str, *__: object) -> list[str]:
         stack_file = compose.load([packaged.text("compose.registry.yaml")], {"FUNKER_BASE": base})
-        nothing = compose.Identities(networks=defaultdict(str), secrets={})
+        nothing = compose.ResourceIds(networks=defaultdict(str), secrets={})
         specs = compose.service_specs(stack_file, "funker", nothing)
         self.services = [{"ID": "", "Spec": spec} for spec in specs]
         return []
@@ -189,19 +189,19 @@ class SwarmController(Controller):
             found[f"{part} mounts"] = " ".join(m["Source"] for m in container.get("Mounts", []))
             chosen = [it for it in constraints_of(spec) if it != node_hold.constraint(part)]
             found[f"{part} placement"] = " ".join(chosen)
-            found[f"{part} replicas"] = str(replicas_wanted(spec))
+            found[f"{part} replicas"] = str(desired_replicas(spec))
         return found
 
     def stored(self) -> dict[str, Any]:
-        return dict(saved_settings.recall(self.engine)["settings"])
+        return dict(saved_settings.load(self.engine)["settings"])
 
     def open(self, stored: Mapping[str, Any]) -> None:
         content = json.dumps(stored).encode()
         self.engine.create_config("funker-memory-0", content, {saved_settings.LABEL: "1"})
 
     def down(self) -> None:
-        saved_settings.keep(
-            self.engine, {"settings": stack._remembered(self.engine, self.services)}
+        saved_settings.save(
+            self.engine, {"settings": stack._previous_settings(self.engine, self.services)}
         )
         self.services = self._registry()
 

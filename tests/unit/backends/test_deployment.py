@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from funker.backends.deployment import Written, begin, deploy, with_replicas
+from funker.backends.deployment import WriteResult, assign_version, deploy, with_replicas
 from funker.backends.errors import (
     BackendError,
     DeployFailed,
@@ -33,7 +33,9 @@ class Rollout:
     """A rollout with a given result of `write` and, if given, an error of `wait`."""
 
     def __init__(self, error: BackendError | None = None, *, is_ours: bool = True, **written: Any):
-        self.written = Written(**{"outcome": "updated", "replicas": 1, "restarted": True} | written)
+        self.written = WriteResult(
+            **{"outcome": "updated", "replicas": 1, "restarted": True} | written
+        )
         self.error = error
         self.is_ours = is_ours
         self.steps: list[str] = []
@@ -44,7 +46,7 @@ class Rollout:
     def new_spec(self) -> FunctionSpec:
         return spec()
 
-    def write(self) -> Written:
+    def write(self) -> WriteResult:
         self.steps.append("write")
         return self.written
 
@@ -53,7 +55,7 @@ class Rollout:
         if self.error:
             raise self.error
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         self.steps.append("put back")
         return self.is_ours
 
@@ -71,10 +73,10 @@ def test_a_change_of_funker_s_own_labels_makes_no_version() -> None:
     rollout, versions = Rollout(restarted=False), store()
     rollout.old_spec = lambda: spec(labels={"io.funker.said": "{}"})  # type: ignore[method-assign]
     for _ in range(2):
-        assert deploy(begin(spec(), None, versions), rollout, versions, network="").outcome == (
-            "unchanged"
-        )
-    assert [version.number for version in versions.of("add")] == [1]
+        assert deploy(
+            assign_version(spec(), None, versions), rollout, versions, network=""
+        ).outcome == ("unchanged")
+    assert [version.number for version in versions.history("add")] == [1]
 
 
 def test_a_deploy_without_replicas_doesn_t_wait() -> None:
@@ -138,7 +140,7 @@ def test_an_unverified_version_takes_no_calls_from_another(written, labels, erro
     with pytest.raises(type(error)):
         deploy(spec(labels=labels), rollout, versions, network="")
     assert rollout.steps == ["write", "wait", "put back"]
-    assert versions.of("add") == []
+    assert versions.history("add") == []
 
 
 @pytest.mark.parametrize(
@@ -149,14 +151,14 @@ def test_replicas_that_cannot_be_asked_stay_if_nothing_is_at_risk(written, is_st
     rollout, versions = Rollout(UNKNOWN, **written), store()
     assert deploy(spec(), rollout, versions, network="").warnings == (UNKNOWN.message,)
     assert rollout.steps == ["write", "wait"]
-    assert bool(versions.of("add")) is is_stored
+    assert bool(versions.history("add")) is is_stored
 
 
 @pytest.mark.parametrize("passed_a_trial", [False, True])
 def test_a_version_without_replicas_is_stored_only_after_a_trial(passed_a_trial: bool) -> None:
     versions = store()
     deploy(spec(), Rollout(replicas=0, is_verified=passed_a_trial), versions, network="")
-    assert bool(versions.of("add")) is passed_a_trial
+    assert bool(versions.history("add")) is passed_a_trial
 
 
 def test_an_error_says_if_the_old_version_could_not_be_restored() -> None:
@@ -164,7 +166,7 @@ def test_an_error_says_if_the_old_version_could_not_be_restored() -> None:
         raise EngineUnavailable("no engine")
 
     rollout = Rollout(DeployFailed("it crashes"))
-    rollout.put_back = put_back
+    rollout.revert = put_back
     with pytest.raises(DeployFailed, match="it crashes") as caught:
         deploy(spec(), rollout, store(), network="")
     assert caught.value.hint.startswith("add couldn't be restored (no engine)")

@@ -15,7 +15,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
-from funker.spec.versions import MAX_VERSIONS, About, next_version
+from funker.spec.versions import MAX_VERSIONS, DeployInfo, next_version
 from tests.unit.cli.fake_backend import MemoryStore
 
 
@@ -38,46 +38,46 @@ def spec(number: int) -> FunctionSpec:
 def test_the_last_versions_are_kept(store: LabelledStore) -> None:
     versions = VersionStore(store)
     for number in range(1, MAX_VERSIONS + 3):
-        versions.add("add", next_version(versions.of("add"), spec(number), About()))
-    versions.add("add-more", next_version((), spec(1), About()))
-    stored = versions.of("add")
+        versions.add("add", next_version(versions.history("add"), spec(number), DeployInfo()))
+    versions.add("add-more", next_version((), spec(1), DeployInfo()))
+    stored = versions.history("add")
     assert [version.number for version in stored] == [*range(MAX_VERSIONS + 2, 2, -1)]
     assert stored[0].spec == spec(MAX_VERSIONS + 2)
     assert f"sha256:{MAX_VERSIONS}" in versions.all_text()
-    versions.forget("add")
-    assert (versions.of("add"), len(versions.of("add-more"))) == ([], 1)
+    versions.remove_all("add")
+    assert (versions.history("add"), len(versions.history("add-more"))) == ([], 1)
 
 
 def test_deploys_at_the_same_time_get_different_numbers(store: LabelledStore) -> None:
     versions = VersionStore(store)
-    firsts = [next_version((), spec(number), About()) for number in range(MAX_VERSIONS)]
+    firsts = [next_version((), spec(number), DeployInfo()) for number in range(MAX_VERSIONS)]
     with ThreadPoolExecutor(MAX_VERSIONS) as threads:
         list(threads.map(versions.add, ["add"] * MAX_VERSIONS, firsts))
-    assert [version.number for version in versions.of("add")] == [*range(MAX_VERSIONS, 0, -1)]
+    assert [version.number for version in versions.history("add")] == [*range(MAX_VERSIONS, 0, -1)]
 
 
 @pytest.mark.parametrize("of", ["shop_token", "a" * 70])
 def test_each_content_of_a_projects_file_has_a_number(store: LabelledStore, of: str) -> None:
     backend = StoreBackend(store)
     first, second, third = (f"{of[:62]}.{number}" for number in (1, 2, 3))
-    assert backend.keep_content("secret", of, b"one") == (first, True)
-    assert backend.keep_content("secret", of, b"one") == (first, False)
-    assert backend.keep_content("secret", of, b"two", make=False) == (second, True)
-    assert backend.keep_content("secret", of, b"two") == (second, True)
-    assert backend.keep_content("config", of, b"two") == (first, True)
-    backend.clear_contents()  # the newest may be about to be given to a function
-    assert backend.keep_content("secret", of, b"two") == (second, False)
-    assert backend.keep_content("secret", of, b"one") == (third, True)
+    assert backend.store_content("secret", of, b"one") == (first, True)
+    assert backend.store_content("secret", of, b"one") == (first, False)
+    assert backend.store_content("secret", of, b"two", create=False) == (second, True)
+    assert backend.store_content("secret", of, b"two") == (second, True)
+    assert backend.store_content("config", of, b"two") == (first, True)
+    backend.prune_contents()  # the newest may be about to be given to a function
+    assert backend.store_content("secret", of, b"two") == (second, False)
+    assert backend.store_content("secret", of, b"one") == (third, True)
 
 
 def test_contents_of_functions_and_their_versions_stay(state: StateDirectory) -> None:
     backend = StoreBackend(FileStore(state))
     for content in (b"one", b"two", b"three", b"four"):
-        backend.keep_content("secret", "token", content)
+        backend.store_content("secret", "token", content)
     (state.functions / "add.json").write_text('{"format": 99, "secrets": "token.1"}')
     held = spec(1).changed(secrets=["token.2"])
-    VersionStore(FileStore(state)).add("add", next_version((), held, About()))
-    backend.clear_contents()
+    VersionStore(FileStore(state)).add("add", next_version((), held, DeployInfo()))
+    backend.prune_contents()
     left = {path.name for path in state.contents("secret").glob("t*")}
     assert left == {"token.1", "token.2", "token.4"}
 
@@ -95,9 +95,9 @@ def test_contents_that_other_releases_have_stored_are_found(state: StateDirector
     (place / "shop_token.7").write_bytes(b"one")
     (place / ".shop_token.7.digest").write_text(DIGEST)
     backend = StoreBackend(FileStore(state))
-    assert backend.keep_content("secret", "shop_token", b"one") == ("shop_token.7", False)
+    assert backend.store_content("secret", "shop_token", b"one") == ("shop_token.7", False)
     (place / "shop_token.8").write_bytes(b"half")  # its deploy was killed
-    assert backend.keep_content("secret", "shop_token", b"two") == ("shop_token.8", True)
+    assert backend.store_content("secret", "shop_token", b"two") == ("shop_token.8", True)
     assert (place / "shop_token.8").read_bytes() == b"two"
 
 
@@ -121,12 +121,12 @@ def test_versions_of_other_releases_stay_as_they_are(state: StateDirectory) -> N
     later = STORED | {"number": 4, "format": 99, "zone": "north"}
     file.write_text(json.dumps([later, STORED], indent=1) + "\n")
     versions = VersionStore(FileStore(state))
-    newest, old = versions.of("add")
+    newest, old = versions.history("add")
     assert (newest.number, newest.spec) == (4, None)
-    assert old.about == About(by="ann@laptop", commit="9f3c2a1")
+    assert old.about == DeployInfo(by="ann@laptop", commit="9f3c2a1")
     assert (old.repeats, old.gives_up) == (1, 2)
     assert old.spec == spec(1).changed(timeout=5)
-    versions.add("add", next_version(versions.of("add"), spec(2), About()))
+    versions.add("add", next_version(versions.history("add"), spec(2), DeployInfo()))
     added, *others = json.loads(file.read_text())
     assert (added["number"], others) == (5, [later, STORED])
 

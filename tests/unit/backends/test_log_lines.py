@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from funker.backends.log_lines import unwrapped
+from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
 
 TOLD = {"time": "T", "function": "add", "call": "c1", "stream": "stdout", "text": "hello"}
@@ -17,10 +17,10 @@ def line(text: str) -> LogLine:
 
 
 def test_a_replicas_line_becomes_the_text_and_the_id_of_the_call() -> None:
-    found = unwrapped(line(json.dumps(TOLD, separators=(",", ":"))))
+    found = parse_structured_line(line(json.dumps(TOLD, separators=(",", ":"))))
     assert found == LogLine(text="hello", stream="stdout", replica="add.1", time="T2", call="c1")
     before = json.dumps(TOLD | {"call": None}, separators=(",", ":"))
-    assert unwrapped(line(before)).call == ""
+    assert parse_structured_line(line(before)).call == ""
 
 
 @pytest.mark.parametrize(
@@ -35,4 +35,4 @@ def test_a_replicas_line_becomes_the_text_and_the_id_of_the_call() -> None:
     ],
 )
 def test_plain_lines_stay_unchanged(text: str) -> None:
-    assert unwrapped(line(text)) == line(text)
+    assert parse_structured_line(line(text)) == line(text)

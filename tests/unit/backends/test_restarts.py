@@ -18,7 +18,7 @@ class Restart:
         if self._error:
             raise self._error
 
-    def put_back(self):
+    def revert(self):
         self._events.append(f"put back {self.name}")
         return True
 

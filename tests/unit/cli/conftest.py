@@ -20,7 +20,7 @@ def typed(capsys: pytest.CaptureFixture[str]) -> Typed:
     """Runs a command line, and returns the exit code, stdout and stderr."""
 
     def run(*words: str) -> tuple[int, str, str]:
-        code = main.run(main.hoisted(words))
+        code = main.run(main.hoist_global_options(words))
         out, err = capsys.readouterr()
         assert not any(line.startswith("Traceback") for line in err.splitlines())
         return code, out, err

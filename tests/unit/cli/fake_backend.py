@@ -13,21 +13,28 @@ from typing import TYPE_CHECKING, Any
 
 from funker.backends import deployment
 from funker.backends.base import Controller, Permit, Transport
-from funker.backends.deployment import Written, with_replicas
+from funker.backends.deployment import WriteResult, with_replicas
 from funker.backends.errors import BackendError, NoController, NoPolicy
 from funker.backends.labelled_store import Item, StoreBackend
-from funker.backends.models import DeployedFunction, Deployment, LogLine, NodeReport, Prepared, Seen
+from funker.backends.models import (
+    DeployedFunction,
+    Deployment,
+    ExpectedState,
+    LogLine,
+    NodeReport,
+    PreparedImage,
+)
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport.base import invoke
-from funker.jobs.dashboard.overview import States
-from funker.names.lookup import choose
+from funker.jobs.dashboard.overview import Snapshot
+from funker.names.lookup import resolve_name
 from funker.protocol.key_permissions import DASHBOARD_FUNCTION, JOBS
 from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
-from funker.spec.versions import NO_DEPLOY_INFO, About, Version, unnumbered
+from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 from funker.telemetry.function_conditions import diagnose_functions
 from funker.testing import Functions
 
@@ -74,7 +81,7 @@ class FakeBackend(StoreBackend):
         result = invoke(self.router, name, body, content_type)
         return decode_value(result.content_type, result.body or b"")
 
-    def ready(self) -> None: ...
+    def require_ready(self) -> None: ...
 
     def prepare(
         self,
@@ -83,8 +90,8 @@ class FakeBackend(StoreBackend):
         base: str | None = None,
         registry: str | None = None,
         tag: str | None = None,
-    ) -> Prepared:
-        return Prepared(image=IMAGE, image_name=tag or f"{source.name}:memory")
+    ) -> PreparedImage:
+        return PreparedImage(image=IMAGE, image_name=tag or f"{source.name}:memory")
 
     def adopt(
         self,
@@ -94,9 +101,9 @@ class FakeBackend(StoreBackend):
         port: int | None = None,
         base: str | None = None,
         registry: str | None = None,
-    ) -> Prepared:
+    ) -> PreparedImage:
         image = reference if "sha256:" in reference else IMAGE
-        return Prepared(image=image, image_name=reference)
+        return PreparedImage(image=image, image_name=reference)
 
     def push(self, reference: str, registry: str) -> str:
         return f"{registry}/{reference}@{IMAGE}"
@@ -105,28 +112,30 @@ class FakeBackend(StoreBackend):
         self,
         spec: FunctionSpec,
         *,
-        about: About = NO_DEPLOY_INFO,
-        seen: Seen | None = None,
+        about: DeployInfo = NO_DEPLOY_INFO,
+        expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
     ) -> Deployment:
-        return self._deploy(spec, seen, about=about)
+        return self._deploy(spec, expected, about=about)
 
-    def _deploy(self, spec: FunctionSpec, seen: Seen | None = None, **options: Any) -> Deployment:
-        spec = deployment.begin(spec, None, self._versions, **options)
+    def _deploy(
+        self, spec: FunctionSpec, seen: ExpectedState | None = None, **options: Any
+    ) -> Deployment:
+        spec = deployment.assign_version(spec, None, self._versions, **options)
         rollout = _Rollout(self, spec)
-        return deployment.deploy(spec, rollout, self._versions, network=self.name, seen=seen)
+        return deployment.deploy(spec, rollout, self._versions, network=self.name, expected=seen)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         before = self.specs.get(spec.name)
         return before, with_replicas(spec, before.replicas if before else None)
 
     def deployed(self) -> dict[str, FunctionSpec]:
-        return {name: unnumbered(spec) for name, spec in self.specs.items()}
+        return {name: without_version_labels(spec) for name, spec in self.specs.items()}
 
     def versions(self, name: str) -> list[Version]:
-        return self._versions.of(self._choose(name))
+        return self._versions.history(self._choose(name))
 
-    def roll_back(self, version: Version, *, about: About) -> Deployment:
+    def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         assert version.spec is not None
         return self._deploy(version.spec, about=about, back_to=version.number)
 
@@ -182,7 +191,7 @@ class FakeBackend(StoreBackend):
     def remove(self, name: str, *, wait: bool = True) -> None:
         name = self._choose(name)
         del self.specs[name]
-        self._versions.forget(name)
+        self._versions.remove_all(name)
 
     def renew_login(self, spec: FunctionSpec) -> None: ...
 
@@ -209,7 +218,7 @@ class FakeBackend(StoreBackend):
     def https(self) -> int:
         return self.https_port
 
-    def up(self, given: Mapping[str, str], *, reset: bool = False) -> list[str]:
+    def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         was_up, self._is_up = self._is_up, True
         return [] if was_up else ["the controller is up"]
 
@@ -234,7 +243,7 @@ class FakeBackend(StoreBackend):
         return self._choose(name)
 
     def _choose(self, name: str) -> str:
-        return choose(name, dict.fromkeys(self.specs, ""))
+        return resolve_name(name, dict.fromkeys(self.specs, ""))
 
 
 class MemoryStore:
@@ -260,7 +269,7 @@ class MemoryStore:
     def remove(self, item: Item) -> None:
         self._items.pop((item.kind, item.name), None)
 
-    def held(self) -> str:
+    def references_text(self) -> str:
         return ""
 
 
@@ -278,14 +287,14 @@ class _Rollout:
     def new_spec(self) -> FunctionSpec:
         return self._spec
 
-    def write(self) -> Written:
+    def write(self) -> WriteResult:
         specs, name = self._backend.specs, self._spec.name
         before = self._before
         was_pinned = name in self._backend.pinned
         after = specs[name] = with_replicas(self._spec, before.replicas if before else None)
         self._backend.pinned.discard(name)
         same = before == after and not was_pinned
-        return Written(
+        return WriteResult(
             outcome="unchanged" if same else "updated" if before else "created",
             replicas=after.replicas,
             restarted=True,
@@ -295,7 +304,7 @@ class _Rollout:
     def wait(self) -> None:
         pass
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         raise AssertionError("nothing fails here")
 
 
@@ -310,7 +319,7 @@ class NothingStored:
             told = {"count": 0, "jobs": []}
         if call.function == DASHBOARD_FUNCTION:
             functions = RouterStatus.from_json(self.query("status")).functions
-            states = States(functions=functions, conditions=diagnose_functions(functions))
+            states = Snapshot(functions=functions, conditions=diagnose_functions(functions))
             told = {"functions": [states.describe(name, lambda _: True) for name in functions]}
         content_type, body = encode_value(told)
         return Result(id=call.id, content_type=content_type, body=body)

@@ -45,7 +45,7 @@ def test_figures_are_of_answered_calls_only():
 def test_so_many_calls_run_at_once_and_no_more():
     together = threading.Barrier(3)
     samples: list[call.Sample] = []
-    call.run(lambda _: together.wait(PATIENCE), repeat=6, concurrency=3, finished=samples.append)
+    call.run(lambda _: together.wait(PATIENCE), repeat=6, concurrency=3, on_sample=samples.append)
     assert len(samples) == 6
     assert not any(sample.code for sample in samples)
 
@@ -55,7 +55,7 @@ def test_failed_calls_are_counted_by_their_code():
         raise rpc_errors.QueueFull("full")
 
     samples: list[call.Sample] = []
-    call.run(refuse, repeat=3, concurrency=2, finished=samples.append)
+    call.run(refuse, repeat=3, concurrency=2, on_sample=samples.append)
     assert [sample.code for sample in samples] == ["queue_full"] * 3
 
 
@@ -64,7 +64,7 @@ def test_what_is_no_outcome_of_a_call_ends_the_run():
         raise EngineUnavailable("gone")
 
     with pytest.raises(EngineUnavailable):
-        call.run(break_down, repeat=5, concurrency=2, finished=lambda _: None)
+        call.run(break_down, repeat=5, concurrency=2, on_sample=lambda _: None)
 
 
 def test_an_interrupted_run_cancels_what_is_open():
@@ -84,7 +84,7 @@ def test_an_interrupted_run_cancels_what_is_open():
         return next(turns, wait) and wait(cancel)
 
     with pytest.raises(KeyboardInterrupt):
-        call.run(first, repeat=9, concurrency=3, finished=interrupt)
+        call.run(first, repeat=9, concurrency=3, on_sample=interrupt)
     assert len(ended) in (2, 3)
 
 

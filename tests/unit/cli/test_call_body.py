@@ -30,7 +30,7 @@ from funker.cli.exit_codes import UsageError
     ],
 )
 def test_a_word_is_json_where_it_parses_and_text_where_not(words, value):
-    sent = call_body.from_words(words)
+    sent = call_body.from_arguments(words)
     assert json.loads(sent.body) == value
     assert sent.content_type == "application/json"
 
@@ -38,32 +38,32 @@ def test_a_word_is_json_where_it_parses_and_text_where_not(words, value):
 @pytest.mark.parametrize("word", ["3", "=3", "-"])
 def test_a_word_that_is_no_pair_says_how_to_write_one(word):
     with pytest.raises(UsageError, match="isn't NAME=VALUE") as caught:
-        call_body.from_words([word])
+        call_body.from_arguments([word])
     assert "-d" in caught.value.hint
 
 
 def test_an_argument_given_twice_is_refused():
     with pytest.raises(UsageError, match="'x' is given twice"):
-        call_body.from_words(["x=1", "x=2"])
+        call_body.from_arguments(["x=1", "x=2"])
 
 
 def test_a_value_can_come_from_a_file(tmp_path):
     (tmp_path / "notes.txt").write_text("two\nlines\n")
     (tmp_path / "tags.json").write_text('["a"]')
-    sent = call_body.from_words([f"text=@{tmp_path}/notes.txt", f"tags=@{tmp_path}/tags.json"])
+    sent = call_body.from_arguments([f"text=@{tmp_path}/notes.txt", f"tags=@{tmp_path}/tags.json"])
     assert json.loads(sent.body) == {"text": "two\nlines\n", "tags": ["a"]}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_text_of_a_file_is_what_its_editor_shows(tmp_path, encoding):
     (tmp_path / "notes.txt").write_bytes("Grüße\r\n".encode(encoding))
-    sent = call_body.from_words([f"text=@{tmp_path}/notes.txt"])
+    sent = call_body.from_arguments([f"text=@{tmp_path}/notes.txt"])
     assert json.loads(sent.body) == {"text": "Grüße\r\n"}
 
 
 def test_a_value_from_a_missing_file_says_how_to_write_an_at_sign():
     with pytest.raises(UsageError, match="can't read 'alice'") as caught:
-        call_body.from_words(["user=@alice"])
+        call_body.from_arguments(["user=@alice"])
     assert caught.value.hint == """For the text itself, write user='"@alice"'."""
 
 
@@ -115,13 +115,13 @@ def test_bytes_of_the_command_line_that_are_no_utf8_arrive_as_they_were():
 
 @pytest.mark.parametrize("header", ["image/png", " image/png", "Content-Type: image/png"])
 def test_a_content_type_is_a_bare_type_or_a_header_line(header):
-    assert call_body.header_type(header) == "image/png"
+    assert call_body.parse_content_type(header) == "image/png"
 
 
 @pytest.mark.parametrize("header", ["X-Token: a", "png"])
 def test_another_header_is_refused(header):
     with pytest.raises(UsageError):
-        call_body.header_type(header)
+        call_body.parse_content_type(header)
 
 
 @pytest.mark.parametrize(

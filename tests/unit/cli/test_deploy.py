@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.cli.commands import build
-from funker.deploy.pipeline import prepared
+from funker.deploy.pipeline import build_spec
 from funker.spec import FunctionConfig
 
 
@@ -97,8 +97,8 @@ def test_an_image_goes_to_the_controllers_registry_unless_it_is_in_one(memory, m
     monkeypatch.setattr(memory, "registry", "reg:5000", raising=False)
     pushed = f"ghcr.io/me/job@sha256:{'ab' * 32}"
     for image, registries in ((pushed, [None]), ("job:1", [None, "reg:5000"])):
-        prepared(FunctionConfig(name="job", image=image), None, memory)
+        build_spec(FunctionConfig(name="job", image=image), None, memory)
         assert asked == registries
         asked.clear()
-    prepared(FunctionConfig(name="job", image="job:1", registry=""), None, memory)
+    build_spec(FunctionConfig(name="job", image="job:1", registry=""), None, memory)
     assert asked == [None], "an empty one means none"

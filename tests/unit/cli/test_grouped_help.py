@@ -65,8 +65,8 @@ def test_the_help_ends_with_three_examples_that_parse(typed, name):
     lines = [words for line in examples.splitlines() if (words := shlex.split(line, comments=True))]
     assert len(lines) == 3
     for program, *words in lines:
-        words = main.hoisted(words)
-        assert (program, main._command(words)) == ("funker", name)
+        words = main.hoist_global_options(words)
+        assert (program, main._command_name(words)) == ("funker", name)
         command_of(name).make_context(name, words[words.index(name) + 1 :])  # raises if invalid
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.models import Prepared
+from funker.backends.models import PreparedImage
 
 STACK = """
 provider: {name: openfaas}
@@ -116,7 +116,7 @@ def test_it_is_written_to_a_file(typed, stack, tmp_path):
 
 def test_its_images_get_the_runtime(typed, memory, stack, monkeypatch):
     made = {"image": "sha256:1", "image_name": "funker/greet:1"}
-    monkeypatch.setattr(memory, "adopt", lambda *_, **__: Prepared(**made))
+    monkeypatch.setattr(memory, "adopt", lambda *_, **__: PreparedImage(**made))
     assert "    image: funker/greet:1\n" in typed("import", str(stack))[1]
     made["image"] = "registry/greet@sha256:1"
     assert "    image: registry/greet@sha256:1\n" in typed("import", str(stack))[1]

@@ -27,13 +27,13 @@ def test_a_log_line_looks_like_docker_s():
     [("10m", 1000.0), ("1h", -2000.0), ("1500", 1500.0), ("1970-01-01T00:20:00+00:00", 1200.0)],
 )
 def test_since_is_a_duration_a_number_or_a_date(text, seconds):
-    assert options.moment(text, now=1600.0) == seconds
+    assert options.parse_since(text, now=1600.0) == seconds
 
 
 @pytest.mark.parametrize("text", ["yesterday", "10 minutes", "²", ""])
 def test_since_anything_else_is_refused(text):
     with pytest.raises(UsageError, match="isn't a time"):
-        options.moment(text, now=0)
+        options.parse_since(text, now=0)
 
 
 def test_the_output_of_a_call_outlives_its_replica(typed, tell):

@@ -19,7 +19,7 @@ from funker.cli import main
     ],
 )
 def test_global_options_may_stand_after_the_command(words, hoisted):
-    assert main.hoisted(words) == hoisted
+    assert main.hoist_global_options(words) == hoisted
 
 
 def test_nothing_typed_shows_the_help(typed):

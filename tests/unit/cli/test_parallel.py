@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from funker.cli.parallel import MAX_THREADS, side_by_side
+from funker.cli.parallel import MAX_THREADS, parallel_map
 from funker.protocol.errors import FunctionNotFound
 from tests.waiting import PATIENCE
 
@@ -20,11 +20,11 @@ def test_many_wait_together_and_one_s_error_is_its_own():
             raise FunctionNotFound("gone")
 
     names = [str(number) for number in range(2 * MAX_THREADS)]
-    found = dict(side_by_side(names, do))
+    found = dict(parallel_map(names, do))
     assert list(found) == names
     assert {name: str(error) for name, error in found.items() if error} == {"3": "gone"}
 
 
 def test_a_mistake_of_ours_is_raised():
     with pytest.raises(ZeroDivisionError):
-        list(side_by_side(["a"], lambda _: 1 / 0))
+        list(parallel_map(["a"], lambda _: 1 / 0))

@@ -17,13 +17,13 @@ from funker.cli.exit_codes import UsageError
     ],
 )
 def test_scale_takes_pairs_or_one_name_and_its_number(words, wanted):
-    assert scale.pairs(words) == wanted
+    assert scale.parse_counts(words) == wanted
 
 
 @pytest.mark.parametrize("words", [["add", "3", "echo"], ["add=3", "echo"], ["=3"], ["add="]])
 def test_scale_refuses_anything_else(words):
     with pytest.raises(UsageError):
-        scale.pairs(words)
+        scale.parse_counts(words)
 
 
 def test_scale_changes_all_or_nothing(typed, memory):

@@ -77,7 +77,7 @@ def test_what_is_typed_counts_most_then_what_the_environment_says(
 ) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    assert main.run(main.hoisted(words.split())) == OK
+    assert main.run(main.hoist_global_options(words.split())) == OK
     assert chosen.backend_name == expected
 
 
@@ -97,7 +97,7 @@ def test_a_local_controller_that_runs_is_found_unless_another_backend_is_named(
 ) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    assert main.run(main.hoisted(words.split())) == OK
+    assert main.run(main.hoist_global_options(words.split())) == OK
     assert chosen.backend_name == expected
 
 
@@ -112,7 +112,7 @@ def test_a_local_controller_that_runs_is_found_unless_another_backend_is_named(
 def test_what_can_t_be_meant_is_refused(
     chosen: Chosen, capsys: pytest.CaptureFixture[str], words: str, complaint: str
 ) -> None:
-    assert main.run(main.hoisted(words.split())) == USAGE
+    assert main.run(main.hoist_global_options(words.split())) == USAGE
     assert complaint in capsys.readouterr().err
     assert chosen.backend_name == ""
 

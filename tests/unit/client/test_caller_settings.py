@@ -8,7 +8,13 @@ from types import SimpleNamespace
 import pytest
 
 from funker.client import caller_settings
-from funker.client.caller_settings import max_body, own_service, router_address, router_wait, way
+from funker.client.caller_settings import (
+    max_body,
+    own_service,
+    router_address,
+    router_wait,
+    transport_key,
+)
 from funker.protocol import dns
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import Keys, client_keys
@@ -88,9 +94,13 @@ def test_an_invalid_limit_is_refused(text: str) -> None:
 
 def test_the_way_changes_with_the_settings_and_the_key_file(key_file: Path) -> None:
     environ = {"FUNKER_KEY_FILE": str(key_file)}
-    ways = [way(environ), way(environ), way({**environ, "FUNKER_ROUTER": "direct"})]
+    ways = [
+        transport_key(environ),
+        transport_key(environ),
+        transport_key({**environ, "FUNKER_ROUTER": "direct"}),
+    ]
     key_file.unlink()
-    ways.append(way(environ))
+    ways.append(transport_key(environ))
     assert ways[0] == ways[1]
     assert len(set(ways)) == 3
 

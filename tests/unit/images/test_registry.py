@@ -34,21 +34,21 @@ def test_a_pull_that_the_engine_retries_in_vain_is_given_up():
     silence = threading.Event()
     messages = says("Downloading"), says("Retrying in 5 seconds")
     with pytest.raises(PullError, match=r"no answer for 0\.1 s"):
-        pull("shop", docker=an_engine(*messages, then=silence.wait), silence_s=0.1)
+        pull("shop", docker=an_engine(*messages, then=silence.wait), idle_timeout_s=0.1)
     silence.set()
 
 
 def test_a_connection_that_breaks_while_the_engine_unpacks_ends_the_pull():
     messages = says("Downloading"), says("Extracting")
     with pytest.raises(PullError, match="Connection broken"):
-        pull("shop", docker=an_engine(*messages, then=breaks), silence_s=0.1)
+        pull("shop", docker=an_engine(*messages, then=breaks), idle_timeout_s=0.1)
 
 
 def test_unpacking_may_take_longer():
     unpacked = threading.Event()
     threading.Timer(0.3, unpacked.set).start()
     messages = says("Downloading"), says("Extracting")
-    pull("shop", docker=an_engine(*messages, then=unpacked.wait), silence_s=0.1)
+    pull("shop", docker=an_engine(*messages, then=unpacked.wait), idle_timeout_s=0.1)
     assert unpacked.is_set()
 
 
@@ -59,7 +59,7 @@ def test_pulls_pushes_and_builds_read_both_forms_of_an_error(failure):
 
     engine = an_engine(failure, then=lambda: None)
     with pytest.raises(PullError, match="denied"):
-        pull("shop", docker=engine, silence_s=30)
+        pull("shop", docker=engine, idle_timeout_s=30)
 
     engine.api.inspect_distribution, engine.api.tag = not_found, lambda *_: None
     engine.api.push = engine.api.pull

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.images.unused_images import MAX_UNUSED_IMAGES, hashes, superfluous
+from funker.images.unused_images import MAX_UNUSED_IMAGES, hashes, removable_images
 
 DAY = 86_400.0
 NOW = 100 * DAY
@@ -22,7 +22,7 @@ def image(number, *, days=30.0, tags=None, digests=()):
 
 
 def gone(*images, needed=frozenset(), keep=7 * DAY):
-    return [each["Id"] for each in superfluous(images, needed, keep=keep, now=NOW)]
+    return [each["Id"] for each in removable_images(images, needed, keep=keep, now=NOW)]
 
 
 def test_old_unused_images_are_removed():

@@ -15,7 +15,7 @@ from funker.images.dockerfiles.runtime_dockerfile import (
     plan_runtime,
 )
 from funker.images.plan import LABEL_RUNTIME
-from funker.images.web_image import options, plan_directory, plan_image, server_lines
+from funker.images.web_image import plan_directory, plan_image, server_lines, startup_options
 
 CONFIG = {"Entrypoint": None, "Cmd": ["fwatchdog"], "User": "app", "Labels": None}
 OURS = {"Labels": {LABEL_RUNTIME: "1"}}
@@ -54,7 +54,7 @@ def test_a_server_is_known_by_its_port_or_by_the_watchdog_s_name(
 def test_the_image_tells_which_options_may_be_missing(
     config: dict[str, Any], port: int | None, expected: list[str]
 ) -> None:
-    assert [*options(config, port)] == expected
+    assert [*startup_options(config, port)] == expected
 
 
 def planned(script: str = "", image: str = "sha256:1", **config: Any) -> Any:

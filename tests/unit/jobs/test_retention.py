@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.jobs.queue import store as store_module
-from funker.jobs.queue.store import ROW_OVERHEAD_BYTES, Ended, NewJob, State, Store
+from funker.jobs.queue.store import ROW_OVERHEAD_BYTES, NewJob, State, Store, Transition
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.retention import Retention, sweep
 
@@ -15,7 +15,7 @@ NOW, DAY = 1_000_000_000.0, 86400.0
 def end(store: Store, state: State, at: float) -> str:
     (id,) = store.add([NewJob("add", bytes(1000))], at)
     (job,) = store.begin([id], at, {})
-    store.end(job, Ended(state), at)
+    store.end(job, Transition(state), at)
     return id
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from funker.jobs.queue.store import Due
+from funker.jobs.queue.store import DueJob
 from funker.jobs.watchdog import DueJobs, StoreErrors
 from funker.protocol.errors import QueueFull
 from funker.protocol.status import HealthReport
@@ -17,11 +17,11 @@ def test_errors_count_from_the_first_one_until_the_store_works() -> None:
     errors.add(FULL)
     now += 20.0
     errors.add(FULL)
-    errors.worked()  # only at other work
+    errors.record_success()  # only at other work
     now += 10.0
     assert errors.health_report() == HealthReport("store", why="the disk is full", age_s=30.0)
     now += 1.0
-    errors.worked()
+    errors.record_success()
     assert errors.health_report() is None
     errors.add(FULL)
     assert errors.health_report() == HealthReport("store", why="the disk is full", age_s=0.0)
@@ -31,12 +31,12 @@ def test_only_a_job_that_stays_the_next_one_doesn_t_start() -> None:
     jobs = DueJobs()
 
     def ages(now: float, *due: tuple[str, str]) -> dict[str, float]:
-        found = jobs.see([Due(id, function, 1) for id, function in due], 0, now)
+        found = jobs.observe([DueJob(id, function, 1) for id, function in due], 0, now)
         return {fact.function: fact.age_s for fact in found}
 
     assert ages(0, ("1", "add"), ("2", "add"), ("3", "echo")) == {"add": 0, "echo": 0}
     assert ages(10, ("2", "add"), ("3", "echo")) == {"add": 0, "echo": 10}
     assert ages(20, ("2", "add")) == {"add": 10}
     assert ages(30, ("2", "add"), ("3", "echo")) == {"add": 20, "echo": 0}
-    (fact,) = jobs.see([Due("2", "add", 1)], 512, 40)
+    (fact,) = jobs.observe([DueJob("2", "add", 1)], 512, 40)
     assert fact == HealthReport("due", "add", "512 others run or wait", 30)

@@ -7,7 +7,7 @@ import pytest
 
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import read_source
-from funker.mcp.tool_schema import described, mistakes
+from funker.mcp.tool_schema import tool_definition, validation_errors
 from funker.spec import FunctionConfig
 from funker.spec.signature import read
 
@@ -43,7 +43,7 @@ SHADE = {
 def tool(tmp_path, parameters: str, doc: str = "") -> dict:
     (tmp_path / "handler.py").write_text(MODULE.format(parameters=parameters, doc=doc))
     signature = signature_of(read_source(tmp_path, name="f"), FunctionConfig(source="."))
-    found = described("f", read(signature.label()), is_idempotent=False)
+    found = tool_definition("f", read(signature.label()), is_idempotent=False)
     assert jsonschema_rs.meta.is_valid(found["inputSchema"])
     return found
 
@@ -88,9 +88,11 @@ def test_docstrings_describe_parameters(tmp_path, part):
 def test_mistakes_name_their_place_and_what_is_allowed(tmp_path):
     schema = tool(tmp_path, "items: list[Item], n: int = 1, **more")["inputSchema"]
     right = {"items": [{"size": "s", "shade": {"colour": "red"}}], "n": None, "other": 1}
-    assert [*mistakes(right, schema)] == []
+    assert [*validation_errors(right, schema)] == []
     assert [
-        *mistakes({"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}, schema)
+        *validation_errors(
+            {"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}, schema
+        )
     ] == [
         "items[0].size is missing",
         "items[0].shade.depth has to be at least -1",

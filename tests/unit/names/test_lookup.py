@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.names.environments import Environment, Environments
-from funker.names.lookup import FunctionNames, choose
+from funker.names.lookup import FunctionNames, resolve_name
 from funker.protocol.errors import AmbiguousFunction, FunctionNotFound
 
 STACKS = {"shop_add": "shop", "shop_price": "shop", "desk_price": "desk", "sub": ""}
@@ -15,16 +15,16 @@ STACKS = {"shop_add": "shop", "shop_price": "shop", "desk_price": "desk", "sub":
     ("name", "full"), [("shop_add", "shop_add"), ("add", "shop_add"), ("sub", "sub")]
 )
 def test_a_full_name_or_a_short_one_that_is_unique_means_a_function(name: str, full: str) -> None:
-    assert choose(name, STACKS) == full
+    assert resolve_name(name, STACKS) == full
 
 
 def test_a_full_name_wins_over_a_short_one() -> None:
-    assert choose("add", {**STACKS, "add": ""}) == "add"
+    assert resolve_name("add", {**STACKS, "add": ""}) == "add"
 
 
 def test_a_short_name_of_several_functions_lists_them() -> None:
     with pytest.raises(AmbiguousFunction, match="desk_price, shop_price"):
-        choose("price", STACKS)
+        resolve_name("price", STACKS)
 
 
 @pytest.mark.parametrize(
@@ -32,24 +32,24 @@ def test_a_short_name_of_several_functions_lists_them() -> None:
 )
 def test_an_unknown_name_gets_the_nearest_one(name: str, meant: str) -> None:
     with pytest.raises(FunctionNotFound) as caught:
-        choose(name, STACKS)
+        resolve_name(name, STACKS)
     assert caught.value.hint == f"Did you mean {meant}?"
     assert caught.value.function == name
 
 
 def test_where_nothing_is_near_the_way_on_is_told() -> None:
     with pytest.raises(FunctionNotFound) as caught:
-        choose("zzz", STACKS)
+        resolve_name("zzz", STACKS)
     assert "funker ls" in caught.value.hint
     with pytest.raises(FunctionNotFound) as caught:
-        choose("add", {})
+        resolve_name("add", {})
     assert "funker deploy" in caught.value.hint
 
 
 def test_funker_s_own_names_are_nobody_s_aliases() -> None:
     names = FunctionNames({"add": ["funker.fleet", "plus"]})
-    assert names.meant_by("plus") == ["add"]
-    assert names.meant_by("funker.fleet") == []
+    assert names.candidates("plus") == ["add"]
+    assert names.candidates("funker.fleet") == []
     assert names.nearest("funker.flet") == ""
 
 
@@ -92,7 +92,7 @@ SIDE_BY_SIDE = FunctionNames(
 def test_a_short_name_means_one_of_the_caller_s_own_stack_first(
     service: str, name: str, meant: list[str]
 ) -> None:
-    assert SIDE_BY_SIDE.meant_by(name, service) == meant
+    assert SIDE_BY_SIDE.candidates(name, service) == meant
 
 
 STAGING = Environment(
@@ -160,7 +160,7 @@ def test_events_stay_in_the_preview_of_their_branch() -> None:
     functions = ("cart-blue", "cart-red", "pay-test", "pay-staging", "cart", "pay", "audit")
 
     def hearing(publisher: str) -> set[str]:
-        reached = found.reached_from(publisher)
+        reached = found.event_targets(publisher)
         return {name for name in functions if found.receives_events(name, reached)}
 
     assert hearing("cart-blue") == {"cart-blue", "pay-test", "audit"}

@@ -11,7 +11,7 @@ from funker.project.reader import full_environment_name, read_project
 from funker.project.yaml_document import FileError
 from funker.spec import check_name
 from funker.spec.environments import EnvironmentLabel
-from funker.spec.previews import end_of, slug
+from funker.spec.previews import expiry_time, slug
 
 SHOP = """\
 name: shop
@@ -76,7 +76,7 @@ def test_each_branch_has_a_name_of_its_own(branch):
 
 def test_an_environment_goes_as_a_whole_after_its_last_deploy():
     day = 86_400
-    assert end_of(14 * day, 10 * day + 1) == end_of(14 * day, 11 * day) == 25 * day
+    assert expiry_time(14 * day, 10 * day + 1) == expiry_time(14 * day, 11 * day) == 25 * day
     ends = {"web-1": 5, "api-1": 9, "web-2": 0}
     functions = [
         (name, EnvironmentLabel("shop", f"preview/{name[-1]}", name[-2:], (), expires=end).label())

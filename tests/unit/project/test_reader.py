@@ -235,7 +235,7 @@ def test_what_isn_t_there_is_told_with_what_is(project: Callable[..., Project]) 
         project(SHOP, environment="pord")
     assert caught.value.hint == "Did you mean prod?"
     with pytest.raises(FileError, match="no function tumb") as caught:
-        project(SHOP).chosen(("tumb",))
+        project(SHOP).select(("tumb",))
     assert caught.value.hint == "Did you mean thumb?"
     with pytest.raises(FileError, match=r"environments\.prod\.functions\.tumb"):
         project(SHOP.replace("thumb: {replicas", "tumb: {replicas"), environment="prod")

@@ -46,7 +46,7 @@ def main() -> None:
             data = SEPARATOR.join(map(frame, vector["frames"]))
             (place / str(number)).write_bytes(data)
         words = Path(f"{place}.words")
-        fields = {f'\\"{name}\\":' for kind in KINDS.values() for name in kind._names}
+        fields = {f'\\"{name}\\":' for kind in KINDS.values() for name in kind._field_names}
         kinds = {kind.decode() for kind in KINDS}
         words.write_text("".join(f'"{word}"\n' for word in sorted(fields | kinds)))
         arguments = [*sys.argv, f"-dict={words}", str(place)]

@@ -12,7 +12,7 @@ import zmq
 
 from funker.protocol.connection import HANDSHAKE_ABORTED_REASON, Connection
 from funker.protocol.errors import FunkerError
-from funker.protocol.heartbeat import Connected, ConnectionChange, Disconnected, HungUp
+from funker.protocol.heartbeat import Connected, ConnectionChange, Disconnected, HandshakeAborted
 from funker.protocol.key_files import Keys
 from funker.protocol.messages import Message, Ping, Pong, encode
 
@@ -138,8 +138,8 @@ def test_a_router_with_keys_refuses_a_client_without(tmp_path: Path) -> None:
 def test_a_router_with_another_key_hangs_up(tmp_path: Path) -> None:
     router = Router(tmp_path, secret=zmq.curve_keypair()[1])
     connection = dial(router.address, Keys(zmq.curve_keypair()[0], *zmq.curve_keypair()))
-    assert next_change(connection) == HungUp()
-    assert connection.hang_ups > 0
+    assert next_change(connection) == HandshakeAborted()
+    assert connection.aborted_handshakes > 0
     connection.close(linger=0)
     router.close()
 

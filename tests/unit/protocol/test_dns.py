@@ -126,7 +126,7 @@ def test_a_server_is_asked_for_the_name_of_an_address_and_answers() -> None:
         return question[:2] + answer(encoded(NAME))[2:]
 
     with served(respond) as port:
-        assert dns.name_of("10.2.3.4", server="127.0.0.1", port=port) == NAME
+        assert dns.reverse_lookup("10.2.3.4", server="127.0.0.1", port=port) == NAME
     assert asked == [struct.pack(">5H", 0x0100, 1, 0, 0, 0) + QUESTION]
 
 
@@ -135,13 +135,13 @@ def test_an_answer_to_another_question_is_no_answer() -> None:
         return bytes([question[0] ^ 1]) + question[1:2] + answer(encoded(NAME))[2:]
 
     with served(respond) as port:
-        assert dns.name_of("10.2.3.4", server="127.0.0.1", port=port) == ""
+        assert dns.reverse_lookup("10.2.3.4", server="127.0.0.1", port=port) == ""
 
 
 def test_a_server_that_doesnt_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dns, "REVERSE_LOOKUP_TIMEOUT_S", 0.01)
     with served(lambda _: None) as port, pytest.raises(TimeoutError):
-        dns.name_of("10.2.3.4", server="127.0.0.1", port=port)
+        dns.reverse_lookup("10.2.3.4", server="127.0.0.1", port=port)
 
 
 def test_without_a_server_there_is_an_os_error() -> None:
@@ -149,7 +149,7 @@ def test_without_a_server_there_is_an_os_error() -> None:
         unheard.bind(("127.0.0.1", 0))
         port = unheard.getsockname()[1]
     with pytest.raises(OSError, match="refused"):
-        dns.name_of("10.2.3.4", server="127.0.0.1", port=port)
+        dns.reverse_lookup("10.2.3.4", server="127.0.0.1", port=port)
 
 
 @pytest.mark.parametrize("known", [[], ["10.2.3.4"], ["10.2.3.4", "10.2.9.9"]])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from funker.protocol.flow_control import Inflow, Outflow
+from funker.protocol.flow_control import FlowReceiver, FlowSender
 from funker.protocol.messages import Part
 
 ID = "1d" * 16
@@ -13,44 +13,44 @@ def part(at: int, body: bytes, **fields: object) -> Part:
 
 
 def test_sent_parts_are_kept_until_the_receiver_has_them() -> None:
-    flow = Outflow(Part(id=ID, content_type="text/plain"), 6)
+    flow = FlowSender(Part(id=ID, content_type="text/plain"), 6)
     first = flow.add(b"abc")
     assert first == part(0, b"abc", content_type="text/plain")
     second = flow.add(b"de")
     assert second == part(3, b"de"), "what is said of the whole is said once"
     assert not flow.is_full
-    assert flow.more(2, 6) is False
-    assert flow.again() == [first, second], "some of the first is missing"
-    assert flow.more(3, 9) is True
-    assert flow.again() == [second]
-    assert flow.more(5, 7) is False, "room isn't taken back"
-    assert (flow.again(), flow.window_end) == ([], 9)
+    assert flow.update_window(2, 6) is False
+    assert flow.unacknowledged() == [first, second], "some of the first is missing"
+    assert flow.update_window(3, 9) is True
+    assert flow.unacknowledged() == [second]
+    assert flow.update_window(5, 7) is False, "room isn't taken back"
+    assert (flow.unacknowledged(), flow.window_end) == ([], 9)
 
 
 def test_the_sender_is_full_without_room() -> None:
-    flow = Outflow(Part(id=ID), 3)
+    flow = FlowSender(Part(id=ID), 3)
     flow.add(b"abc")
     assert flow.is_full
-    flow.more(3, 4)
+    flow.update_window(3, 4)
     assert not flow.is_full
 
 
 def test_the_last_part_is_kept_even_if_all_bytes_have_arrived() -> None:
     """The receiver may not know that this part was the last."""
-    flow = Outflow(Part(id=ID), 9)
+    flow = FlowSender(Part(id=ID), 9)
     flow.add(b"abc")
     last = flow.add(b"", last=True)
-    flow.more(3, 12)
-    assert flow.again() == [last]
+    flow.update_window(3, 12)
+    assert flow.unacknowledged() == [last]
 
 
 def test_the_receiver_drops_duplicates_and_bytes_after_a_gap() -> None:
-    flow = Inflow()
-    assert flow.take(part(0, b"abc")) == b"abc"
-    assert flow.take(part(0, b"abc")) == b""
-    assert flow.take(part(1, b"bcde")) == b"de"
-    assert flow.take(part(7, b"hi")) is None
+    flow = FlowReceiver()
+    assert flow.receive(part(0, b"abc")) == b"abc"
+    assert flow.receive(part(0, b"abc")) == b""
+    assert flow.receive(part(1, b"bcde")) == b"de"
+    assert flow.receive(part(7, b"hi")) is None
     assert flow.seen == 5
     assert not flow.is_complete
-    assert flow.take(part(5, b"", last=True)) == b""
+    assert flow.receive(part(5, b"", last=True)) == b""
     assert flow.is_complete

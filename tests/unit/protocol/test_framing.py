@@ -19,6 +19,6 @@ def test_parts_survive_wherever_they_are_cut(parts: list[bytes], cuts: list[int]
     chunks = [sent[start:end] for start, end in pairwise(places)]
     whole, pieces = ChunkReader(), ChunkReader()
     assert [part for chunk in chunks for part in whole.chunks(chunk)] == parts
-    found = [piece for chunk in chunks for piece in pieces.pieces(chunk)]
+    found = [piece for chunk in chunks for piece in pieces.fragments(chunk)]
     assert b"".join(piece for piece, _ in found) == b"".join(parts)
     assert sum(is_last for _, is_last in found) == len(parts)

@@ -17,11 +17,11 @@ from funker.protocol.key_files import (
     Keys,
     RouterKeys,
     client_keys,
+    enable_curve,
     find_client_file,
     make_keys,
     parse,
     router_keys,
-    secure,
 )
 
 ROUTER, CLIENT, SECRET = ("R" * 39 + "=", "C" * 40, "=" * 40)
@@ -70,7 +70,7 @@ def test_a_rewritten_key_file_is_noticed(key_file: Path) -> None:
     before = find_client_file(environ)
     assert before == find_client_file(environ)
     assert before is not None
-    os.utime(key_file, ns=(0, before.written + 1))
+    os.utime(key_file, ns=(0, before.mtime_ns + 1))
     assert find_client_file(environ) != before
 
 
@@ -166,9 +166,9 @@ def test_a_socket_gets_the_keys_if_there_are_any() -> None:
     public, secret = zmq.curve_keypair()
     server, _ = zmq.curve_keypair()
     with zmq.Context() as context, context.socket(zmq.DEALER) as sock:
-        secure(sock, None)
+        enable_curve(sock, None)
         assert sock.getsockopt(zmq.MECHANISM) == zmq.NULL
-        secure(sock, Keys(server, public, secret))
+        enable_curve(sock, Keys(server, public, secret))
         assert sock.getsockopt(zmq.MECHANISM) == zmq.CURVE
 
 

@@ -108,7 +108,7 @@ def test_the_vectors_give_every_field_of_every_kind_its_default_and_another_valu
     cls: type[Message],
 ) -> None:
     fields = [v["message"]["fields"] for v in VALID if v["message"]["kind"] == cls.kind]
-    for name in cls._checks:
+    for name in cls._validators:
         values = [found[name] for found in fields]
         if name in cls._defaults:
             default = json.loads(json.dumps(cls._defaults[name]))
@@ -235,11 +235,11 @@ JSON_VALUES = st.recursive(
 )
 
 
-@given(st.sampled_from([kind for kind in KINDS.values() if kind._checks]), st.data())
+@given(st.sampled_from([kind for kind in KINDS.values() if kind._validators]), st.data())
 def test_headers_with_values_of_any_sort_are_refused_or_a_message(
     cls: type[Message], data: Any
 ) -> None:
-    names = data.draw(st.lists(st.sampled_from(list(cls._checks)), unique=True))
+    names = data.draw(st.lists(st.sampled_from(list(cls._validators)), unique=True))
     header = {name: data.draw(JSON_VALUES) for name in names}
     decoded_or_refused([cls.kind.encode(), json.dumps(header).encode()])
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.protocol.messages import Error
-from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, delay
+from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, backoff_delay
 
 
 @given(
@@ -21,8 +21,8 @@ from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, delay
     st.floats(0.001, 60),
 )
 def test_a_delay_is_below_its_bound(id: str, attempt: int, backoff: float) -> None:
-    assert 0 <= delay(id, attempt, backoff) < BACKOFF_MAX_S
-    assert delay(id, attempt, backoff) <= backoff * 2.0 ** min(attempt - 1, 100)
+    assert 0 <= backoff_delay(id, attempt, backoff) < BACKOFF_MAX_S
+    assert backoff_delay(id, attempt, backoff) <= backoff * 2.0 ** min(attempt - 1, 100)
 
 
 @pytest.mark.parametrize("hash_seed", ["1", "2"])
@@ -34,11 +34,11 @@ def test_a_delay_is_the_same_in_every_process(hash_seed: str) -> None:
     printed = subprocess.check_output(
         [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}
     )
-    assert json.loads(printed) == [delay(*case) for case in cases]
+    assert json.loads(printed) == [backoff_delay(*case) for case in cases]
 
 
 def test_delays_are_spread_over_the_whole_bound() -> None:
-    shares = sorted(delay(f"{n:032x}", 3, 1.0) / 4 for n in range(1000))
+    shares = sorted(backoff_delay(f"{n:032x}", 3, 1.0) / 4 for n in range(1000))
     assert all(abs(share - n / 1000) < 0.06 for n, share in enumerate(shares))
 
 
@@ -57,17 +57,17 @@ def test_delays_are_spread_over_the_whole_bound() -> None:
 def test_a_call_is_retried_as_often_as_its_policy_says(
     policy: CallPolicy, code: str, attempt: int, is_tried_again: bool
 ) -> None:
-    wait = policy.next_try(Error(code=code, message=""), id="1d" * 16, attempt=attempt)
+    wait = policy.retry_delay(Error(code=code, message=""), id="1d" * 16, attempt=attempt)
     assert (wait is not None) == is_tried_again
 
 
 def test_no_retry_follows_an_answer_that_can_never_be_sent() -> None:
     error = Error(code="function_error", message="", permanent=True)
     policy = CallPolicy(retries=2, idempotent=True)
-    assert policy.next_try(error, id="1d" * 16, attempt=1) is None
-    assert policy.next_try(error.replace(retry_safe=True), id="1d" * 16, attempt=1) is None
+    assert policy.retry_delay(error, id="1d" * 16, attempt=1) is None
+    assert policy.retry_delay(error.replace(retry_safe=True), id="1d" * 16, attempt=1) is None
 
 
 def test_a_call_whose_replica_was_lost_is_retried_at_once() -> None:
     lost = Error(code="replica_lost", message="")
-    assert CallPolicy().next_try(lost, id="1d" * 16, attempt=1, idempotent=True) == 0
+    assert CallPolicy().retry_delay(lost, id="1d" * 16, attempt=1, idempotent=True) == 0

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from funker.protocol import dns, router_discovery
-from funker.protocol.router_discovery import chosen
+from funker.protocol.router_discovery import select_router
 from tests.ports import free_port
 
 DEAD, STANDBY, SERVING = "127.0.0.2", "127.0.0.3", "127.0.0.4"
@@ -39,9 +39,9 @@ def named(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
 
 def test_the_serving_router_is_chosen(port: int, named: Callable[..., None]) -> None:
     named(DEAD, STANDBY, SERVING)
-    assert chosen("routers", port, []) == SERVING
+    assert select_router("routers", port, []) == SERVING
     named(DEAD, STANDBY)
-    assert chosen("routers", port, []) == STANDBY
+    assert select_router("routers", port, []) == STANDBY
 
 
 def test_a_serving_router_is_found_though_dns_names_only_the_dead_one(
@@ -49,13 +49,13 @@ def test_a_serving_router_is_found_though_dns_names_only_the_dead_one(
 ) -> None:
     seen: list[str] = []
     named(DEAD, SERVING)
-    chosen("routers", port, seen)
+    select_router("routers", port, seen)
     for addresses in ([DEAD], [], [DEAD, STANDBY]):
         named(*addresses)
-        assert chosen("routers", port, seen) == SERVING
+        assert select_router("routers", port, seen) == SERVING
 
 
 def test_a_lone_router_is_left_to_zeromq(port: int, named: Callable[..., None]) -> None:
     for address in (DEAD, SERVING):
         named(address)
-        assert chosen("routers", port, []) == ""
+        assert select_router("routers", port, []) == ""

@@ -57,6 +57,6 @@ def test_environments_that_cannot_be_removed_block_no_others(
     remover = expiry.Expiry(backend)
     for _ in range(5):
         specs = backend.specs.values()
-        remover.see([SimpleNamespace(name=spec.name, labels=spec.labels) for spec in specs])
+        remover.observe([SimpleNamespace(name=spec.name, labels=spec.labels) for spec in specs])
         remover._thread.join(2)
     assert backend.attempts == attempts

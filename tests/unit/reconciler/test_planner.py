@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import Key
-from funker.reconciler.commands import Command, LogMessage, Revive
+from funker.reconciler.commands import Command, LogMessage, RepairReplicas
 from funker.reconciler.planner import (
     MAX_REPAIR_DELAY_S,
     REPAIR_DELAY_S,
@@ -50,8 +50,11 @@ class Watched:
         said = []
         for _ in range(round(seconds / STEP)):
             self.now += STEP
-            commands = [*self.plan.see(observed, self.now), *self.plan.on_status(status, self.now)]
-            self.revivals += [self.now for each in commands if isinstance(each, Revive)]
+            commands = [
+                *self.plan.observe(observed, self.now),
+                *self.plan.on_status(status, self.now),
+            ]
+            self.revivals += [self.now for each in commands if isinstance(each, RepairReplicas)]
             said += texts(commands)
         return said
 
@@ -180,12 +183,12 @@ def test_a_function_that_cant_join_the_router_is_named_once(watched: Watched) ->
 
 def test_each_result_of_a_revival_is_reported_once(watched: Watched) -> None:
     watched.sees(add(running=0), seconds=10)
-    assert "restart policy" in texts(watched.plan.on_revived("add"))[0]
-    assert watched.plan.on_revived("add") == []
-    assert texts(watched.plan.on_not_revived("add", "no")) == [
+    assert "restart policy" in texts(watched.plan.on_repaired("add"))[0]
+    assert watched.plan.on_repaired("add") == []
+    assert texts(watched.plan.on_repair_failed("add", "no")) == [
         "add: its replicas can't be started: no"
     ]
-    assert watched.plan.on_not_revived("add", "no") == []
+    assert watched.plan.on_repair_failed("add", "no") == []
 
 
 def test_a_snapshot_has_functions_and_keys(watched: Watched) -> None:
@@ -195,8 +198,8 @@ def test_a_snapshot_has_functions_and_keys(watched: Watched) -> None:
     fields["triggers"] = Triggers(subscribe="orders.*")
     fields["max_body"] = 2**26
     watched.sees(add(name="shop_add", calls=calls, **fields))
-    watched.plan.lose_nodes(["node3"], watched.now - 40)
-    watched.plan.lose_nodes(["node3"], watched.now)
+    watched.plan.record_lost_nodes(["node3"], watched.now - 40)
+    watched.plan.record_lost_nodes(["node3"], watched.now)
     assert json.loads(watched.plan.snapshot(watched.now, 1700000000.0)) == {
         "functions": {
             "shop_add": {

@@ -154,7 +154,9 @@ def without_beats(actions: list[Action]) -> list[Action]:
 
 def kept() -> Replica:
     identity = Identity(FUNCTION, (FUNCTION, ALIAS), REPLICA, SESSION)
-    return Replica(identity, Settings(timeout=TIMEOUT_S, max_body=MAX_BODY), now=0.0, kept=True)
+    return Replica(
+        identity, Settings(timeout=TIMEOUT_S, max_body=MAX_BODY), now=0.0, supervised=True
+    )
 
 
 def test_a_supervised_replica_exits_soon_after_a_kill_while_loading() -> None:

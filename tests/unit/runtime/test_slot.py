@@ -30,13 +30,13 @@ from funker.protocol.messages import (
 from funker_runtime.events import (
     ROUTER,
     Action,
-    BodyTaken,
+    BodyConsumed,
+    CloseStreams,
     Died,
-    EndStreams,
     Event,
     Exit,
     ExtendWindow,
-    GiveBody,
+    FeedBody,
     Kill,
     Loaded,
     LoadFailed,
@@ -526,7 +526,7 @@ def test_a_streamed_answer_ends_with_its_length() -> None:
     assert life.sees(ResultChunk(b"d")) == [Send(ANN, Part(id=ONE, at=3, body=b"d"))]
     result = Result(id=ONE, replica="add.1", times={"run": 0}, end=4, body=b"")
     told = life.sees(Returned("application/json", b""))
-    assert told == [EndStreams(), Send(ANN, result)]
+    assert told == [CloseStreams(), Send(ANN, result)]
 
 
 def test_more_is_admitted_as_the_caller_takes_it() -> None:
@@ -592,13 +592,13 @@ def test_a_large_body_is_asked_for_and_given_to_the_worker() -> None:
         accept(ONE),
         Send(ANN, More(id=ONE, room=WINDOW_BYTES)),
     ]
-    assert life.hears(Part(id=ONE, body=b"abc")) == [GiveBody(b"abc", last=False)]
+    assert life.hears(Part(id=ONE, body=b"abc")) == [FeedBody(b"abc", last=False)]
     assert life.hears(Part(id=ONE, body=b"abc")) == [], "it is here"
     lost = life.hears(Part(id=ONE, at=4, body=b"e"))
     assert lost == [Send(ANN, More(id=ONE, seen=3, room=WINDOW_BYTES, again=True))]
-    assert life.hears(Part(id=ONE, at=3, last=True, body=b"d")) == [GiveBody(b"d", last=True)]
-    assert life.sees(BodyTaken(4)) == [], "there is room enough"
-    (more,) = life.sees(BodyTaken(WINDOW_BYTES))
+    assert life.hears(Part(id=ONE, at=3, last=True, body=b"d")) == [FeedBody(b"d", last=True)]
+    assert life.sees(BodyConsumed(4)) == [], "there is room enough"
+    (more,) = life.sees(BodyConsumed(WINDOW_BYTES))
     assert more == Send(ANN, More(id=ONE, seen=4, room=2 * WINDOW_BYTES))
 
 

@@ -26,7 +26,7 @@ def worker():
 def test_the_front_reads_what_a_dead_worker_has_left(worker, monkeypatch):
     monkeypatch.setattr(front_streams, "COALESCE_DELAY_S", 60)
     ours, streams = worker
-    streams.admit(3, 10 * READ_SIZE)
+    streams.extend_window(3, 10 * READ_SIZE)
     ours.sendall(b"first")
     assert streams.events() == [ResultChunk(b"first", 3)]
     data = b"x" * (READ_SIZE + 10)
@@ -41,6 +41,6 @@ def test_the_front_reads_only_as_far_as_the_caller_has_room(worker):
     ours, streams = worker
     ours.sendall(b"abcdef")
     assert list(streams.rest(3)) == []
-    streams.admit(3, 4)
+    streams.extend_window(3, 4)
     assert list(streams.rest(3)) == [ResultChunk(b"abcd", 3)]
     assert list(streams.rest(4)) == []

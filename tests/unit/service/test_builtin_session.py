@@ -57,7 +57,7 @@ class Life:
 
     def ends(self, outcome: Result | Error = ANSWER) -> list[Action]:
         assert outcome.id is not None
-        return self.session.ended(outcome.id, outcome, self.now)
+        return self.session.on_handler_done(outcome.id, outcome, self.now)
 
     def waits(self, seconds: float) -> list[Action]:
         """Return the actions while time passes and the router answers each PING, without the

@@ -10,7 +10,7 @@ from funker.spec.environments import (
     PROJECT_LABEL,
     EnvironmentLabel,
     environments,
-    is_in,
+    is_in_environment,
     with_environment_names,
 )
 
@@ -69,7 +69,11 @@ def test_environments_with_the_same_label_differ_by_their_suffix(
     function: str, labels: dict[str, str], suffixes: set[str]
 ) -> None:
     every = ("-blue", "-red", "-a", "-b-a")
-    found = {each for each in every if is_in(function, labels, "shop/preview", each, ("web",))}
+    found = {
+        each
+        for each in every
+        if is_in_environment(function, labels, "shop/preview", each, ("web",))
+    }
     assert found == suffixes
 
 

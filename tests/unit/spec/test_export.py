@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from funker.spec import FunctionConfig, ScalePolicy
-from funker.spec.export import Difference, differences, settled, written
+from funker.spec.export import Difference, differences, export_settings, with_implied_defaults
 
 
 def config(**fields: Any) -> FunctionConfig:
-    return FunctionConfig(**settled({"source": "./add", **fields}))
+    return FunctionConfig(**with_implied_defaults({"source": "./add", **fields}))
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def config(**fields: Any) -> FunctionConfig:
     ],
 )
 def test_what_is_written_is_what_was_said(fields: dict[str, Any]) -> None:
-    assert written(config(**fields)) == {"source": "./add", **fields}
+    assert export_settings(config(**fields)) == {"source": "./add", **fields}
 
 
 def test_who_says_nothing_of_replicas_has_them_scaled() -> None:
@@ -41,8 +41,10 @@ def test_who_says_nothing_of_replicas_has_them_scaled() -> None:
 
 
 def test_functions_differ_by_each_setting_and_each_entry_of_one() -> None:
-    before = written(config(timeout="30s", env={"A": "1", "B": "2"}, secrets=["db"]))
-    after = written(config(scale={"max": 3}, env={"A": "1", "B": "3"}, secrets=["db", "key"]))
+    before = export_settings(config(timeout="30s", env={"A": "1", "B": "2"}, secrets=["db"]))
+    after = export_settings(
+        config(scale={"max": 3}, env={"A": "1", "B": "3"}, secrets=["db", "key"])
+    )
     assert differences(before, after) == [
         Difference("timeout", "30s", None),
         Difference("env.B", "2", "3"),

@@ -99,13 +99,13 @@ def test_labels_are_written_as_people_write_them() -> None:
 
 
 def test_one_label_of_scaling_is_enough_and_the_rest_has_defaults() -> None:
-    assert read_policies({"funker.scale.max": "5"}).followed == ScalePolicy(max=5)
+    assert read_policies({"funker.scale.max": "5"}).active_scale == ScalePolicy(max=5)
 
 
 @pytest.mark.parametrize("word", ["true", "True", "1", "yes"])
 def test_a_pinned_function_has_a_policy_that_isn_t_followed(word: str) -> None:
     told = read_policies({"funker.scale.max": "5", "funker.scale.pinned": word})
-    assert (told.scale, told.pinned, told.followed) == (ScalePolicy(max=5), True, None)
+    assert (told.scale, told.pinned, told.active_scale) == (ScalePolicy(max=5), True, None)
 
 
 def test_a_pin_alone_is_no_policy() -> None:

@@ -20,7 +20,7 @@ def read(**fields: Any) -> Any:
     """Return the function of a stack file with these fields, and the fields that are left out."""
     stack = read_stack({"functions": {"greet": {"image": "me/greet", **fields}}}, FILES.__getitem__)
     (function,) = stack.functions
-    return function, {field: text for text, fields in stack.left_out.items() for field in fields}
+    return function, {field: text for text, fields in stack.unsupported.items() for field in fields}
 
 
 def test_what_both_say_is_carried_over() -> None:

@@ -20,9 +20,9 @@ import typer
 
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
-from funker.cli.function_options import FunctionOptions, spread
+from funker.cli.function_options import FunctionOptions, expand_options
 from funker.spec import FunctionConfig
-from funker.spec.export import written
+from funker.spec.export import export_settings
 from funker.spec.labels import write_policies
 from funker.spec.replica_env import environment, settings_of
 from funker.spec.settings_table import SETTINGS
@@ -44,7 +44,7 @@ def parsed(options: str) -> FunctionOptions:
         found.append(how)
 
     app = typer.Typer()
-    app.command()(spread(command))
+    app.command()(expand_options(command))
     app(shlex.split(options), standalone_mode=False)
     return found[0]
 
@@ -58,7 +58,7 @@ def outcome(options: str) -> dict[str, Any]:
     return {
         "options": options,
         "fields": config.model_dump(mode="json", exclude_defaults=True),
-        "written": written(config),
+        "written": export_settings(config),
         "variables": dict(sorted(variables.items())),
         "read back": dict(sorted(settings_of(variables).items())),
         "labels": dict(sorted(write_policies(spec).items())),
@@ -76,7 +76,7 @@ def test_options_become_the_recorded_variables_labels_and_service(case: dict[str
 
 
 def test_every_option_is_in_the_record() -> None:
-    assert {name for case in CASES for name in parsed(case["options"]).given} == SETTINGS.keys()
+    assert {name for case in CASES for name in parsed(case["options"]).values} == SETTINGS.keys()
 
 
 if __name__ == "__main__":

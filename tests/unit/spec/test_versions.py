@@ -9,16 +9,16 @@ import pytest
 from funker.spec import FunctionSpec
 from funker.spec.versions import (
     MAX_VERSIONS,
-    About,
+    DeployInfo,
     NoVersion,
     Version,
     find_rolled_back,
     is_same,
     next_version,
-    numbered,
     rollback_target,
     rolled_back_numbers,
     with_running,
+    with_version_labels,
 )
 
 
@@ -34,9 +34,9 @@ def history(*steps: int | str) -> list[Version]:
         if step == "back":
             target = rollback_target("add", found)
             assert target.spec is not None
-            found.insert(0, next_version(found, target.spec, About(), back_to=target.number))
+            found.insert(0, next_version(found, target.spec, DeployInfo(), back_to=target.number))
         else:
-            found.insert(0, next_version(found, spec(int(step)), About()))
+            found.insert(0, next_version(found, spec(int(step)), DeployInfo()))
     return found
 
 
@@ -57,10 +57,10 @@ def test_the_default_is_the_last_good_version(steps: Any, then: int) -> None:
 def test_any_number_of_bad_releases_can_be_taken_back() -> None:
     versions = history(1, 2)
     for bad in range(3, 30):
-        versions = [next_version(versions, spec(bad), About()), *versions][:MAX_VERSIONS]
+        versions = [next_version(versions, spec(bad), DeployInfo()), *versions][:MAX_VERSIONS]
         target = rollback_target("add", versions)
         assert target.spec == spec(2)
-        back = next_version(versions, spec(2), About(), back_to=target.number)
+        back = next_version(versions, spec(2), DeployInfo(), back_to=target.number)
         versions = [back, *versions][:MAX_VERSIONS]
 
 
@@ -78,7 +78,10 @@ def test_without_a_good_version_there_is_an_error(steps: Any) -> None:
         (spec(2, env={"A": "1"}), (3, 0, 0)),  # `docker service update`
         (spec(1), (3, 1, 2)),  # `docker service rollback`
         (spec(3, labels={"io.funker.version": "3"}), (3, 0, 0)),  # a killed deploy
-        (numbered(spec(1), history(1, 2), About(), back_to=1), (3, 1, 2)),  # a killed rollback
+        (
+            with_version_labels(spec(1), history(1, 2), DeployInfo(), back_to=1),
+            (3, 1, 2),
+        ),  # a killed rollback
     ],
 )
 def test_the_newest_version_is_the_one_that_runs(
@@ -119,7 +122,7 @@ def test_versions_are_the_same_if_the_users_settings_are() -> None:
 
 
 def test_a_version_survives_json() -> None:
-    version = next_version(history(1), spec(2, secrets=["db"]), About(by="ann", commit="9f3"))
+    version = next_version(history(1), spec(2, secrets=["db"]), DeployInfo(by="ann", commit="9f3"))
     assert Version.from_json(version.to_json()) == version
     later = version.to_json() | {"format": 2}
     assert Version.from_json(later).spec is None

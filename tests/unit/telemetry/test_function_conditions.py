@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from funker.protocol.status import FunctionStatus, HealthReport
-from funker.telemetry.function_conditions import about_quiet, diagnose_functions
-from funker.telemetry.latency_regression import Counts, Latency, compare_latency, is_failing
+from funker.telemetry.function_conditions import check_unused, diagnose_functions
+from funker.telemetry.latency_regression import CallTotals, Latency, compare_latency, is_failing
 
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
 
@@ -145,7 +145,7 @@ def test_causes_are_named_before_what_they_cause() -> None:
     }
     spent = {"": 10, "+queue": 0, "price": 80, "stock": 5}
     paces = {
-        "price": Latency(True, slower_since=3, median_ms=1400, was_ms=300),
+        "price": Latency(True, slower_since=3, median_ms=1400, baseline_ms=300),
         "checkout": Latency(True, spent=spent),
         "report": Latency(False, spent=spent),
     }
@@ -164,12 +164,15 @@ def test_causes_are_named_before_what_they_cause() -> None:
 
 
 def test_a_version_that_began_to_fail_is_named() -> None:
-    before, now = Counts(calls=1000, errors=2), Counts(calls=100, errors=60)
-    assert compare_latency(now, before, Counts(), version=3).failing_since == 3
+    before, now = CallTotals(calls=1000, errors=2), CallTotals(calls=100, errors=60)
+    assert compare_latency(now, before, CallTotals(), version=3).failing_since == 3
     assert (
-        compare_latency(now, Counts(calls=100, errors=55), Counts(), version=3).failing_since == 0
+        compare_latency(
+            now, CallTotals(calls=100, errors=55), CallTotals(), version=3
+        ).failing_since
+        == 0
     )
-    assert compare_latency(now, Counts(calls=5), Counts(), version=3).failing_since == 0
+    assert compare_latency(now, CallTotals(calls=5), CallTotals(), version=3).failing_since == 0
     its_pace = Latency(failing_since=3)
     assert said(state(**recent(60, 100)), paces={"shop": its_pace}) == (
         "60 % fail since version 3: KeyError: 'x'",
@@ -194,10 +197,10 @@ def test_a_few_errors_prove_nothing(errors: int, calls: int, *, is_bad: bool) ->
 
 def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
     paces = {
-        "price": Latency(slow_version=3, mended_at=14 * 3600 + 240),
+        "price": Latency(slow_version=3, recovered_at=14 * 3600 + 240),
         "checkout": Latency(True, spent={"price": 80}),
         "shop": Latency(True, spent={"checkout": 80}),
-        "again": Latency(True, slower_since=4, slow_version=3, mended_at=60),
+        "again": Latency(True, slower_since=4, slow_version=3, recovered_at=60),
         "circle": Latency(True, spent={"circle": 80}),
     }
     found = diagnose_functions(dict.fromkeys(paces, state()), paces)
@@ -223,5 +226,5 @@ def test_all_who_wait_for_a_mended_function_recover_with_it() -> None:
 def test_a_function_that_nobody_calls(age_h, last_h, heard_s, words) -> None:
     now = 1e9
     status = state(created=now - 3600 * age_h, last_call_s=heard_s)
-    found = about_quiet(status, now - 3600 * last_h if last_h else 0, now)
+    found = check_unused(status, now - 3600 * last_h if last_h else 0, now)
     assert [each.says for each in found] == words

@@ -8,7 +8,7 @@ import logging
 import pytest
 
 from funker.protocol.errors import FunkerError
-from funker.util.process_log import Line
+from funker.util.process_log import LineFormatter
 
 
 def record(message: object, *arguments: object, **fields: str) -> logging.LogRecord:
@@ -35,7 +35,7 @@ def record(message: object, *arguments: object, **fields: str) -> logging.LogRec
 def test_each_record_is_one_line_in_the_name_of_its_process(
     logged: logging.LogRecord, text: str
 ) -> None:
-    assert Line("funker-router", as_json=False).format(logged) == f"funker-router: {text}"
+    assert LineFormatter("funker-router", as_json=False).format(logged) == f"funker-router: {text}"
 
 
 def test_a_traceback_is_in_the_same_line() -> None:
@@ -44,14 +44,16 @@ def test_a_traceback_is_in_the_same_line() -> None:
         raise KeyError("add")
     except KeyError as error:
         logged.exc_info = (KeyError, error, error.__traceback__)
-    line = Line("funker-router", as_json=False).format(logged)
+    line = LineFormatter("funker-router", as_json=False).format(logged)
     assert line.startswith("funker-router: a call has failed: Traceback (most recent call last)")
     assert line.endswith("KeyError: 'add'")
     assert "\n" not in line
 
 
 def test_as_json_a_line_has_its_function_and_call_as_fields() -> None:
-    line = Line("funker-router", as_json=True).format(record("añade", function="add", other="x"))
+    line = LineFormatter("funker-router", as_json=True).format(
+        record("añade", function="add", other="x")
+    )
     assert "añade" in line
     assert json.loads(line) == {
         "time": "1970-01-01T00:00:00Z",

@@ -54,7 +54,7 @@ class SourceChanged(BackendError):
 
 
 def cached(
-    cache_key: str, make: Callable[[Path], None], environ: Mapping[str, str], *, has: str
+    cache_key: str, make: Callable[[Path], None], environ: Mapping[str, str], *, expected_path: str
 ) -> Path:
     """Return the cache directory for `cache_key`, calling `make` to build it unless it is complete.
 
@@ -68,7 +68,9 @@ def cached(
         directory.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         with directory.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            if not ((directory / _COMPLETE_MARKER).exists() and (directory / has).exists()):
+            if not (
+                (directory / _COMPLETE_MARKER).exists() and (directory / expected_path).exists()
+            ):
                 if directory.exists():  # incomplete
                     shutil.rmtree(directory)
                 make(directory)
@@ -81,7 +83,7 @@ def cached(
     return directory
 
 
-def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[str, Path]:
+def build_cached(source: Source, step: Step, environ: Mapping[str, str]) -> dict[str, Path]:
     """Run a build step that reads only some files, and cache its output.
 
     Returns the output directories by their path relative to the source. Raises `ToolMissing` or
@@ -95,15 +97,19 @@ def build_apart(source: Source, step: Step, environ: Mapping[str, str]) -> dict[
         run_step(step, directory, environ)
 
     # Some packages contain native code for the interpreter that comes first on PATH.
-    cache_key = f"{content_of(source, step)}\0{environ.get('PATH', '').partition(os.pathsep)[0]}"
-    cache_directory = cached(cache_key, make, environ, has=f"./{step.directory}/{step.makes}")
+    cache_key = (
+        f"{step_cache_key(source, step)}\0{environ.get('PATH', '').partition(os.pathsep)[0]}"
+    )
+    cache_directory = cached(
+        cache_key, make, environ, expected_path=f"./{step.directory}/{step.output_dir}"
+    )
     return {
         str(output.relative_to(cache_directory)): output
-        for output in _named(step.makes, cache_directory)
+        for output in _find_directories(step.output_dir, cache_directory)
     }
 
 
-def _named(name: str, root: Path) -> Iterator[Path]:
+def _find_directories(name: str, root: Path) -> Iterator[Path]:
     """Yield the directories with this name, excluding those nested in another match."""
     for directory, names, _ in os.walk(root):
         for child in [*names]:
@@ -125,7 +131,7 @@ def run_step(step: Step, tree: Path, environ: Mapping[str, str]) -> None:
                 "the image has it.",
             )
     command = ["/bin/sh", "-c", step.command]
-    run(command, tree / step.directory, environ, step.failure, f"Try it: {step.by_hand}")
+    run(command, tree / step.directory, environ, step.failure, f"Try it: {step.manual_command}")
 
 
 def run(
@@ -151,7 +157,7 @@ def run(
         raise RequirementsFailed(f"{failure}:\n{output}", hint=hint, output=output)
 
 
-def content_of(source: Source, step: Step) -> str:
+def step_cache_key(source: Source, step: Step) -> str:
     """Return a cache key that changes with the step's command or files."""
     files = [(file.path, file.digest) for file in step.files(source.files)]
     return json.dumps([step.command, step.directory, files])

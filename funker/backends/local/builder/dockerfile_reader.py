@@ -25,7 +25,7 @@ class DockerfileTooMuch(BackendError):
     exit_code = 2
 
 
-def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
+def command(text: str, *, location: str) -> tuple[list[str], list[str]]:
     """Return the arguments for a Python interpreter, and the program for the runtime.
 
     At most one of the two is non-empty. If both are empty, the runtime calls a handler. `location`
@@ -45,7 +45,7 @@ def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
                     raise ValueError(f"{instruction} {rest}")
         except ValueError as error:
             raise DockerfileTooMuch(
-                f"{where}:{number}: this instruction needs a Docker engine: {error}",
+                f"{location}:{number}: this instruction needs a Docker engine: {error}",
                 hint="Deploy to a swarm, or remove the Dockerfile: a handler doesn't need one.",
             ) from None
     if not entrypoint:
@@ -55,7 +55,7 @@ def command(text: str, *, where: str) -> tuple[list[str], list[str]]:
         words = words[len(_INIT) :]
     if not words or words[0] not in _PYTHONS:
         raise DockerfileTooMuch(
-            f"{where}: its ENTRYPOINT isn't python3 with a program",
+            f"{location}: its ENTRYPOINT isn't python3 with a program",
             hint='Write ENTRYPOINT ["/usr/bin/tini", "--", "python3", "PROGRAM.py"].',
         )
     return words[1:], []

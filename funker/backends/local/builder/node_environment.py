@@ -35,7 +35,7 @@ def find_node(environ: Mapping[str, str], *, is_typescript: bool) -> str:
     report_progress(
         f"using {NODE.replace('==', ' ')}, since PATH has no Node.js {min_version[0]} or later"
     )
-    return str(tool(NODE, environ, has=_NODE) / _NODE)
+    return str(tool(NODE, environ, expected_path=_NODE) / _NODE)
 
 
 @cache
@@ -58,5 +58,5 @@ def with_npm(environ: Mapping[str, str], node: str) -> dict[str, str]:
 
     programs = Path(node).parent
     if npm.exists():
-        programs = cached(f"npm\0{node}\0{npm}", make, environ, has="npm")
+        programs = cached(f"npm\0{node}\0{npm}", make, environ, expected_path="npm")
     return {**environ, "PATH": os.pathsep.join([str(programs), environ.get("PATH", "")])}

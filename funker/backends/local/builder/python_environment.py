@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from funker.backends.local.builder.dependencies import cached, content_of, copy, run, run_step
+from funker.backends.local.builder.dependencies import cached, copy, run, run_step, step_cache_key
 from funker.backends.local.builder.runtime_files import interpreter
 from funker.progress_log import report_progress
 from funker.spec.parse.text_files import TextError, read_text
@@ -56,12 +56,14 @@ _INSTALLER_SETTINGS = {
 
 def python_with(source: Source, *, environ: Mapping[str, str]) -> str:
     """Return a Python interpreter with the source's requirements. Raises `RequirementsFailed`."""
-    content = content_of(source, source.python) if source.python else ""
-    venv = cached(_for_this_python(content), partial(_make, source, environ), environ, has=_PYTHON)
+    content = step_cache_key(source, source.python) if source.python else ""
+    venv = cached(
+        _cache_key(content), partial(_make, source, environ), environ, expected_path=_PYTHON
+    )
     return str(venv / _PYTHON)
 
 
-def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
+def tool(package: str, environ: Mapping[str, str], *, expected_path: str) -> Path:
     """Install a command-line tool from the Python package index, and return its directory.
 
     Raises `RequirementsFailed`.
@@ -77,10 +79,10 @@ def tool(package: str, environ: Mapping[str, str], *, has: str) -> Path:
             f"Try it: pip download {package}",
         )
 
-    return cached(f"tool\0{package}", make, environ, has=has)
+    return cached(f"tool\0{package}", make, environ, expected_path=expected_path)
 
 
-def _for_this_python(content: str) -> str:
+def _cache_key(content: str) -> str:
     return "\0".join([content, sys.version, interpreter(), _FIND_RUNTIME])
 
 
@@ -99,7 +101,7 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
     if "uv" in step.programs:
         from funker.images.languages.language_versions import UV
 
-        tools.append(tool(UV, environ, has="bin/uv"))
+        tools.append(tool(UV, environ, expected_path="bin/uv"))
     report_progress("installing the requirements")
     venv_python = str(venv / _PYTHON)
     path = os.pathsep.join(
@@ -113,7 +115,7 @@ def _install(venv: Path, source: Source, step: Step, environ: Mapping[str, str])
     }
     with tempfile.TemporaryDirectory(prefix=".source-", dir=venv.parent) as directory:
         copy(Path(directory), step.files(source.files))
-        _install_for_good(Path(directory), step.directory)
+        _remove_editable_flags(Path(directory), step.directory)
         run_step(step, Path(directory), {**_clean_environ(environ), **variables})
 
 
@@ -123,7 +125,7 @@ def _pip(environ: Mapping[str, str]) -> Path:
     def make(venv: Path) -> None:
         _make_environment(venv, [], environ)
 
-    return cached(_for_this_python("pip"), make, environ, has=_PYTHON)
+    return cached(_cache_key("pip"), make, environ, expected_path=_PYTHON)
 
 
 def _make_environment(venv: Path, options: list[str], environ: Mapping[str, str]) -> None:
@@ -138,7 +140,7 @@ def _make_environment(venv: Path, options: list[str], environ: Mapping[str, str]
     (packages / "funker.pth").write_text(_FIND_RUNTIME)
 
 
-def _install_for_good(tree: Path, directory: str) -> None:
+def _remove_editable_flags(tree: Path, directory: str) -> None:
     """Turn editable requirements into regular ones, because the source directory is temporary."""
     tree = tree.resolve()
     pending_files = [tree / directory / "requirements.txt"]

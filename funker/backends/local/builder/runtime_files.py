@@ -47,7 +47,7 @@ def install(state: StateDirectory) -> Runtime:
     # A different zmq or Python needs its own directory, but doesn't change the runtime version.
     installation_hash = hashlib.sha256(f"{zmq.__file__}\0{sys.version}".encode()).hexdigest()[:8]
     directory = state.runtime / f"{version}-{installation_hash}"
-    with state.errors():
+    with state.translate_errors():
         if not directory.exists():
             temporary = Path(tempfile.mkdtemp(prefix=".new-", dir=state.runtime))
             for name, source in runtime_paths().items():

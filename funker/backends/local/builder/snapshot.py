@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from funker import __version__
 from funker.backends.errors import ImageMissing
 from funker.backends.local.builder import dockerfile_reader
-from funker.backends.local.builder.dependencies import build_apart, copy, run, run_step
+from funker.backends.local.builder.dependencies import build_cached, copy, run, run_step
 from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.builder.runtime_files import new_directory
 from funker.backends.local.process import remove_tree
@@ -66,7 +66,7 @@ class Snapshot:
     dependencies: tuple[Path, ...] = ()
 
 
-def take(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -> str:
+def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -> str:
     """Create the source's snapshot unless it exists, and return the hash.
 
     Raises a `BackendError` such as `RequirementsFailed`.
@@ -75,15 +75,15 @@ def take(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -
     files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
     text = json.dumps({"files": files, **installed.manifest}, sort_keys=True)
     name = hashlib.sha256(text.encode()).hexdigest()
-    with state.errors():
+    with state.translate_errors():
         if not (state.code / name).exists():
             report_progress(f"copying {source.name}")
             with new_directory(state.code, name) as directory:
                 copy(directory, source.files)
                 _build(directory, source, installed.environ)
-                _check(directory / source.inside, source, installed.environ)
+                _check(directory / source.function_dir, source, installed.environ)
                 _link(directory, installed.directories)
-                _seal(directory)
+                _make_read_only(directory)
         _write(state, name, installed.manifest)
     return name
 
@@ -109,7 +109,7 @@ def restore(state: StateDirectory, name: str, *, environ: Mapping[str, str]) -> 
         else None,
     )
     installed = _install(source, environ)
-    with state.errors(), state.changing():
+    with state.translate_errors(), state.write_lock():
         _link(directory, installed.directories)
         _write(state, name, installed.manifest)
 
@@ -136,11 +136,11 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
         is_typescript = str(source.handler_file).endswith("ts")
         node = node_environment.find_node(environ, is_typescript=is_typescript)
         environ = node_environment.with_npm(environ, node)
-    if source.build is not None and source.build.reads is not None:
-        directories = build_apart(source, source.build, environ)
+    if source.build is not None and source.build.inputs is not None:
+        directories = build_cached(source, source.build, environ)
     manifest = {
         "handler": source.handler,
-        "inside": source.inside,
+        "inside": source.function_dir,
         "linked": sorted(directories),
         "interpreter": python_with(source, environ=environ),
         "arguments": _arguments(source),
@@ -153,15 +153,15 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
 def _build(directory: Path, source: Source, environ: Mapping[str, str]) -> None:
     """Run a build step that reads the whole source, such as a compiler."""
     step = source.build
-    if step is None or step.reads is not None:
+    if step is None or step.inputs is not None:
         return
     report_progress(f"building {source.name}")
     originals = [
         file
         for file in source.files
-        if file.path in {substitute.path for substitute in step.instead}
+        if file.path in {substitute.path for substitute in step.overrides}
     ]
-    copy(directory, step.instead)
+    copy(directory, step.overrides)
     run_step(step, directory, environ)
     copy(directory, originals)
 
@@ -288,11 +288,11 @@ def _arguments(source: Source) -> list[str]:
         return [*_REPLICA_ARGUMENTS, *source.command]
     file = next(file for file in source.files if file.path == "Dockerfile")
     text = file.read().decode(errors="replace")
-    entrypoint, command = dockerfile_reader.command(text, where=str(file.location))
+    entrypoint, command = dockerfile_reader.command(text, location=str(file.location))
     return entrypoint or [*_REPLICA_ARGUMENTS, *command]
 
 
-def _seal(directory: Path) -> None:
+def _make_read_only(directory: Path) -> None:
     # Precompile: replicas can't write bytecode here, so each would recompile all its modules.
     compileall.compile_dir(
         directory, quiet=2, invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH

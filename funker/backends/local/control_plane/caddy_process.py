@@ -40,7 +40,7 @@ class CaddyProcess(ServingProcess):
             state, CADDY, ["funker.backends.local.caddy"], {**PORTS, **environment, **variables}
         )
         #: Why Caddy can't listen. Empty if there is no known problem.
-        self.refused = ""
+        self.listen_error = ""
 
     @property
     def port(self) -> int:
@@ -50,22 +50,22 @@ class CaddyProcess(ServingProcess):
         """Proxy to the gateway at HOST:PORT, or stop Caddy if `gateway` is empty."""
         if gateway == self._environment.get("FUNKER_GATEWAY", ""):
             return
-        self.retire()
+        self.drain()
         self._environment = {**self._environment, "FUNKER_GATEWAY": gateway}
-        self.due = 0.0 if gateway else float("inf")
+        self.next_start_at = 0.0 if gateway else float("inf")
 
     def start(self) -> None:
         """Start Caddy, or schedule a retry if a port is unavailable."""
-        if problem := self._taken_port():
-            if problem != self.refused:
+        if problem := self._port_error():
+            if problem != self.listen_error:
                 log.error("caddy: %s", problem)
-            self.refused = problem
-            self.due = time.monotonic() + RETRY_DELAY_S
+            self.listen_error = problem
+            self.next_start_at = time.monotonic() + RETRY_DELAY_S
             return
-        self.refused = ""
+        self.listen_error = ""
         super().start()
 
-    def _taken_port(self) -> str:
+    def _port_error(self) -> str:
         for name in PORTS:
             port = int(self._environment[name])
             try:
@@ -74,12 +74,12 @@ class CaddyProcess(ServingProcess):
                 return f"the port {port}: {os.strerror(error.errno or 0)}"
         return ""
 
-    def ended(self) -> str:
+    def poll_exit(self) -> str:
         pid = self.pid
-        exit_message = super().ended()
+        exit_message = super().poll_exit()
         if exit_message and pid:
             kill_group(pid)  # kills Caddy itself, in case only its wrapper was killed
         return exit_message
 
     def status(self) -> dict[str, Any]:
-        return {"port": self.port, "refused": self.refused, "running": self.pid is not None}
+        return {"port": self.port, "refused": self.listen_error, "running": self.pid is not None}

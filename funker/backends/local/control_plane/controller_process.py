@@ -82,16 +82,16 @@ class ControllerProcess:
         self.name = name
         self.starts = 0
         #: Time of the next start on the monotonic clock, or infinity.
-        self.due = 0.0
+        self.next_start_at = 0.0
         self._module = command[-1]
         self._environment = environment
         #: Descriptors that the process inherits.
-        self._given: tuple[int, ...] = ()
+        self._inherited_fds: tuple[int, ...] = ()
         self._state = state
         self._files = ProcessFiles(state, name)
         self._process: ForkProcess | None = None
         self._started_at = 0.0
-        self._wait = 0.0
+        self._backoff_s = 0.0
 
     @property
     def pid(self) -> int | None:
@@ -102,32 +102,34 @@ class ControllerProcess:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
             self._process = start(
-                self._module, environment=self._environment, descriptors=(lock, *self._given)
+                self._module,
+                environment=self._environment,
+                descriptors=(lock, *self._inherited_fds),
             )
         finally:
             os.close(lock)
         self._files.store_pids(self._process.pid or 0, 0, self.grace)
         self._started_at = time.monotonic()
         self.starts += 1
-        self.due = float("inf")
+        self.next_start_at = float("inf")
 
-    def ended(self) -> str:
+    def poll_exit(self) -> str:
         """If the process has exited, schedule a restart and return a log message; else `""`."""
         if self._process is None or (status := self._process.exitcode) is None:
             return ""
         uptime_s = time.monotonic() - self._started_at
-        self._wait = (
+        self._backoff_s = (
             0.0
             if uptime_s >= MIN_STABLE_UPTIME_S
-            else min(max(self._wait * 2, INITIAL_BACKOFF_S), MAX_BACKOFF_S)
+            else min(max(self._backoff_s * 2, INITIAL_BACKOFF_S), MAX_BACKOFF_S)
         )
         # The first restart is immediate.
-        self.due = time.monotonic() + (self._wait if self.starts > 1 else 0.0)
-        self._forget()
+        self.next_start_at = time.monotonic() + (self._backoff_s if self.starts > 1 else 0.0)
+        self._clean_up()
         return f"{self.name} exited with status {status}"
 
     def stop(self) -> None:
-        self.due = float("inf")
+        self.next_start_at = float("inf")
         if self._process is None:
             return
         self._process.terminate()
@@ -135,9 +137,9 @@ class ControllerProcess:
         if self._process.exitcode is None:
             self._process.kill()
             self._process.join()
-        self._forget()
+        self._clean_up()
 
-    def _forget(self) -> None:
+    def _clean_up(self) -> None:
         assert self._process is not None
         self._process.close()
         self._process = None
@@ -152,38 +154,38 @@ class ServingProcess(ControllerProcess):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.due = float("inf")
+        self.next_start_at = float("inf")
         # Replaced processes that are still draining.
-        self._former: list[tuple[ForkProcess, ProcessFiles]] = []
+        self._draining: list[tuple[ForkProcess, ProcessFiles]] = []
 
     def start(self) -> None:
         self._files = ProcessFiles(self._state, f"{self.name}-{os.getpid()}-{self.starts}")
         super().start()
 
-    def ended(self) -> str:
-        for process, files in list(self._former):
+    def poll_exit(self) -> str:
+        for process, files in list(self._draining):
             if process.exitcode is not None:
-                self._former.remove((process, files))
+                self._draining.remove((process, files))
                 process.close()
                 files.clear()
-        return super().ended()
+        return super().poll_exit()
 
     def stop(self) -> None:
         super().stop()
-        for process, _ in self._former:
+        for process, _ in self._draining:
             process.join(self.grace)
-        self.ended()
+        self.poll_exit()
 
-    def retire(self) -> None:
+    def drain(self) -> None:
         """Start a graceful shutdown: the process exits after its last request.
 
         Doesn't wait, because the requests may need replicas that this agent has yet to start.
         """
         if self._process is not None:
             self._process.terminate()
-            self._former.append((self._process, self._files))
+            self._draining.append((self._process, self._files))
             self._process = None
-        self.due = float("inf")
+        self.next_start_at = float("inf")
 
 
 class GatewayProcess(ServingProcess):
@@ -198,7 +200,7 @@ class GatewayProcess(ServingProcess):
         #: HOST:PORT, or empty without an address.
         self.address = ""
         #: Why the last `listen` failed.
-        self.refused = ""
+        self.listen_error = ""
         self._socket: socket.socket | None = None
         self._caddy_query_socket: socket.socket | None = None
 
@@ -217,7 +219,7 @@ class GatewayProcess(ServingProcess):
 
         If the new address is in use, the gateway keeps the old one, and `listen_error` is set.
         """
-        self.refused = ""
+        self.listen_error = ""
         if address == self.address:
             return
         previous_address = self.address
@@ -228,20 +230,20 @@ class GatewayProcess(ServingProcess):
         try:
             listener = _open(address) if address else None
         except OSError as error:
-            self.refused = os.strerror(error.errno) if error.errno else str(error)
+            self.listen_error = os.strerror(error.errno) if error.errno else str(error)
             if self.address == previous_address:
                 return
             address = previous_address
             listener = _open(previous_address)
-        self.retire()
+        self.drain()
         self._close()
         if listener is not None:
             self.address = address
             self._socket = listener
             sockets = filter(None, (listener, self._caddy_query_socket))
-            self._given = tuple(sock.fileno() for sock in sockets)
+            self._inherited_fds = tuple(sock.fileno() for sock in sockets)
             self._environment = {**self._environment, "FUNKER_HTTP": f"fd:{listener.fileno()}"}
-            self.due = 0.0
+            self.next_start_at = 0.0
 
     def _close(self) -> None:
         if self._socket is not None:

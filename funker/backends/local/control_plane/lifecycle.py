@@ -64,7 +64,7 @@ def up(
     """
     state.create()
     new_options = options or UpOptions().updated({"FUNKER_HTTP": OFF}, environ)
-    status = running(state)
+    status = agent_status(state)
     old_options = saved_settings.read(state, status) if options else new_options
     changes = []
     if status is not None:
@@ -82,7 +82,7 @@ def up(
             # The agent's children detect the kill and exit. Replicas and the gateway first finish
             # their calls through the next router. A graceful shutdown could deadlock: the agent
             # would wait for replicas that are calling functions without replicas.
-            changes.append(_end_agent(state, status["pid"], signal.SIGKILL))
+            changes.append(_stop_agent(state, status["pid"], signal.SIGKILL))
             status = None
     port_timeout_s = 0.0
     if status is None:
@@ -104,7 +104,7 @@ def up(
     return changes
 
 
-def running(state: StateDirectory) -> agent_api.Status | None:
+def agent_status(state: StateDirectory) -> agent_api.Status | None:
     """Return the agent's status, or None if no agent runs."""
     try:
         return agent_api.send_request(state, "status")
@@ -112,11 +112,11 @@ def running(state: StateDirectory) -> agent_api.Status | None:
         return None
 
 
-def _end_agent(state: StateDirectory, pid: int, signum: signal.Signals) -> str:
+def _stop_agent(state: StateDirectory, pid: int, signum: signal.Signals) -> str:
     """Signal the agent, and wait until it has exited and the next agent can start."""
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signum)
-    with state.errors(), state.lock.open("r") as file:
+    with state.translate_errors(), state.lock.open("r") as file:
         fcntl.flock(file, fcntl.LOCK_EX)  # blocks until the agent has exited
     with contextlib.suppress(ChildProcessError):  # reap the agent if it is our child
         os.waitpid(pid, 0)
@@ -213,14 +213,14 @@ def down(state: StateDirectory) -> list[str]:
         return []
     changes = []
     try:
-        lock = state.hold()
+        lock = state.acquire_agent_lock()
     except AgentRunning:
-        pid = _holder(state)
+        pid = _lock_holder_pid(state)
         report_progress("waiting for replicas to finish")
-        changes.append(_end_agent(state, pid, signal.SIGTERM))
-        lock = state.hold()
-    with lock, state.errors():
-        orphaned = orphans.LeftoverProcesses(state)
+        changes.append(_stop_agent(state, pid, signal.SIGTERM))
+        lock = state.acquire_agent_lock()
+    with lock, state.translate_errors():
+        orphaned = orphans.OrphanedProcesses(state)
         if orphaned:
             report_progress("waiting for the orphaned processes of a killed controller")
             changes.append(
@@ -235,7 +235,7 @@ def down(state: StateDirectory) -> list[str]:
     return changes
 
 
-def hurry(state: StateDirectory) -> None:
+def begin_shutdown(state: StateDirectory) -> None:
     """Start the agent's shutdown, so that a following `down` kills the replicas immediately."""
     with contextlib.suppress(NoController, ProcessLookupError):
         status = agent_api.send_request(state, "status")
@@ -250,7 +250,7 @@ def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None
     if parent is not None:
         descriptors["FUNKER_PARENT"] = parent
     try:
-        with state.errors():
+        with state.translate_errors():
             log = state.agent_log.open("wb")
         with log:
             agent = subprocess.Popen(
@@ -296,14 +296,14 @@ def _other_is_up(state: StateDirectory) -> bool:
             agent_api.send_request(state, "status")
             return True
         try:
-            state.hold().close()
+            state.acquire_agent_lock().close()
         except AgentRunning:
             time.sleep(_POLL_INTERVAL_S)  # there is no notification for the new socket
         else:
             return False
 
 
-def _holder(state: StateDirectory) -> int:
+def _lock_holder_pid(state: StateDirectory) -> int:
     """Return the process ID in the lock file. Raises `BackendError` if there is none."""
     match = re.fullmatch(r"process (\d+)\s*", state.lock.read_text())
     if match is None:
@@ -357,7 +357,7 @@ def wait_for_router(state: StateDirectory, *, timeout_s: float) -> None:
 
 
 def wait_for_replica(
-    state: StateDirectory, function: str, *, instead_of: Set[str], timeout_s: float
+    state: StateDirectory, function: str, *, old_replicas: Set[str], timeout_s: float
 ) -> None:
     """Wait at most `timeout_s` until traffic has moved to a new replica of the function.
 
@@ -375,13 +375,13 @@ def wait_for_replica(
                 continue
             # Wait for the reconciler to send the triggers, or the function would miss events.
             if status and status.triggers is not None:
-                old = [replica for replica in status.replicas if replica.replica in instead_of]
+                old = [replica for replica in status.replicas if replica.replica in old_replicas]
                 serving = {
                     replica.replica
                     for replica in status.replicas
                     if replica.state in _SERVING_STATES
                 }
-                if serving - instead_of and all(replica.leaving for replica in old):
+                if serving - old_replicas and all(replica.leaving for replica in old):
                     leases_returned_at = min(
                         leases_returned_at, time.monotonic() + _LEASE_RETURN_WAIT_S
                     )

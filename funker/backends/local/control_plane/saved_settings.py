@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from funker import __version__
-from funker.backends.controller_settings import CONTROLLER_SETTINGS, merged
+from funker.backends.controller_settings import CONTROLLER_SETTINGS, effective_settings
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.spec.parse.values import parse_address
 
@@ -57,16 +57,16 @@ class UpOptions:
         return {**inherited, **self.settings, "FUNKER_HTTP_ADDRESS": self.address}
 
     def updated(
-        self, given: Mapping[str, str], environ: Mapping[str, str], *, reset: bool = False
+        self, overrides: Mapping[str, str], environ: Mapping[str, str], *, reset: bool = False
     ) -> UpOptions:
         """Return the options after another `up`. Raises `SpecError` for an invalid address."""
         saved = {} if reset else {**self.settings, "FUNKER_HTTP": self.http}
-        settings = merged("local", remembered=saved, environ=environ, given=given)
-        http = _normal(settings.pop("FUNKER_HTTP", ""))
+        settings = effective_settings("local", saved=saved, environ=environ, overrides=overrides)
+        http = _normalize_address(settings.pop("FUNKER_HTTP", ""))
         return UpOptions(http=http, settings=settings, unknown=self.unknown)
 
 
-def _normal(http: str) -> str:
+def _normalize_address(http: str) -> str:
     if http in ("", OFF):
         return http
     host, port = parse_address(http, field="http")
@@ -79,12 +79,12 @@ def read(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
     Raises `NotUnderstood` for options of a later release, or `StateUnusable`.
     """
     try:
-        with state.errors():
+        with state.translate_errors():
             fields = json.loads(state.options.read_bytes()) if state.options.exists() else None
     except ValueError:
         fields = None  # edited by hand
     if not isinstance(fields, dict):
-        return _of_earlier_release(state, running)
+        return _legacy_options(state, running)
     if fields.get("format") != FORMAT:
         reason = f"its format is {fields.get('format')}"
         release = str(fields.get("funker", ""))
@@ -114,7 +114,7 @@ def write(state: StateDirectory, options: UpOptions) -> None:
     state.write(state.options, json.dumps(fields, indent=2) + "\n")
 
 
-def _of_earlier_release(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
+def _legacy_options(state: StateDirectory, running: Mapping[str, Any] | None) -> UpOptions:
     """Recover the options of a release without `options.json`, from its status or its log."""
     if running is not None:
         http = running.get("http") or {"address": "", "problem": "that release has no gateway"}

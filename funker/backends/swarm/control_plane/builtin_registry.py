@@ -15,9 +15,13 @@ from funker import packaged
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import compose, readiness, rolling_update
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.images import for_nodes
+from funker.backends.swarm.images import reference_for_nodes
 from funker.backends.swarm.services import components
-from funker.backends.swarm.services.network import STACK, ensure_network, without_gone
+from funker.backends.swarm.services.network import (
+    STACK,
+    ensure_network,
+    retry_without_removed_networks,
+)
 from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
@@ -45,7 +49,7 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
         "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(current),
         "FUNKER_BASE": base or DEFAULT_BASE,
     }
-    variables = {name: for_nodes(engine, image, before) for name, image in images.items()}
+    variables = {name: reference_for_nodes(engine, image, before) for name, image in images.items()}
     variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, current)
     variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
     stack = compose.load([packaged.text("compose.registry.yaml")], variables)
@@ -53,21 +57,21 @@ def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
 
     def attempt(removed_networks: Collection[str]) -> list[str]:
         network = ensure_network(
-            engine, subnet=compose.subnet(stack), without=removed_networks, name=NETWORK
+            engine, subnet=compose.subnet(stack), removed_networks=removed_networks, name=NETWORK
         )
-        resource_ids = compose.Identities(networks={"registry": network}, secrets={})
+        resource_ids = compose.ResourceIds(networks={"registry": network}, secrets={})
         return update.apply(compose.service_specs(stack, STACK, resource_ids), {})
 
     with rolling_update.RollingUpdate(engine) as update, engine.errors():
-        lines = without_gone(attempt)
+        lines = retry_without_removed_networks(attempt)
         services = components.services_by_component(engine)
         for component in COMPONENTS:
-            readiness.started(engine, services[component])
+            readiness.wait_until_started(engine, services[component])
         _wait_until_ready(engine)
     return lines
 
 
-def users(services: Sequence[Service]) -> list[str]:
+def dependent_services(services: Sequence[Service]) -> list[str]:
     """Return the names of non-controller services whose image is in the built-in registry."""
     return [
         service["Spec"]["Name"]

@@ -18,8 +18,8 @@ from funker.backends.swarm.control_plane.update_progress import progress
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import Service, replicas_wanted
-from funker.backends.swarm.services.service_spec import NANOSECONDS, same
+from funker.backends.swarm.services.service_reader import Service, desired_replicas
+from funker.backends.swarm.services.service_spec import NANOSECONDS, specs_equal
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S, error_of
 from funker.progress_log import report_progress
 
@@ -37,7 +37,7 @@ def write(engine: Engine, service: Service, spec: Mapping[str, Any]) -> None:
     services = Services(engine)
     current = services.existing(spec["Name"])["Spec"]
     # The swarm ignores new ports if a task's placement differs from the service's.
-    has_new_ports = not same(spec.get("EndpointSpec"), current.get("EndpointSpec"))
+    has_new_ports = not specs_equal(spec.get("EndpointSpec"), current.get("EndpointSpec"))
     services.update(service["ID"], copy.deepcopy(dict(spec)), restart=has_new_ports)
 
 
@@ -49,7 +49,7 @@ def update(
     New replicas only start on the nodes with the IDs in `nodes`, or anywhere if that is empty.
     """
     with node_hold.holding(engine, components.component_of(service), nodes):
-        if (replicas_wanted(service["Spec"]) or 1) == 1:
+        if (desired_replicas(service["Spec"]) or 1) == 1:
             _replace(engine, service, spec, is_gated=False)
         else:
             _replace(engine, service, spec, is_gated=True)
@@ -81,9 +81,9 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
         ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
         if len(ended) >= readiness.MAX_FAILED_TASKS:
             problem = next(filter(None, map(error_of, ended)), "")
-            raise readiness.failed(engine, service, "keeps exiting", problem)
+            raise readiness.component_error(engine, service, "keeps exiting", problem)
         is_complete = state.is_complete(probed)
-        if is_complete and readiness.works(engine, service, since=last_progress_at):
+        if is_complete and readiness.is_ready(engine, service, since=last_progress_at):
             return
         if is_gated and len(state.old) < old_at_last_write and state.may_replace_next(probed):
             step += 1
@@ -92,10 +92,12 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
         now = time.monotonic()
         unschedulable_since = min(unschedulable_since, now) if state.scheduling_error else math.inf
         if now > unschedulable_since + _SCHEDULING_TIMEOUT_S:
-            raise readiness.failed(engine, service, "finds no node", state.scheduling_error)
+            raise readiness.component_error(
+                engine, service, "finds no node", state.scheduling_error
+            )
         if now > last_progress_at + REPLICA_TIMEOUT_S:
             problem = "runs, but doesn't respond" if state.running else "doesn't come up"
-            raise readiness.failed(engine, service, problem)
+            raise readiness.component_error(engine, service, problem)
 
 
 def _with_delay(spec: Mapping[str, Any], step: int) -> dict[str, Any]:

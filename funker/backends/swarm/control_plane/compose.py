@@ -31,7 +31,7 @@ File = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Identities:
+class ResourceIds:
     """The IDs of the networks and secrets that a stack file refers to, by name."""
 
     networks: Mapping[str, str]
@@ -42,14 +42,14 @@ def load(texts: Sequence[str], variables: Mapping[str, str]) -> dict[str, Any]:
     """Merge stack files in order, and interpolate `${NAME:-default}`."""
     merged: dict[str, Any] = {}
     for text in texts:
-        merged = _merged(merged, _parsed(text))
-    interpolated: dict[str, Any] = _filled(merged, variables)
+        merged = _merge(merged, _parse(text))
+    interpolated: dict[str, Any] = _interpolate(merged, variables)
     return interpolated
 
 
-def service_specs(stack: File, name: str, resource_ids: Identities) -> list[dict[str, Any]]:
+def service_specs(stack: File, name: str, resource_ids: ResourceIds) -> list[dict[str, Any]]:
     extensions = [key for key in stack if key.startswith("x-")]
-    _only(stack, "services", "networks", "secrets", "volumes", *extensions)
+    _check_keys(stack, "services", "networks", "secrets", "volumes", *extensions)
     volumes = {
         f"{name}_{short_name}": volume
         for short_name, volume in (stack.get("volumes") or {}).items()
@@ -62,11 +62,11 @@ def service_specs(stack: File, name: str, resource_ids: Identities) -> list[dict
 
 def specs_by_component(stack: File, name: str) -> dict[str, dict[str, Any]]:
     """Return the service specs by component name, with empty IDs for networks and secrets."""
-    empty_ids = Identities(networks=defaultdict(str), secrets=defaultdict(str))
+    empty_ids = ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
     return dict(zip(stack["services"], service_specs(stack, name, empty_ids), strict=True))
 
 
-def volume_names(stack: File, name: str) -> list[str]:
+def tmpfs_volume_names(stack: File, name: str) -> list[str]:
     """Return the names of the tmpfs volumes, which are the ones with driver options."""
     volumes = stack.get("volumes") or {}
     return [f"{name}_{short_name}" for short_name, volume in volumes.items() if volume]
@@ -78,19 +78,19 @@ def subnet(stack: File) -> str:
 
 
 @functools.cache  # `up` loads the files several times
-def _parsed(text: str) -> File:
+def _parse(text: str) -> File:
     parsed: File = YAML(typ="safe", pure=True).load(text)
     return parsed
 
 
-def _filled(value: Any, variables: Mapping[str, str]) -> Any:
+def _interpolate(value: Any, variables: Mapping[str, str]) -> Any:
     match value:
         case str():
             return _VARIABLE.sub(lambda match: _value(match, variables), value)
         case Mapping():
-            return {key: _filled(item, variables) for key, item in value.items()}
+            return {key: _interpolate(item, variables) for key, item in value.items()}
         case list():
-            return [_filled(item, variables) for item in value]
+            return [_interpolate(item, variables) for item in value]
         case _:
             return value
 
@@ -105,9 +105,9 @@ def _value(match: re.Match[str], variables: Mapping[str, str]) -> str:
     return str(value)
 
 
-def _merged(base: Any, override: Any) -> Any:
+def _merge(base: Any, override: Any) -> Any:
     if isinstance(base, Mapping) and isinstance(override, Mapping):
-        shared = {key: _merged(base[key], override[key]) for key in base if key in override}
+        shared = {key: _merge(base[key], override[key]) for key in base if key in override}
         return {**base, **override, **shared}
     if isinstance(base, list) and isinstance(override, list):
         return [*base, *override]
@@ -118,12 +118,12 @@ def _service(
     short_name: str,
     service: File,
     stack: str,
-    resource_ids: Identities,
+    resource_ids: ResourceIds,
     volumes: Mapping[str, File],
 ) -> dict[str, Any]:
-    _only(service, *_CONTAINER_KEYS, "networks", "deploy", "ports")
+    _check_keys(service, *_CONTAINER_KEYS, "networks", "deploy", "ports")
     deploy = service.get("deploy") or {}
-    _only(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy", "placement",
+    _check_keys(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy", "placement",
           "update_config", "resources")  # fmt: skip
     return {
         "Name": f"{stack}_{short_name}",
@@ -203,14 +203,14 @@ def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[dict
 
 
 def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> dict[str, Any]:
-    _only(mount, "type", "source", "target")
+    _check_keys(mount, "type", "source", "target")
     fields = {"Type": mount["type"], "Source": mount["source"], "Target": mount["target"]}
     if mount["type"] != "volume":
         return fields
     name = f"{stack}_{mount['source']}"
     options: dict[str, Any] = {"Labels": {STACK_LABEL: stack}}
     if volume := volumes[name]:
-        _only(volume, "driver_opts")
+        _check_keys(volume, "driver_opts")
         options["DriverConfig"] = {"Options": dict(volume["driver_opts"])}
     return {**fields, "Source": name, "VolumeOptions": options}
 
@@ -221,20 +221,20 @@ def _networks(
     aliases = {}
     for name in networks:
         network = (networks[name] or {}) if isinstance(networks, Mapping) else {}
-        _only(network, "aliases")
+        _check_keys(network, "aliases")
         aliases[name] = [*network.get("aliases", []), short_name]
     return [{"Target": network_ids[name], "Aliases": aliases[name]} for name in sorted(aliases)]
 
 
 def _resources(resources: File) -> dict[str, Any]:
-    _only(resources, "limits")
+    _check_keys(resources, "limits")
     limits = resources.get("limits") or {}
-    _only(limits, "memory")
+    _check_keys(limits, "memory")
     return {"Limits": {"MemoryBytes": parse_size(limits["memory"])}} if limits else {}
 
 
 def _placement(placement: File) -> dict[str, Any]:
-    _only(placement, "constraints", "max_replicas_per_node")
+    _check_keys(placement, "constraints", "max_replicas_per_node")
     fields: dict[str, Any] = {"Constraints": list(placement["constraints"])}
     if max_replicas := placement.get("max_replicas_per_node"):
         fields["MaxReplicas"] = int(max_replicas)
@@ -242,12 +242,12 @@ def _placement(placement: File) -> dict[str, Any]:
 
 
 def _restart(policy: File) -> dict[str, Any]:
-    _only(policy, "condition", "delay")
+    _check_keys(policy, "condition", "delay")
     return {"Condition": policy["condition"], "Delay": _nanoseconds(policy["delay"])}
 
 
 def _update(config: File) -> dict[str, Any]:
-    _only(config, "order", "failure_action")
+    _check_keys(config, "order", "failure_action")
     return {
         "Parallelism": 1,
         "FailureAction": config["failure_action"],
@@ -269,7 +269,7 @@ def _endpoint(deploy: File, ports: Sequence[File]) -> dict[str, Any]:
 
 
 def _port(port: File) -> dict[str, Any]:
-    _only(port, "target", "published", "protocol", "mode")
+    _check_keys(port, "target", "published", "protocol", "mode")
     return {
         "Protocol": port["protocol"],
         "TargetPort": int(port["target"]),
@@ -282,6 +282,6 @@ def _nanoseconds(duration: str) -> int:
     return round(parse_duration(duration) * NANOSECONDS)
 
 
-def _only(mapping: File, *allowed: str) -> None:
+def _check_keys(mapping: File, *allowed: str) -> None:
     if unknown := [key for key in mapping if key not in allowed]:
         raise ValueError(f"unknown keys in a stack file: {', '.join(unknown)}")

@@ -15,12 +15,12 @@ from typing import Any
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
-from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published
+from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published_port
 from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
     container_of,
-    replicas_wanted,
+    desired_replicas,
     variables_of,
 )
 from funker.images.controller_image import NAME
@@ -56,7 +56,7 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
         settings["FUNKER_PLACEMENT"] = _placement(router)
     if "jobs" in by_component:
         settings["FUNKER_JOBS_PLACEMENT"] = _jobs_placement(by_component["jobs"])
-        replicas = replicas_wanted(by_component["jobs"]["Spec"]) or 1
+        replicas = desired_replicas(by_component["jobs"]["Spec"]) or 1
         settings["FUNKER_JOBS_REPLICAS"] = str(replicas) if replicas > 1 else ""
     if "reconciler" in by_component:
         registry = settings.get("FUNKER_REGISTRY", _registry_of(by_component["reconciler"]))
@@ -68,7 +68,9 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
     return settings
 
 
-def as_operated(desired_spec: dict[str, Any], current: Mapping[str, Any]) -> dict[str, Any]:
+def with_operator_changes(
+    desired_spec: dict[str, Any], current: Mapping[str, Any]
+) -> dict[str, Any]:
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
     template = desired_spec["TaskTemplate"]
     desired_networks = {network["Target"]: network for network in template["Networks"]}
@@ -88,7 +90,7 @@ def as_operated(desired_spec: dict[str, Any], current: Mapping[str, Any]) -> dic
 
 
 def _port(service: Service) -> str:
-    return str(published(service) or "")
+    return str(published_port(service) or "")
 
 
 def _placement(router: Service) -> str:

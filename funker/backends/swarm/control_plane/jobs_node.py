@@ -29,7 +29,7 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import (
     REGISTRY_HINT,
     Node,
-    able,
+    eligible_nodes,
     hostname,
     is_down,
     node_state,
@@ -59,7 +59,7 @@ Spec = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wish:
+class StoreChoice:
     """The user's choice of job store."""
 
     #: Use the store on this node, given by hostname or ID.
@@ -78,16 +78,16 @@ class ClusterState:
     #: The store of each node that responded, by node ID. None if the node has no store.
     stores: Mapping[str, JobsVolume | None]
     #: IDs of the nodes on which the job service has run, the most recent last.
-    ran: Sequence[str] = ()
+    past_nodes: Sequence[str] = ()
     #: Nodes that are eligible for a new store, in order of preference.
-    fitting: Sequence[Node] = ()
+    eligible: Sequence[Node] = ()
     #: The ID of the node that last had the store, from the saved settings.
-    home: str = ""
+    saved_node_id: str = ""
     #: The hostname of that node.
-    hostname: str = ""
+    saved_hostname: str = ""
 
 
-def label_node(engine: Engine, specs: Mapping[str, Spec], choice: Wish) -> list[str]:
+def label_node(engine: Engine, specs: Mapping[str, Spec], choice: StoreChoice) -> list[str]:
     """Label the node whose volume has the job store. Creates an empty store on first use.
 
     `specs` are the controller's service specs by component. Returns a line that names the newly
@@ -97,20 +97,20 @@ def label_node(engine: Engine, specs: Mapping[str, Spec], choice: Wish) -> list[
     with engine.errors():
         nodes: list[Node] = engine.api.nodes()
         if in_database(jobs):
-            _set_labels(engine, nodes, _fitting(specs, nodes, "router"))
+            _set_labels(engine, nodes, _eligible_for(specs, nodes, "router"))
             return []
         local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
         labelled = [node for node in nodes if _has_label(node)]
         if len(labelled) == 1 and not choice.node and not choice.new:
             _check(jobs, labelled[0], local_node_id)
-            _remember(engine, labelled[0])
+            _save_node(engine, labelled[0])
             return []
         state = _read_cluster_state(engine, specs, nodes, local_node_id)
         node = choose(state, choice)
         _check(jobs, node, local_node_id)
-        if able({}, [node]) and not state.stores.get(node["ID"]):
-            jobs_volumes.make(engine, jobs, node)
-        _remember(engine, node)
+        if eligible_nodes({}, [node]) and not state.stores.get(node["ID"]):
+            jobs_volumes.create_store(engine, jobs, node)
+        _save_node(engine, node)
         _set_labels(engine, nodes, [node])
         return [f"jobs are kept on {hostname(node)}"] if len(nodes) > 1 or choice.new else []
 
@@ -123,37 +123,39 @@ def label_node_unattended(engine: Engine) -> None:
     }
     if specs.keys() >= {"jobs", "reconciler", "router"}:
         try:
-            label_node(engine, specs, Wish(latest=True))
+            label_node(engine, specs, StoreChoice(latest=True))
         except BackendError as error:
             log.error(error)
 
 
-def choose(state: ClusterState, choice: Wish) -> Node:
+def choose(state: ClusterState, choice: StoreChoice) -> Node:
     """Choose the node with the store to use, or a node for a new store. Pure."""
     if choice.node:
-        return _named(state, choice)
+        return _named_node(state, choice)
     if choice.new:
-        if (store := state.stores.get(state.home)) and store.jobs != 0:
-            raise _has_jobs([node for node in state.nodes if node["ID"] == state.home])
-        return _empty(state)
-    if state.home:
-        return _home(state)
+        if (store := state.stores.get(state.saved_node_id)) and store.jobs != 0:
+            raise _has_jobs_error(
+                [node for node in state.nodes if node["ID"] == state.saved_node_id]
+            )
+        return _node_without_store(state)
+    if state.saved_node_id:
+        return _saved_node(state)
     by_id = {node["ID"]: node for node in state.nodes}
     stores = {store.node: store for store in state.stores.values() if store is not None}
     # A node that didn't respond may have jobs if the job service has run there.
     unreachable = {
-        id: JobsVolume(node=id) for id in state.ran if id in by_id and id not in state.stores
+        id: JobsVolume(node=id) for id in state.past_nodes if id in by_id and id not in state.stores
     }
     used = {id: store for id, store in stores.items() if store.jobs != 0} | unreachable
     if len(used) > 1 and not choice.latest:
         raise JobsOnSeveralNodes({hostname(by_id[id]): _summary(used[id]) for id in used})
     if candidates := used or stores:
-        order = {id: number for number, id in enumerate(state.ran)}
+        order = {id: number for number, id in enumerate(state.past_nodes)}
         latest = max(
             candidates.values(), key=lambda volume: (order.get(volume.node, -1), volume.changed)
         )
         return by_id[latest.node]
-    return _empty(state)
+    return _node_without_store(state)
 
 
 def problem(engine: Engine) -> BackendError | None:
@@ -162,10 +164,10 @@ def problem(engine: Engine) -> BackendError | None:
         if (service := components.services_by_component(engine).get("jobs")) is None:
             return None
         tasks = Services(engine).tasks(service)
-        return why_waiting(service, tasks, engine.api.nodes(), now=time.time())
+        return diagnose(service, tasks, engine.api.nodes(), now=time.time())
 
 
-def why_waiting(
+def diagnose(
     service: Service, tasks: Sequence[Task], nodes: Sequence[Node], *, now: float
 ) -> BackendError | None:
     """The pure part of `problem`."""
@@ -185,7 +187,7 @@ def why_waiting(
         )
     if is_running:
         return None
-    if labelled and not able({}, labelled):
+    if labelled and not eligible_nodes({}, labelled):
         return ControllerFailed(
             f"jobs wait for {names}, whose disk has them: the node is {node_state(labelled[0])}",
             hint="They run when the node is back. If its disk is lost, start without the old jobs: "
@@ -209,27 +211,29 @@ def _read_cluster_state(
     tasks = sorted(
         Services(engine).tasks(before) if before else [], key=lambda task: str(task["CreatedAt"])
     )
-    saved = saved_settings.recall(engine).get("jobs") or {}
+    saved = saved_settings.load(engine).get("jobs") or {}
     past_nodes = [
         task["NodeID"] for task in tasks if state_of(task) in _HAS_RUN_STATES and task.get("NodeID")
     ]
     saved_node_id = str(saved.get("node", ""))
     eligible = (
-        _fitting(specs, nodes, "reconciler") or _fitting(specs, nodes, "router") or able({}, nodes)
+        _eligible_for(specs, nodes, "reconciler")
+        or _eligible_for(specs, nodes, "router")
+        or eligible_nodes({}, nodes)
     )
     return ClusterState(
         nodes=nodes,
         stores=jobs_volumes.inspect_all(engine, specs["jobs"], nodes),
-        ran=past_nodes,
-        fitting=sorted(eligible, key=lambda node: node["ID"] != local_node_id),
-        home=saved_node_id,
-        hostname=str(saved.get("hostname", "")),
+        past_nodes=past_nodes,
+        eligible=sorted(eligible, key=lambda node: node["ID"] != local_node_id),
+        saved_node_id=saved_node_id,
+        saved_hostname=str(saved.get("hostname", "")),
     )
 
 
-def _fitting(specs: Mapping[str, Spec], nodes: Sequence[Node], component: str) -> list[Node]:
+def _eligible_for(specs: Mapping[str, Spec], nodes: Sequence[Node], component: str) -> list[Node]:
     constraints = [*_constraints(specs["jobs"]), *_constraints(specs[component])]
-    return able({"Placement": {"Constraints": constraints}}, nodes)
+    return eligible_nodes({"Placement": {"Constraints": constraints}}, nodes)
 
 
 def _constraints(spec: Spec) -> list[str]:
@@ -266,28 +270,28 @@ def _summary(store: JobsVolume) -> str:
 # -- choosing a node -------------------------------------------------------------------------
 
 
-def _home(state: ClusterState) -> Node:
+def _saved_node(state: ClusterState) -> Node:
     for node in state.nodes:
-        is_saved_node = node["ID"] == state.home or hostname(node) == state.hostname
+        is_saved_node = node["ID"] == state.saved_node_id or hostname(node) == state.saved_hostname
         # A node that didn't respond may still have the store.
         may_have_store = node["ID"] not in state.stores or state.stores[node["ID"]] is not None
         if is_saved_node and may_have_store:
             return node
     raise ControllerFailed(
-        f"the jobs were on {state.hostname}, and aren't there any more",
+        f"the jobs were on {state.saved_hostname}, and aren't there any more",
         hint="Let the node join the swarm again with its disk. To start without the old jobs: "
         "`funker up --new-jobs`. To use another node's jobs: `--jobs-on NODE`.",
     )
 
 
-def _named(state: ClusterState, choice: Wish) -> Node:
+def _named_node(state: ClusterState, choice: StoreChoice) -> Node:
     node = next((node for node in state.nodes if choice.node in (node["ID"], hostname(node))), None)
     if node is None:
         names = ", ".join(sorted(map(hostname, state.nodes)))
         raise NoNodeFits(f"the swarm has no node {choice.node}", hint=f"It has {names}.")
     store = state.stores.get(node["ID"])
     if choice.new and (store or node["ID"] not in state.stores):
-        raise _has_jobs([node])
+        raise _has_jobs_error([node])
     if not choice.new and node["ID"] in state.stores and store is None:
         raise NoNodeFits(
             f"{choice.node} has no jobs", hint="`--new-jobs` creates an empty store there."
@@ -295,20 +299,20 @@ def _named(state: ClusterState, choice: Wish) -> Node:
     return node
 
 
-def _empty(state: ClusterState) -> Node:
-    inspected = [node for node in state.fitting if node["ID"] in state.stores]
+def _node_without_store(state: ClusterState) -> Node:
+    inspected = [node for node in state.eligible if node["ID"] in state.stores]
     empty = [node for node in inspected if state.stores[node["ID"]] is None]
     if empty:
         return empty[0]
     if inspected:
-        raise _has_jobs(inspected)
+        raise _has_jobs_error(inspected)
     raise NoNodeFits(
         "no node can keep the jobs",
         hint="See `docker node ls`, and the constraints in FUNKER_JOBS_PLACEMENT.",
     )
 
 
-def _has_jobs(nodes: Iterable[Node]) -> BackendError:
+def _has_jobs_error(nodes: Iterable[Node]) -> BackendError:
     names = ", ".join(map(hostname, nodes))
     return NoNodeFits(
         f"{names} may have jobs already, which `up` doesn't remove",
@@ -319,11 +323,11 @@ def _has_jobs(nodes: Iterable[Node]) -> BackendError:
 
 def _check(jobs: Spec, node: Node, local_node_id: str) -> None:
     """Raise an error if the node can't run the job service. Skips a node that is unavailable."""
-    if not able({}, [node]):
+    if not eligible_nodes({}, [node]):
         return
     name = hostname(node)
     constraints = _constraints(jobs)
-    if not able({"Placement": {"Constraints": constraints}}, [node]):
+    if not eligible_nodes({"Placement": {"Constraints": constraints}}, [node]):
         raise NoNodeFits(
             f"the jobs are on {name}, and may only run where {' and '.join(constraints)}",
             hint="Leave out FUNKER_JOBS_PLACEMENT, or start without the old jobs: `--new-jobs`.",
@@ -335,9 +339,9 @@ def _check(jobs: Spec, node: Node, local_node_id: str) -> None:
         )
 
 
-def _remember(engine: Engine, node: Node) -> None:
+def _save_node(engine: Engine, node: Node) -> None:
     """Save the node's ID and hostname, because it loses its label if it leaves the swarm."""
-    saved_settings.keep(engine, {"jobs": {"node": node["ID"], "hostname": hostname(node)}})
+    saved_settings.save(engine, {"jobs": {"node": node["ID"], "hostname": hostname(node)}})
 
 
 def _set_labels(engine: Engine, nodes: Sequence[Node], targets: Sequence[Node]) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.placement import Node, able, hostname
+from funker.backends.swarm.services.placement import Node, eligible_nodes, hostname
 from funker.backends.swarm.services.temporary_service import run_on_nodes
 from funker.progress_log import report_progress
 
@@ -42,10 +42,10 @@ def inspect_all(
 ) -> dict[str, JobsVolume | None]:
     """Return the store of each node that responded, by node ID. None if a node has no store."""
     report_progress("looking for jobs on all nodes")
-    return _run(engine, jobs, able({}, nodes), [])
+    return _run(engine, jobs, eligible_nodes({}, nodes), [])
 
 
-def make(engine: Engine, jobs: Mapping[str, Any], node: Node) -> JobsVolume:
+def create_store(engine: Engine, jobs: Mapping[str, Any], node: Node) -> JobsVolume:
     """Create an empty store on the node, unless it has one."""
     report_progress(f"making the jobs' store on {hostname(node)}")
     if store := _run(engine, jobs, [node], ["--new"]).get(node["ID"]):

@@ -24,7 +24,7 @@ _PAIR_LABEL = "funker.keys"
 _PUBLIC_KEY_FIELD = "ROUTER_PUBLIC"
 
 
-def are_first(pair: Iterable[Item]) -> bool:
+def needs_migration(pair: Iterable[Item]) -> bool:
     """Whether release 0.1.0 created both secrets, as a pair."""
     labels = [secret.labels for secret in pair]
     digests = {secret_labels.get(_PAIR_LABEL) for secret_labels in labels}

@@ -19,8 +19,8 @@ from typing import Any
 import docker.errors
 
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.placement import Node, able
-from funker.backends.swarm.services.service_reader import replicas_wanted
+from funker.backends.swarm.services.placement import Node, eligible_nodes
+from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.tasks import Task, state_of
 
 #: Components whose address is known to clients, or that have a node-local volume.
@@ -47,7 +47,9 @@ def choose(
     (another program uses the port there). Each additional replica gets one more node.
     """
     eligible = [
-        node["ID"] for node in able(spec["TaskTemplate"], nodes) if node["ID"] not in port_conflicts
+        node["ID"]
+        for node in eligible_nodes(spec["TaskTemplate"], nodes)
+        if node["ID"] not in port_conflicts
     ]
     staying = [
         str(task["NodeID"])
@@ -56,7 +58,7 @@ def choose(
     ]
     if not staying:
         return set()
-    missing = max(0, (replicas_wanted(spec) or 0) - len(staying))
+    missing = max(0, (desired_replicas(spec) or 0) - len(staying))
     others = [node for node in eligible if node not in staying]
     return {*staying, *others[:missing]}
 

@@ -15,7 +15,7 @@ from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.service_reader import Service, replicas_wanted, variables_of
+from funker.backends.swarm.services.service_reader import Service, desired_replicas, variables_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     Task,
@@ -56,16 +56,16 @@ with socket.create_connection((host, int(port)), timeout=2) as connection:
 """
 
 
-def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
+def wait(engine: Engine, *, skip: Collection[str] = ()) -> None:
     """Wait until all components run, and the router has received the functions from the reconciler.
 
     `skip` names the components that can't run at the moment.
     """
     services = components.services_by_component(engine)
     watches = {
-        component: started(engine, service)
+        component: wait_until_started(engine, service)
         for component, service in services.items()
-        if component not in but
+        if component not in skip
     }
     report_progress("waiting for the router to respond")
     deadline = time.monotonic() + _READY_TIMEOUT_S
@@ -75,12 +75,14 @@ def wait(engine: Engine, *, but: Collection[str] = ()) -> None:
             return
         for component, watch in watches.items():
             watch.observe(Services(engine).tasks(services[component]), time.monotonic())
-            if len(watch.ended) >= MAX_FAILED_TASKS:
-                raise failed(engine, services[component], "keeps exiting")
+            if len(watch.failures) >= MAX_FAILED_TASKS:
+                raise component_error(engine, services[component], "keeps exiting")
         if time.monotonic() > deadline:
             if status is None:
-                raise failed(engine, services["router"], "runs, but doesn't respond")
-            raise failed(engine, services["reconciler"], "hasn't sent the functions to the router")
+                raise component_error(engine, services["router"], "runs, but doesn't respond")
+            raise component_error(
+                engine, services["reconciler"], "hasn't sent the functions to the router"
+            )
         time.sleep(POLL_INTERVAL_S)
 
 
@@ -108,7 +110,7 @@ def is_listening(engine: Engine, service: Service, task: Task) -> bool:
     return True
 
 
-def works(engine: Engine, service: Service, *, since: float) -> bool:
+def is_ready(engine: Engine, service: Service, *, since: float) -> bool:
     """Whether a component is functional. `since` is when its new replicas were up (monotonic)."""
     match components.component_of(service):
         case "router":
@@ -124,12 +126,12 @@ def works(engine: Engine, service: Service, *, since: float) -> bool:
             return True
 
 
-def all_gateways(engine: Engine) -> None:
+def wait_for_gateways(engine: Engine) -> None:
     """Wait until the desired numbers of gateway and router replicas are running."""
     for service in components.services(engine):
         if components.component_of(service) not in ("gateway", "router"):
             continue
-        desired = replicas_wanted(service["Spec"]) or 0
+        desired = desired_replicas(service["Spec"]) or 0
         deadline = time.monotonic() + _READY_TIMEOUT_S
         while True:
             tasks = Services(engine).tasks(service)
@@ -164,9 +166,9 @@ def job_service_responds(engine: Engine, timeout_s: float) -> bool:
     return False
 
 
-def silent_jobs(engine: Engine) -> ControllerFailed:
+def unresponsive_jobs_error(engine: Engine) -> ControllerFailed:
     """Return the error for a job service that runs but doesn't respond, e.g. for its database."""
-    return failed(
+    return component_error(
         engine, components.services_by_component(engine)["jobs"], "runs, but doesn't respond"
     )
 
@@ -185,20 +187,22 @@ def _router_status(engine: Engine, *, max_queries: int = _QUERIES_PER_RELAY) -> 
         return None
 
 
-def started(engine: Engine, service: Service) -> TaskWatch:
+def wait_until_started(engine: Engine, service: Service) -> TaskWatch:
     """Wait until a replica of the service is up."""
-    watch = TaskWatch(service["Spec"]["Name"], service["Spec"]["TaskTemplate"], wanted=1)
+    watch = TaskWatch(service["Spec"]["Name"], service["Spec"]["TaskTemplate"], desired=1)
     try:
         wait_for_tasks(watch, functools.partial(Services(engine).tasks, service))
     except DeployFailed as error:
-        raise failed(engine, service, "doesn't come up", error.message) from error
+        raise component_error(engine, service, "doesn't come up", error.message) from error
     except NoNodeFits as error:
         error.hint = "See `docker node ls` and the constraints in FUNKER_PLACEMENT."
         raise
     return watch
 
 
-def failed(engine: Engine, service: Service, problem: str, details: str = "") -> ControllerFailed:
+def component_error(
+    engine: Engine, service: Service, problem: str, details: str = ""
+) -> ControllerFailed:
     """Return an error that includes the component's last log lines."""
     name = service["Spec"]["Name"]
     return ControllerFailed(

@@ -17,17 +17,17 @@ from typing import Any, Self
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.control_plane import component_update, jobs_node, node_hold
-from funker.backends.swarm.control_plane.service_writer import change_of, check_owners
+from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.placement import able, hostname
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
     container_of,
-    replicas_wanted,
+    desired_replicas,
 )
 from funker.progress_log import report_progress
 
@@ -53,7 +53,7 @@ def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]
     nodes = engine.api.nodes()
     targets: dict[str, set[str]] = {}
     for component, spec in specs.items():
-        eligible = able(spec["TaskTemplate"], nodes)
+        eligible = eligible_nodes(spec["TaskTemplate"], nodes)
         if component != "jobs":  # the job service may wait for its node to come back
             _check_nodes(engine, spec, eligible, current.get(component))
         image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
@@ -87,8 +87,8 @@ def _check_nodes(
                 "Nothing was changed.",
             )
     if component == "router" and current is not None:
-        desired = replicas_wanted(spec) or 0
-        if desired > max(len(eligible), replicas_wanted(current["Spec"]) or 0):
+        desired = desired_replicas(spec) or 0
+        if desired > max(len(eligible), desired_replicas(current["Spec"]) or 0):
             raise ControllerFailed(
                 f"only {len(eligible)} of {desired} replicas of {name} can run",
                 hint="Each replica needs its own node: see `funker nodes`, or give `--gateways "
@@ -156,7 +156,7 @@ class RollingUpdate:
                 lines.append(f"created the service {spec['Name']}")
         for component in sorted(running, key=ORDER.index):
             service, spec = running[component]
-            desired_spec, difference = change_of(service, spec)
+            desired_spec, difference = plan_change(service, spec)
             if difference:
                 self._update(service, desired_spec, port_conflicts.get(component, ()))
                 lines.append(f"updated the service {spec['Name']} ({difference})")

@@ -19,7 +19,7 @@ LABEL = "funker.memory"
 _FORMAT_VERSION = 1
 
 
-def recall(engine: Engine) -> dict[str, Any]:
+def load(engine: Engine) -> dict[str, Any]:
     """Return the saved settings. Raises `BackendError` if they have a newer format."""
     configs = SwarmStore(engine).items("config", LABEL)
     if not configs:
@@ -34,8 +34,8 @@ def recall(engine: Engine) -> dict[str, Any]:
     return settings
 
 
-def keep(engine: Engine, changes: Mapping[str, Any]) -> None:
-    before = recall(engine)
+def save(engine: Engine, changes: Mapping[str, Any]) -> None:
+    before = load(engine)
     if (settings := {**before, **changes}) == before:
         return
     store = SwarmStore(engine)

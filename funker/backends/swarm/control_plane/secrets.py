@@ -52,7 +52,7 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     deadline = time.monotonic() + _PAIR_TIMEOUT_S
     while len(pair := _pair(engine)) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
-    if image and len(pair) == 2 and migrate_0_1.are_first(pair.values()):
+    if image and len(pair) == 2 and migrate_0_1.needs_migration(pair.values()):
         report_progress("reading the keys that release 0.1.0 made")
         with engine.errors():
             migrate_0_1.label(engine, pair[CLIENT_SECRET], pair[ROUTER_SECRET], image)
@@ -62,7 +62,7 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     return [*_ensure_gateway(engine, public), *lines]
 
 
-def store(engine: Engine, url: str) -> dict[str, str]:
+def ensure_store_secret(engine: Engine, url: str) -> dict[str, str]:
     """Return `{name: ID}` of the secret with the database URL, if any. Creates it for a new `url`.
 
     Raises `SpecError` if `url` isn't a PostgreSQL URL, or if the secret has a different one.
@@ -99,18 +99,18 @@ def remove_unused_store(engine: Engine) -> None:
             SwarmStore(engine).remove(item)
 
 
-def identities(engine: Engine) -> dict[str, str]:
+def secret_ids(engine: Engine) -> dict[str, str]:
     """Return the IDs of the controller's key secrets by name."""
     return {name: item.id for name, item in _all(engine).items()}
 
 
-def users(engine: Engine) -> list[str]:
+def dependents(engine: Engine) -> list[str]:
     """Return the names of the services and stored keys that depend on the router's key."""
     with engine.errors():
         services = {
             service["Spec"]["Name"]
             for service in engine.api.services()
-            if function_keys.in_service(service["Spec"])
+            if function_keys.valid_keys(service["Spec"])
             or any(
                 secret["SecretName"] in (ROUTER_SECRET, CLIENT_SECRET)
                 for secret in container_of(service).get("Secrets") or []

@@ -12,9 +12,9 @@ from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import Service, stack_of
-from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
-from funker.backends.swarm.services.temporary_service import once_per_node, running, tasks_when
+from funker.backends.swarm.services.temporary_service import global_job_spec, poll_tasks, running
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that checks a port by publishing it.
@@ -30,12 +30,14 @@ _PORT_HINTS = {
 _PORT_CHECK_TIMEOUT_S = 30.0
 
 
-def change_of(service: Service, desired_spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
+def plan_change(service: Service, desired_spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
     """Return the spec to write, and a summary of its changes, which is empty if there are none."""
     current = service["Spec"]
     if components.component_of(service) == "gateway":
-        desired_spec = current_settings.as_operated(dict(desired_spec), current)
-    return desired_spec, "" if same(desired_spec, current) else _difference(desired_spec, current)
+        desired_spec = current_settings.with_operator_changes(dict(desired_spec), current)
+    return desired_spec, "" if specs_equal(desired_spec, current) else _difference(
+        desired_spec, current
+    )
 
 
 def check_owners(services: Iterable[Service]) -> None:
@@ -64,12 +66,12 @@ def _difference(desired_spec: Mapping[str, Any], current: Mapping[str, Any]) -> 
     before = current["TaskTemplate"].get("ContainerSpec") or {}
     if container["Image"] != before.get("Image"):
         changed.append("image")
-    if not same(desired_spec["EndpointSpec"], current.get("EndpointSpec") or {}):
+    if not specs_equal(desired_spec["EndpointSpec"], current.get("EndpointSpec") or {}):
         ports = desired_spec["EndpointSpec"].get("Ports") or []
         changed.append(
             f"published on port {ports[0]['PublishedPort']}" if ports else "no longer published"
         )
-    if not same(
+    if not specs_equal(
         desired_spec["TaskTemplate"].get("Placement"), current["TaskTemplate"].get("Placement")
     ):
         changed.append("placement")
@@ -88,7 +90,7 @@ def check_port(
     port = " or ".join(map(str, components.ports({"Spec": desired_spec})))
     report_progress(f"trying the port {port}")
     with running(engine, _port_check_spec(desired_spec), wait=True) as service:
-        tasks = tasks_when(engine, service, _are_settled, _PORT_CHECK_TIMEOUT_S)
+        tasks = poll_tasks(engine, service, _are_settled, _PORT_CHECK_TIMEOUT_S)
     free = [
         task for task in tasks if state_of(task) == "running" or task.get("NodeID") in current_nodes
     ]
@@ -119,7 +121,7 @@ def _port_check_spec(desired_spec: Mapping[str, Any]) -> dict[str, Any]:
     template = desired_spec["TaskTemplate"]
     copied_fields = ("Image", "User", "Init", "ReadOnly", "CapabilityDrop")
     container = {name: template["ContainerSpec"][name] for name in copied_fields}
-    spec = once_per_node(
+    spec = global_job_spec(
         _PORT_CHECK_SERVICE,
         desired_spec["Labels"],
         ContainerSpec={**container, "Command": ["sleep", "infinity"]},

@@ -16,7 +16,11 @@ from typing import Any
 import docker.errors
 
 from funker import packaged
-from funker.backends.controller_settings import CONTROLLER_SETTINGS, merged, without_defaults
+from funker.backends.controller_settings import (
+    CONTROLLER_SETTINGS,
+    effective_settings,
+    without_defaults,
+)
 from funker.backends.errors import NetworkUnusable
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import (
@@ -34,7 +38,7 @@ from funker.backends.swarm.control_plane import (
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.images import for_nodes
+from funker.backends.swarm.images import reference_for_nodes
 from funker.backends.swarm.services import components, placement
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
@@ -44,13 +48,13 @@ from funker.backends.swarm.services.network import (
     ensure_network,
     find_network,
     parse_subnet,
-    without_gone,
+    retry_without_removed_networks,
 )
 from funker.backends.swarm.services.service_reader import (
     Service,
     constraints_of,
+    desired_replicas,
     networks_of,
-    replicas_wanted,
 )
 from funker.backends.swarm.services.tasks import state_of
 from funker.progress_log import report_progress
@@ -82,17 +86,17 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     info = engine.require_manager()
     before = components.services(engine)
     check_owners(before)
-    previous = {} if reset else _remembered(engine, before)
-    settings = merged("swarm", remembered=previous, environ=os.environ, given=overrides)
+    previous = {} if reset else _previous_settings(engine, before)
+    settings = effective_settings("swarm", saved=previous, environ=os.environ, overrides=overrides)
     inherited = settings.keys() - overrides.keys() - os.environ.keys()
     rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in inherited]
-    if options := [row.typed(settings[row.variable]) for row in rows]:
+    if options := [row.as_typed(settings[row.variable]) for row in rows]:
         report_progress(f"as before: {' '.join(options)}")
     # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
-    store_choice = jobs_node.Wish(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
+    store_choice = jobs_node.StoreChoice(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
     lines = []
     with engine.errors():
         node_hold.release(engine)
@@ -106,17 +110,17 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         registry_auth.updated(engine, auth_hosts, reset=reset) as auth,
         _store(engine) as store,
     ):
-        image = for_nodes(engine, image, before)
+        image = reference_for_nodes(engine, image, before)
         pinning = _placement(engine, image, info, before)
         variables = {**_variables(settings, pinning.node), "FUNKER_IMAGE": image}
         variables.setdefault("FUNKER_DOCKER_SOCKET", _socket(engine, info))
         if "FUNKER_HTTPS" in settings:
             caddy = variables.get("FUNKER_CADDY_IMAGE", _DEFAULT_CADDY_IMAGE)
-            variables["FUNKER_CADDY_IMAGE"] = for_nodes(engine, caddy, before)
+            variables["FUNKER_CADDY_IMAGE"] = reference_for_nodes(engine, caddy, before)
         stack = auth.added_to(_stack(variables, has_store=bool(store)))
         specs = compose.specs_by_component(stack, STACK)
         rolling_update.prepare(engine, specs, before)
-        port_conflicts = _try_ports(engine, before, specs)
+        port_conflicts = _check_ports(engine, before, specs)
         lines += jobs_node.label_node(engine, specs, store_choice)
         with (
             RollingUpdate(engine) as update,
@@ -124,19 +128,21 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             engine.errors(),
         ):
             subnet = overrides.get("FUNKER_SUBNET", "")
-            lines += _make(engine, stack, subnet, {**store, **auth.secrets}, update, port_conflicts)
+            lines += _apply_stack(
+                engine, stack, subnet, {**store, **auth.secrets}, update, port_conflicts
+            )
             if not any(components.component_of(service) in specs for service in before):
-                _keep(engine, settings)  # so that a retry can resume a failed first `up`
+                _save_settings(engine, settings)  # so that a retry can resume a failed first `up`
             are_jobs_blocked = jobs_node.problem(engine) is not None
             unneeded = [] if "caddy" in specs else ["caddy"]
-            readiness.wait(engine, but=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
+            readiness.wait(engine, skip=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
         lines += _remove_caddy(engine, before, specs)
-        _keep(engine, settings)
+        _save_settings(engine, settings)
         if not readiness.job_service_responds(
             engine, _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else _JOBS_READY_TIMEOUT_S
         ):
-            raise jobs_node.problem(engine) or readiness.silent_jobs(engine)
-        readiness.all_gateways(engine)
+            raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
+        readiness.wait_for_gateways(engine)
     lines += auth.changes
     if lines and (address := components.address(engine, "gateway")):
         lines.append(f"functions have URLs: http://{address}/function/NAME")
@@ -154,7 +160,7 @@ def down(engine: Engine) -> list[str]:
     engine.require_manager()
     services = Services(engine)
     with engine.errors():
-        registry_users = builtin_registry.users(engine.api.services())
+        registry_users = builtin_registry.dependent_services(engine.api.services())
     all_services = components.services(engine)
     registry = [
         service
@@ -166,8 +172,8 @@ def down(engine: Engine) -> list[str]:
     ]
     names = [service["Spec"]["Name"] for service in to_remove]
     if names:
-        saved_settings.keep(
-            engine, {"settings": without_defaults(_remembered(engine, all_services))}
+        saved_settings.save(
+            engine, {"settings": without_defaults(_previous_settings(engine, all_services))}
         )
         report_progress(f"removing the services {', '.join(names)}")
     # In parallel, because each removal waits 2 s between the DNS update and stopping the container.
@@ -179,15 +185,17 @@ def down(engine: Engine) -> list[str]:
         node_hold.release(engine)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:
-            lines.append(f"the registry stays: {_some(registry_users)} may need its images")
+            lines.append(f"the registry stays: {_abbreviate(registry_users)} may need its images")
         for name in (NETWORK, *([] if registry_users else [builtin_registry.NETWORK])):
             removed_lines, kept_lines = _remove_network(engine, name)
             lines += [*removed_lines, *(kept_lines if to_remove else [])]
-        if not secrets.identities(engine):
+        if not secrets.secret_ids(engine):
             return lines
-        if users := secrets.users(engine):
+        if users := secrets.dependents(engine):
             return (
-                [*lines, f"the keys stay: {_some(users)} may be using them"] if to_remove else lines
+                [*lines, f"the keys stay: {_abbreviate(users)} may be using them"]
+                if to_remove
+                else lines
             )
         return [*lines, *secrets.remove(engine)]
 
@@ -200,7 +208,7 @@ def client_key(engine: Engine) -> str:
     return text + (f"ROUTER_ADDRESS={address}\n" if address else "")
 
 
-def _make(
+def _apply_stack(
     engine: Engine,
     stack: Mapping[str, Any],
     subnet: str,
@@ -219,27 +227,27 @@ def _make(
         network, network_lines = _network(engine, stack, subnet, removed_networks)
         image = stack["services"]["router"]["image"]
         lines.extend([*network_lines, *secrets.ensure(engine, image=image)])
-        resource_ids = compose.Identities(
-            networks={NETWORK: network}, secrets={**secrets.identities(engine), **extra_secrets}
+        resource_ids = compose.ResourceIds(
+            networks={NETWORK: network}, secrets={**secrets.secret_ids(engine), **extra_secrets}
         )
         lines.extend(
             update.apply(compose.service_specs(stack, STACK, resource_ids), port_conflicts)
         )
 
-    without_gone(attempt)
+    retry_without_removed_networks(attempt)
     return lines
 
 
-def _keep(engine: Engine, settings: Mapping[str, str]) -> None:
+def _save_settings(engine: Engine, settings: Mapping[str, str]) -> None:
     current = current_settings.read_settings(components.services(engine))
-    saved_settings.keep(engine, {"settings": without_defaults({**settings, **current})})
+    saved_settings.save(engine, {"settings": without_defaults({**settings, **current})})
 
 
 @contextlib.contextmanager
 def _store(engine: Engine) -> Iterator[Mapping[str, str]]:
     """Yield the database URL's secret, if any. Removes a newly created one if the block fails."""
-    is_new = not secrets.store(engine, "")
-    store = secrets.store(engine, os.environ.get("FUNKER_STORE", ""))
+    is_new = not secrets.ensure_store_secret(engine, "")
+    store = secrets.ensure_store_secret(engine, os.environ.get("FUNKER_STORE", ""))
     try:
         yield store
     except BaseException:
@@ -267,7 +275,7 @@ def _jobs_label_restored(
         yield
     except BaseException:
         if is_move and not update.has_changed_store:
-            jobs_node.label_node(engine, saved, jobs_node.Wish())
+            jobs_node.label_node(engine, saved, jobs_node.StoreChoice())
         raise
 
 
@@ -281,13 +289,13 @@ def _stack(variables: Mapping[str, str], *, has_store: bool) -> dict[str, Any]:
     return compose.load([packaged.text(name) for name in files], variables)
 
 
-def _remembered(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
+def _previous_settings(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
     """Return the saved settings, overridden by those of the running services."""
-    stored = saved_settings.recall(engine).get("settings", {})
+    stored = saved_settings.load(engine).get("settings", {})
     return {**stored, **current_settings.read_settings(services)}
 
 
-def _try_ports(
+def _check_ports(
     engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, Any]
 ) -> dict[str, set[str]]:
     """Check the ports that Caddy or an already running component would newly publish.
@@ -304,7 +312,7 @@ def _try_ports(
             continue
         if service is None or ports != components.ports(service):
             port_conflicts[component] = check_port(engine, spec)
-        elif (replicas_wanted(spec) or 0) > (replicas_wanted(service["Spec"]) or 0):
+        elif (desired_replicas(spec) or 0) > (desired_replicas(service["Spec"]) or 0):
             tasks = Services(engine).tasks(service)
             current_nodes = {task["NodeID"] for task in tasks if state_of(task) == "running"}
             port_conflicts[component] = check_port(engine, spec, current_nodes)
@@ -344,7 +352,7 @@ def _image(engine: Engine, settings: Mapping[str, str]) -> str:
 
     docker = engine.client
     base = settings.get("FUNKER_BASE")
-    image = controller_image.provide(docker=docker, base=base)
+    image = controller_image.pull_or_build(docker=docker, base=base)
     if registry := settings.get("FUNKER_REGISTRY"):
         return push(image, registry, docker=docker)
     return image.tag if "@" in image.tag else image.id
@@ -369,7 +377,7 @@ def _network(
 ) -> tuple[str, list[str]]:
     desired_subnet = compose.subnet(stack)
     before = {network["Id"] for network in engine.api.networks()}
-    network_id = ensure_network(engine, subnet=desired_subnet, without=removed_networks)
+    network_id = ensure_network(engine, subnet=desired_subnet, removed_networks=removed_networks)
     if network_id not in before:
         return network_id, [f"created the network {NETWORK}"]
     if subnet:
@@ -421,12 +429,12 @@ def _remove_network(engine: Engine, name: str) -> tuple[list[str], list[str]]:
             if "in use" not in str(exc.explanation):
                 raise
             attached = ["a container"]
-    return [], [f"the network {name} stays: {_some(attached)} may be using it"]
+    return [], [f"the network {name} stays: {_abbreviate(attached)} may be using it"]
 
 
 def _remove_volumes(engine: Engine) -> list[str]:
     """Remove this node's tmpfs volumes. Those on other nodes remain, but are empty."""
-    names = compose.volume_names(compose.load([packaged.text("compose.yaml")], {}), STACK)
+    names = compose.tmpfs_volume_names(compose.load([packaged.text("compose.yaml")], {}), STACK)
     return [f"removed the volume {name}" for name in names if _remove_volume(engine, name)]
 
 
@@ -446,7 +454,7 @@ def _remove_volume(engine: Engine, name: str) -> bool:
         time.sleep(0.1)  # until the last container has released the volume
 
 
-def _some(names: Sequence[str]) -> str:
+def _abbreviate(names: Sequence[str]) -> str:
     first = sorted(names)[:3]
     more = len(names) - len(first)
     return ", ".join(first) + (f" and {more} more" if more else "")

@@ -6,16 +6,16 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from funker.backends.swarm.services.placement import Node, able, node_state
-from funker.backends.swarm.services.service_reader import replicas_wanted
-from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.placement import Node, eligible_nodes, node_state
+from funker.backends.swarm.services.service_reader import desired_replicas
+from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
     Task,
-    comparable,
     error_of,
     state_of,
     stopping_tasks,
+    version_fields,
 )
 
 
@@ -66,10 +66,10 @@ class Progress:
 def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node]) -> Progress:
     """Classify the tasks. `spec` must be the service's spec as the engine returns it."""
     template = spec["TaskTemplate"]
-    eligible = {node["ID"] for node in able(template, nodes)}
+    eligible = {node["ID"] for node in eligible_nodes(template, nodes)}
     unavailable = {node["ID"] for node in nodes if node_state(node) != "ready"}
     excluded = {node["ID"] for node in nodes} - eligible - unavailable
-    replicas = replicas_wanted(spec)
+    replicas = desired_replicas(spec)
     if replicas is None:
         # The swarm doesn't update a global service's task on a paused node until it is active.
         tasks = [task for task in tasks if task.get("NodeID") not in unavailable]
@@ -81,7 +81,7 @@ def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Nod
         return (
             task.get("NodeID") not in excluded
             and task["Spec"].get("ForceUpdate", 0) == template.get("ForceUpdate", 0)
-            and same(comparable(task["Spec"]), comparable(template))
+            and specs_equal(version_fields(task["Spec"]), version_fields(template))
         )
 
     live = [task for task in tasks if task.get("DesiredState") not in TERMINAL_STATES]

@@ -31,7 +31,7 @@ class Engine:
     def __init__(self, engine_endpoint: Endpoint) -> None:
         #: The engine's display name.
         self.host = engine_endpoint.host or "the local Docker engine"
-        self._where = engine_endpoint
+        self._endpoint = engine_endpoint
         self._tunnel: Tunnel | None = None
         self._version: str | None = None
         self._thread_local = threading.local()
@@ -45,7 +45,7 @@ class Engine:
         client: docker.DockerClient | None = getattr(self._thread_local, "client", None)
         if client is None:
             with self.errors():
-                client = self._make()
+                client = self._create_client()
             with self._lock:
                 for thread in [thread for thread in self._clients if not thread.is_alive()]:
                     self._clients.pop(thread).close()
@@ -85,9 +85,9 @@ class Engine:
         try:
             yield
         except docker.errors.APIError as exc:
-            raise self._refused(exc) from exc
+            raise self._translate_api_error(exc) from exc
         except (docker.errors.DockerException, OSError) as exc:  # also all errors of `requests`
-            raise self._unreachable(exc) from exc
+            raise self._translate_connection_error(exc) from exc
 
     def close(self) -> None:
         """Close the clients of all threads. Idempotent."""
@@ -99,13 +99,13 @@ class Engine:
         if self._tunnel is not None:
             self._tunnel.close()
 
-    def _make(self) -> docker.DockerClient:
-        base_url = self._tunnel.address if self._tunnel else self._where.host
+    def _create_client(self) -> docker.DockerClient:
+        base_url = self._tunnel.address if self._tunnel else self._endpoint.host
         client = docker.DockerClient(
             base_url=base_url,
             version=self._version or "auto",
             timeout=API_TIMEOUT_S,
-            tls=EngineTLS(self._where.tls) if self._where.tls else False,
+            tls=EngineTLS(self._endpoint.tls) if self._endpoint.tls else False,
         )
         self._version = client.api.api_version
         if client.api.base_url.startswith("http+docker:"):  # a local socket needs no proxy
@@ -113,7 +113,7 @@ class Engine:
             share_connections(client.api)
         return client
 
-    def _refused(self, exc: docker.errors.APIError) -> BackendError:
+    def _translate_api_error(self, exc: docker.errors.APIError) -> BackendError:
         message = str(exc.explanation or exc).strip()
         if "not a swarm manager" in message:
             return _not_a_manager(self.host, []) if "Worker" in message else _not_a_swarm(self.host)
@@ -127,11 +127,11 @@ class Engine:
             )
         return BackendError(f"{self.host}: {message}")
 
-    def _unreachable(self, exc: Exception) -> EngineUnavailable:
-        message = _first_cause(exc)
+    def _translate_connection_error(self, exc: Exception) -> EngineUnavailable:
+        message = _root_cause_message(exc)
         hint = _NO_ENGINE_HINT
         if self._tunnel is not None:
-            message = self._tunnel.complaint() or message
+            message = self._tunnel.last_error() or message
             hint = f"Try `docker -H {self.host} info`; {_SSH_HINT}"
         elif "Permission denied" in message:
             hint = "Join the group `docker` (then log in again), or use sudo."
@@ -164,7 +164,7 @@ def _not_a_manager(host: str, managers: list[str]) -> NotAManager:
     )
 
 
-def _first_cause(exc: BaseException) -> str:
+def _root_cause_message(exc: BaseException) -> str:
     """Return the message of the root cause. Each wrapping exception only repeats and extends it."""
     innermost = exc
     while (cause := innermost.__cause__ or innermost.__context__) is not None:

@@ -71,7 +71,7 @@ class Tunnel:
         self._closed = False
         threading.Thread(target=self._accept, name="funker-ssh", daemon=True).start()
 
-    def complaint(self) -> str:
+    def last_error(self) -> str:
         """Return the stderr of the last ssh process that failed."""
         for thread in self._threads[-1:]:
             thread.join(_EXIT_TIMEOUT_S)
@@ -96,11 +96,11 @@ class Tunnel:
                 connection, _ = self._listener.accept()
             except OSError:
                 return  # closed
-            thread = threading.Thread(target=self._carry, args=(connection,), daemon=True)
+            thread = threading.Thread(target=self._forward, args=(connection,), daemon=True)
             self._threads = [other for other in self._threads if other.is_alive()] + [thread]
             thread.start()
 
-    def _carry(self, connection: socket.socket) -> None:
+    def _forward(self, connection: socket.socket) -> None:
         with connection:
             process = subprocess.Popen(
                 self._command,

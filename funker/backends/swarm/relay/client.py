@@ -72,7 +72,7 @@ class RelayClient(BlockingTransport):
     def __init__(self, stream: RelayStream) -> None:
         super().__init__()
         self._stream = stream
-        self._writing = threading.Lock()
+        self._write_lock = threading.Lock()
         # The function of each call that was written to the stream and has no outcome, by call ID.
         self._sent: dict[str | int, str] = {}
         self._stderr = b""
@@ -103,7 +103,7 @@ class RelayClient(BlockingTransport):
     def close(self) -> None:
         """Cancel pending calls and stop the relay. Idempotent."""
         if self._pending.closed is None:
-            self._pending.closed = _gone("it was closed")
+            self._pending.closed = _unavailable_error("it was closed")
         self._stream.end_input()
         self._reader.join(_SHUTDOWN_TIMEOUT_S)
         if self._reader.is_alive():
@@ -138,13 +138,13 @@ class RelayClient(BlockingTransport):
 
     def _send(self, key: str | int, message: Message) -> None:
         data = pack(encode(message))
-        with self._writing:
+        with self._write_lock:
             if isinstance(message, Call):
                 self._sent[message.id] = message.function  # the call may run from the first byte on
             try:
                 self._stream.write(data)
             except OSError as error:
-                self._pending.finish(key, self._lost(key, str(error)))
+                self._pending.finish(key, self._lost_error(key, str(error)))
 
     def _read(self) -> None:
         unpacker = Unpacker()
@@ -161,9 +161,9 @@ class RelayClient(BlockingTransport):
         except OSError as error:
             reason = f"its stream broke: {error}"
         if self._pending.closed is None:
-            self._pending.closed = _gone(self._explained(reason))
+            self._pending.closed = _unavailable_error(self._with_stderr(reason))
         for id in list(self._sent):
-            self._pending.finish(id, self._lost(id, reason))
+            self._pending.finish(id, self._lost_error(id, reason))
         self._pending.close(self._pending.closed)
 
     def _handle_message(self, message: Message) -> None:
@@ -178,16 +178,16 @@ class RelayClient(BlockingTransport):
             case Pong(number=number) | Reply(number=number):
                 self._pending.finish(number, message)
 
-    def _lost(self, key: str | int, reason: str) -> Error:
+    def _lost_error(self, key: str | int, reason: str) -> Error:
         if key not in self._sent:
-            return _gone(self._explained(reason))
-        message = f"the relay was lost with the call ({self._explained(reason)}): it may have run"
+            return _unavailable_error(self._with_stderr(reason))
+        message = f"the relay was lost with the call ({self._with_stderr(reason)}): it may have run"
         return Error(id=str(key), code="replica_lost", message=message, function=self._sent[key])
 
-    def _explained(self, reason: str) -> str:
+    def _with_stderr(self, reason: str) -> str:
         stderr = self._stderr.decode(errors="replace").strip()
         return f"{reason}: {stderr}" if stderr else reason
 
 
-def _gone(reason: str) -> Error:
+def _unavailable_error(reason: str) -> Error:
     return Error(**RouterUnavailable(f"the relay is gone ({reason})", retry_safe=True).fields())

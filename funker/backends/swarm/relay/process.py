@@ -23,13 +23,13 @@ from docker.types import LogConfig
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.relay.client import RelayClient, RelayStream
-from funker.backends.swarm.services.components import anchor_starts, anchors, no_anchor
+from funker.backends.swarm.services.components import anchors, is_anchor_starting, no_anchor_error
 from funker.backends.swarm.services.network import (
     NETWORK,
     Network,
-    attachable_of,
-    is_ours,
-    our_network,
+    attachable_network_id,
+    funker_network_id,
+    is_funker_network,
 )
 from funker.backends.swarm.services.references import relay_image
 from funker.backends.swarm.services.service_reader import Service, networks_of, variables_of
@@ -60,13 +60,13 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
         networks: list[Network] = engine.api.networks()
         # Raises for functions that no relay can reach, with or without an anchor.
         network = _network(service, networks)
-        funker_networks = {net["Id"] for net in networks if is_ours(net)} & {network}
+        funker_networks = {net["Id"] for net in networks if is_funker_network(net)} & {network}
         stream: RelayStream | None = _open_anchored(engine, networks=funker_networks, env=variables)
         if stream is None and funker_networks:
             # Functions with a key only accept calls from the router, and only the anchor has the
             # client key for the router. So wait for an anchor that is starting.
             deadline = time.monotonic() + _START_TIMEOUT_S
-            while anchor_starts(engine) and time.monotonic() < deadline:
+            while is_anchor_starting(engine) and time.monotonic() < deadline:
                 time.sleep(_RETRY_DELAY_S)
             stream = _open_anchored(engine, networks=funker_networks, env=variables)
         if stream is None:
@@ -79,10 +79,12 @@ def open_controller(engine: Engine) -> RelayClient:
     """Open a relay to the router. Raises `NoController` if this node has no anchor."""
     engine.require_manager()
     with engine.errors():
-        networks = [network["Id"] for network in engine.api.networks() if is_ours(network)]
+        networks = [
+            network["Id"] for network in engine.api.networks() if is_funker_network(network)
+        ]
     stream = _open_anchored(engine, networks=networks, env={})
     if stream is None:
-        raise no_anchor(engine)
+        raise no_anchor_error(engine)
     return RelayClient(stream)
 
 
@@ -102,8 +104,10 @@ def _variables(service: Service | None) -> dict[str, str]:
 
 def _network(service: Service | None, networks: list[Network]) -> str:
     if service is None:
-        return our_network(networks)
-    return attachable_of(networks, networks_of(service["Spec"]), function=service["Spec"]["Name"])
+        return funker_network_id(networks)
+    return attachable_network_id(
+        networks, networks_of(service["Spec"]), function=service["Spec"]["Name"]
+    )
 
 
 def _open_anchored(
@@ -140,9 +144,9 @@ class AttachedStream:
         self._socket.sendall(data)
 
     def blocks(self) -> Iterator[tuple[int, bytes]]:
-        while header := self._exactly(8):
+        while header := self._read_exactly(8):
             stream, size = struct.unpack(">BxxxL", header)
-            if (data := self._exactly(size)) is None:
+            if (data := self._read_exactly(size)) is None:
                 return
             yield stream, data
 
@@ -158,7 +162,7 @@ class AttachedStream:
         self._attached.close()
         self._socket.close()
 
-    def _exactly(self, size: int) -> bytes | None:
+    def _read_exactly(self, size: int) -> bytes | None:
         chunks = []
         while size:
             data = self._socket.recv(min(size, 1 << 20))
@@ -180,7 +184,7 @@ class RelayContainer(AttachedStream):
                 try:
                     return self._start(image, network, env)
                 except docker.errors.APIError as exc:
-                    if not _is_network_away(exc) or time.monotonic() > deadline:
+                    if not _is_network_missing(exc) or time.monotonic() > deadline:
                         raise
                 time.sleep(_RETRY_DELAY_S)
 
@@ -201,7 +205,7 @@ class RelayContainer(AttachedStream):
             self._engine.api.remove_container(self.id, force=True)
 
 
-def _is_network_away(exc: docker.errors.APIError) -> bool:
+def _is_network_missing(exc: docker.errors.APIError) -> bool:
     message = str(exc.explanation)
     return "network" in message and "not found" in message
 

@@ -42,7 +42,7 @@ PREFLIGHT_LABEL = "funker.trial"
 _ABANDONED_AGE_S = 2 * PROGRESS_TIMEOUT_S
 
 
-def try_out(
+def run_preflight(
     engine: Engine,
     desired_spec: dict[str, Any],
     *,
@@ -61,7 +61,7 @@ def try_out(
     if is_of_stack:  # the stack's own networks may not be attachable for a relay
         _attach(spec, ensure_network(engine, subnet=None))
     with running(engine, spec) as service:
-        watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=1)
+        watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=1)
 
         def fetch() -> list[Task]:
             with contextlib.suppress(Overtaken):
@@ -114,20 +114,20 @@ def preflight_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
 
 def remove_preflights(engine: Engine, function: str) -> None:
     """Remove the function's preflights, which killed deploys may have left behind."""
-    _clear(engine, f"{PREFLIGHT_LABEL}={function}", lambda _: True)
+    _remove_matching(engine, f"{PREFLIGHT_LABEL}={function}", lambda _: True)
 
 
 def remove_abandoned_preflights(engine: Engine) -> None:
     """Remove all preflights that are too old to belong to a running deploy."""
     now = time.time()
-    _clear(
+    _remove_matching(
         engine,
         PREFLIGHT_LABEL,
         lambda service: now - unix_time(service["CreatedAt"]) > _ABANDONED_AGE_S,
     )
 
 
-def _clear(engine: Engine, label: str, is_abandoned: Callable[[Service], bool]) -> None:
+def _remove_matching(engine: Engine, label: str, is_abandoned: Callable[[Service], bool]) -> None:
     with engine.errors():
         preflights: list[Service] = engine.api.services(filters={"label": label})
         for service in preflights:

@@ -27,9 +27,9 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
     Service,
     container_of,
+    desired_replicas,
     isolation_of,
     policies_of,
-    replicas_wanted,
 )
 from funker.backends.swarm.services.tasks import (
     ACTIVE_STATES,
@@ -71,19 +71,19 @@ def wait_for_update(engine: Engine, service: Service) -> None:
     """
     services = Services(engine)
     name = service["Spec"]["Name"]
-    replicas = replicas_wanted(service["Spec"]) or 1
-    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=replicas)
-    autoscaled = policies_of(service).followed is not None
+    replicas = desired_replicas(service["Spec"]) or 1
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas)
+    autoscaled = policies_of(service).active_scale is not None
 
     def fetch() -> list[Task]:
         latest = services.existing(name)
-        if not watch.up and container_of(latest) != container_of(service):
+        if not watch.up_slots and container_of(latest) != container_of(service):
             raise Overtaken(
                 f"{name} was changed or rolled back before its new replicas were up",
                 hint=f"`funker versions {name}` shows what runs now.",
             )
         if autoscaled:  # the autoscaler may remove some of the new replicas
-            watch.wanted = min(watch.wanted, replicas_wanted(latest["Spec"]) or 0)
+            watch.desired = min(watch.desired, desired_replicas(latest["Spec"]) or 0)
         return services.tasks(service)
 
     def wait(ping: Ping) -> None:
@@ -93,7 +93,7 @@ def wait_for_update(engine: Engine, service: Service) -> None:
             fetch,
             last_output=lambda: logs.tail(engine, service, 1),
             is_new=lambda pong: not pong.replica or _task_of(pong) in watch.tasks,
-            takes_one_call=isolation_of(service["Spec"]) == "container",
+            is_one_shot=isolation_of(service["Spec"]) == "container",
         )
 
     try:
@@ -139,7 +139,7 @@ def has_loaded(engine: Engine, service: Service) -> bool:
     one.
     """
     name = str(service["Spec"]["Name"])
-    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=0)
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=0)
     deadline = time.monotonic() + _SLOW_LOAD_S
     with (
         contextlib.suppress(BackendError, CallError),
@@ -185,7 +185,7 @@ def _with_relay(
             with engine.errors():
                 if deadline < math.inf:  # on a retry: a crash fails the deploy even without a relay
                     watch.observe(fetch(), time.monotonic())
-                    _require_no_end(watch, "before it is ready", only_crashes=True)
+                    _require_no_failure(watch, "before it is ready", only_crashes=True)
                 with contextlib.closing(open_relay(engine, service)) as relay:
                     return wait(lambda: relay.ping(name))
         except (DeployFailed, NoNodeFits):
@@ -209,7 +209,7 @@ def _wait_for_handler(
     *,
     last_output: Callable[[], str],
     is_new: Callable[[Pong], bool] = lambda _: True,
-    takes_one_call: bool = False,
+    is_one_shot: bool = False,
 ) -> Pong | None:
     """Return the pong of a new replica that has loaded its handler.
 
@@ -220,11 +220,11 @@ def _wait_for_handler(
     report_progress(f"{watch.name}: checking whether the handler is loaded")
     has_replied = False
     is_slow = False
-    while watch.wanted:
+    while watch.desired:
         pong = ping()
         if not is_new(pong) or pong.state == "absent":  # old replicas may reply too
             watch.observe(fetch(), time.monotonic())
-            if takes_one_call and watch.has_served:
+            if is_one_shot and watch.has_served:
                 return None
         if is_new(pong):
             has_replied = has_replied or pong.state != "absent"
@@ -252,7 +252,7 @@ def _wait_for_handler(
             )
         time.sleep(POLL_INTERVAL_S)
     if not has_replied:
-        _require_no_end(watch, "before it is ready")
+        _require_no_failure(watch, "before it is ready")
     raise Unverified(watch.name, "it was scaled to zero meanwhile")
 
 
@@ -265,7 +265,7 @@ def _require_stable(
     report_progress(f"{watch.name}: checking that it stays up for {seconds:g}s")
     stable_at = time.monotonic() + seconds
     pong = first
-    watch.ended.clear()
+    watch.failures.clear()
     # An unresponsive replica may be slow or dead, so only a pong ends the wait.
     while time.monotonic() < stable_at or pong.state not in _LOADED_STATES:
         time.sleep(POLL_INTERVAL_S)
@@ -273,7 +273,7 @@ def _require_stable(
         watch.observe(fetch(), time.monotonic())
         if pong.crash:
             raise DeployFailed(f"{watch.name} crashes after it is ready: its process {pong.crash}")
-        _require_no_end(watch, "after it is ready")
+        _require_no_failure(watch, "after it is ready")
         # Older runtimes don't report crashes, and neither does a replacement replica.
         is_restarted = pong.state != "absent" and (
             pong.state not in _LOADED_STATES or pong.session != first.session
@@ -284,10 +284,10 @@ def _require_stable(
             raise DeployFailed(f"{watch.name} stops replying to pings after it is ready")
 
 
-def _require_no_end(watch: TaskWatch, when: str, *, only_crashes: bool = False) -> None:
+def _require_no_failure(watch: TaskWatch, when: str, *, only_crashes: bool = False) -> None:
     """Raise `DeployFailed` if a new task has failed. `only_crashes` ignores node failures."""
     errors = {
-        error for error in watch.ended.values() if "non-zero exit" in error or not only_crashes
+        error for error in watch.failures.values() if "non-zero exit" in error or not only_crashes
     }
     if errors:
         causes = " ".join(sorted(errors)).strip() or "no reason is known"

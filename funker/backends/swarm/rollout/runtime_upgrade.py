@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from funker.backends import deployment
-from funker.backends.deployment import Written
+from funker.backends.deployment import WriteResult
 from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.images import repository_of
 from funker.backends.swarm.rollout.service_change import ServiceEdit
-from funker.backends.swarm.rollout.version_update import ServiceRollout, running
+from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
@@ -27,10 +27,10 @@ from funker.images.runtime_upgrade import renew
 from funker.spec import FunctionSpec
 from funker.spec.labels import IMAGE_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
-from funker.spec.versions import About
+from funker.spec.versions import DeployInfo
 
 
-def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deployment | None:
+def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deployment | None:
     """Add the current runtime to a function's image, and deploy the new image.
 
     Returns None if the image already has the current runtime. The new image is pushed to
@@ -57,26 +57,28 @@ def renew_runtime(engine: Engine, name: str, *, registry: str | None) -> Deploym
         )
     spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
     versions = VersionStore(SwarmStore(engine))
-    about = About(message="the current runtime")
+    about = DeployInfo(message="the current runtime")
     with engine.errors():
-        spec = deployment.begin(spec, running(engine, service), versions, about=about)
-        rollout = _Renewal(engine, spec)
+        spec = deployment.assign_version(
+            spec, running_version(engine, service), versions, about=about
+        )
+        rollout = _RuntimeUpgrade(engine, spec)
         return deployment.deploy(spec, rollout, versions, network=NETWORK)
 
 
-class _Renewal(ServiceRollout):
+class _RuntimeUpgrade(ServiceRollout):
     """A rollout that changes the image and keeps all other settings."""
 
     def new_spec(self) -> FunctionSpec:
         assert self._change is not None
         return spec_of(self._change.after, network_names(self._engine))
 
-    def write(self) -> Written:
+    def write(self) -> WriteResult:
         name = self._spec.name
         image = self._spec.image
         self._before = self._services.existing(name)
         change = self._change = ServiceEdit(self._engine, self._before)
-        desired_spec = change.wanted
+        desired_spec = change.desired_spec
         desired_spec["Labels"] |= {**self._spec.labels, IMAGE_LABEL: self._spec.image_name}
         container = desired_spec["TaskTemplate"]["ContainerSpec"]
         container["Image"] = image

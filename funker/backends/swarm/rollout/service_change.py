@@ -13,20 +13,20 @@ from typing import Any
 
 from funker.backends.errors import BackendError, NoNodeFits, Overtaken
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.rollout.preflight import try_out
+from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.health_check import check_health, has_health_check
+from funker.backends.swarm.services.health_check import has_health_check, set_health_check
 from funker.backends.swarm.services.service_reader import (
     Service,
     container_of,
-    counts_resources,
+    desired_replicas,
     is_function,
-    replicas_wanted,
+    reserves_generic_resources,
     stack_of,
 )
-from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.progress_log import report_progress
 
@@ -41,7 +41,7 @@ class ServiceChange:
         self._engine = engine
         self._services = Services(engine)
         self.before = before
-        self.wanted = desired_spec
+        self.desired_spec = desired_spec
         #: The service after `write`.
         self.after: Service = {}
         #: Whether a replica of the desired spec has passed a preflight.
@@ -49,7 +49,7 @@ class ServiceChange:
 
     @property
     def name(self) -> str:
-        return str(self.wanted["Name"])
+        return str(self.desired_spec["Name"])
 
     def verify(self, *, stable_s: float = 0.0) -> None:
         """Run a preflight, and add the health check that its replica recommends to the spec.
@@ -59,15 +59,19 @@ class ServiceChange:
         errors as `run_preflight`.
         """
         assert self.before is not None
-        desired_spec = self.wanted
+        desired_spec = self.desired_spec
         current = self.before["Spec"]
         is_of_stack = bool(stack_of(self.before))
         try:
-            pong = try_out(self._engine, desired_spec, stable_s=stable_s, is_of_stack=is_of_stack)
+            pong = run_preflight(
+                self._engine, desired_spec, stable_s=stable_s, is_of_stack=is_of_stack
+            )
         except NoNodeFits as error:
-            frees_resources = counts_resources(desired_spec) and counts_resources(current)
+            frees_resources = reserves_generic_resources(
+                desired_spec
+            ) and reserves_generic_resources(current)
             is_full = frees_resources and "insufficient resources" in error.message
-            if not (is_full and replicas_wanted(current)):
+            if not (is_full and desired_replicas(current)):
                 raise
             report_progress(
                 f"{self.name}: no room for both versions: the old one stops first, calls wait"
@@ -76,9 +80,9 @@ class ServiceChange:
             return
         self.is_verified = True
         if not (is_of_stack and has_health_check(self.before)):
-            check_health(self._engine, desired_spec, pong)
+            set_health_check(self._engine, desired_spec, pong)
         if any(
-            same(desired_spec.get("UpdateConfig"), config)
+            specs_equal(desired_spec.get("UpdateConfig"), config)
             for config in (UPDATE_IN_PLACE, UPDATE_AT_ONCE)
         ):
             desired_spec["UpdateConfig"] = UPDATE  # the other two apply to a single update only
@@ -86,10 +90,10 @@ class ServiceChange:
     def write(self) -> None:
         if self.before is None:
             report_progress(f"creating the service {self.name}")
-            self._services.create(self.wanted)
+            self._services.create(self.desired_spec)
         else:
             report_progress(f"updating the service {self.name}")
-            self._services.update(self.before["ID"], self.wanted)
+            self._services.update(self.before["ID"], self.desired_spec)
         self.after = self._services.existing(self.name)
 
     def wait(self) -> None:
@@ -102,7 +106,7 @@ class ServiceChange:
                 self._restore(self.before)
             raise
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         """Roll back: restore the previous spec, or remove the service if it is new.
 
         Does nothing and returns False if the service has changed since `write`.
@@ -157,12 +161,12 @@ class ServiceEdit(ServiceChange):
             raise Overtaken(
                 f"{self.name} was changed by another client in the meantime", hint="Try again."
             )
-        self.wanted["Mode"] = current["Spec"]["Mode"]
+        self.desired_spec["Mode"] = current["Spec"]["Mode"]
         with self._engine.errors():
             super().write()
 
     def wait(self) -> None:
-        if not is_function(self.before) or replicas_wanted(self.after["Spec"]) == 0:
+        if not is_function(self.before) or desired_replicas(self.after["Spec"]) == 0:
             return
         if not (stack_of(self.before) and self.is_verified):
             super().wait()

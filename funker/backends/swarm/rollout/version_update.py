@@ -11,28 +11,33 @@ from typing import Any
 import docker.errors
 
 from funker.backends.base import Permit
-from funker.backends.deployment import Running, Written, old_version_serves, with_replicas
+from funker.backends.deployment import (
+    RunningVersion,
+    WriteResult,
+    with_old_version_hint,
+    with_replicas,
+)
 from funker.backends.errors import BackendError, NameTaken, Removed
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, try_out
+from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, run_preflight
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import network_names, without_gone
-from funker.backends.swarm.services.references import find_attachments, require_attachments
+from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
+from funker.backends.swarm.services.references import check_references, resolve_references
 from funker.backends.swarm.services.service_reader import (
     Service,
+    desired_replicas,
     is_function,
     policies_of,
-    replicas_wanted,
     spec_of,
     stack_of,
     unix_time,
 )
-from funker.backends.swarm.services.service_spec import same, service_spec
+from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
@@ -75,17 +80,17 @@ class ServiceRollout:
         info = self._engine.require_manager()
         before = self._before = self._services.named(self._spec.name)
         if before is None:
-            require_attachments(self._engine, self._spec, info)
+            check_references(self._engine, self._spec, info)
             return None, self._spec
         _require_deployable(self._spec.name, before)
-        spec = with_replicas(self._spec, replicas_wanted(before["Spec"]))
-        desired_spec, _ = without_gone(
-            lambda removed_networks: self._wanted(spec, info, removed_networks)
+        spec = with_replicas(self._spec, desired_replicas(before["Spec"]))
+        desired_spec, _ = retry_without_removed_networks(
+            lambda removed_networks: self._desired_spec(spec, info, removed_networks)
         )
         names = network_names(self._engine)
         return spec_of(before, names), spec_of({"Spec": desired_spec}, names)
 
-    def write(self) -> Written:
+    def write(self) -> WriteResult:
         """Create the service, or update it after a preflight of the new version."""
         name = self._spec.name
         info = self._engine.require_manager()
@@ -94,11 +99,11 @@ class ServiceRollout:
             _require_deployable(name, before)
         elif self._is_update:
             raise Removed(name)
-        current_replicas = None if before is None else replicas_wanted(before["Spec"])
+        current_replicas = None if before is None else desired_replicas(before["Spec"])
         spec = with_replicas(self._spec, current_replicas)
         try:
-            outcome, restarted, warnings = without_gone(
-                lambda removed_networks: self._put(spec, info, removed_networks)
+            outcome, restarted, warnings = retry_without_removed_networks(
+                lambda removed_networks: self._apply(spec, info, removed_networks)
             )
         except docker.errors.APIError as error:
             if before is None or self._services.named(name) is not None:
@@ -110,20 +115,20 @@ class ServiceRollout:
         assert self._change is not None
         self._change.wait()
 
-    def put_back(self) -> bool:
+    def revert(self) -> bool:
         assert self._change is not None
-        return self._change.put_back()
+        return self._change.revert()
 
     def _verify(self, change: ServiceChange) -> None:
-        with old_version_serves(change.name, VersionStore(SwarmStore(self._engine))):
+        with with_old_version_hint(change.name, VersionStore(SwarmStore(self._engine))):
             change.verify()
 
     def _written(
         self, outcome: Outcome, *, restarted: bool, warnings: tuple[str, ...] = ()
-    ) -> Written:
+    ) -> WriteResult:
         assert self._change is not None
-        replicas = replicas_wanted(self._change.after["Spec"])
-        return Written(
+        replicas = desired_replicas(self._change.after["Spec"])
+        return WriteResult(
             outcome=outcome,
             # A global service runs on every node: waiting for one replica is enough.
             replicas=1 if replicas is None else replicas,
@@ -133,53 +138,57 @@ class ServiceRollout:
             warnings=warnings,
         )
 
-    def _put(
+    def _apply(
         self, spec: FunctionSpec, info: dict[str, Any], removed_networks: Collection[str]
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
         """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
-        desired_spec, warnings = self._wanted(spec, info, removed_networks)
+        desired_spec, warnings = self._desired_spec(spec, info, removed_networks)
         change = self._change = ServiceChange(self._engine, self._before, desired_spec)
         if self._before is None:
-            warnings += self._reach(desired_spec, info)
+            warnings += self._check_image_pull(desired_spec, info)
             with self._permit():
                 change.write()
             return "created", True, warnings
         current = self._before["Spec"]
-        if same(desired_spec["TaskTemplate"], current["TaskTemplate"]):  # so no task restarts
+        if specs_equal(
+            desired_spec["TaskTemplate"], current["TaskTemplate"]
+        ):  # so no task restarts
             desired_spec["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
             desired_spec["UpdateConfig"] = current.get("UpdateConfig")
-        if same(desired_spec, current):
+        if specs_equal(desired_spec, current):
             self._services.renew_login(self._before["ID"], spec.image)
             change.after = self._services.existing(spec.name)
             return "unchanged", False, warnings
-        restarted = not same(desired_spec["TaskTemplate"], current["TaskTemplate"])
+        restarted = not specs_equal(desired_spec["TaskTemplate"], current["TaskTemplate"])
         if restarted:
-            warnings += self._reach(desired_spec, info)
+            warnings += self._check_image_pull(desired_spec, info)
             self._verify(change)
         with self._permit():
             change.write()
         return "updated", restarted, warnings
 
-    def _reach(self, desired_spec: dict[str, Any], info: dict[str, Any]) -> tuple[str, ...]:
+    def _check_image_pull(
+        self, desired_spec: dict[str, Any], info: dict[str, Any]
+    ) -> tuple[str, ...]:
         """Report and return a warning if some nodes can't pull the image."""
         local_node_id = str(info["Swarm"]["NodeID"])
-        warning = image_pull_check.lacking(
-            self._engine, desired_spec, here=local_node_id, label=PREFLIGHT_LABEL
+        warning = image_pull_check.pull_warning(
+            self._engine, desired_spec, local_node_id=local_node_id, label=PREFLIGHT_LABEL
         )
         if warning:
             report_progress(f"{desired_spec['Name']}: {warning}")
         return (warning,) if warning else ()
 
-    def _wanted(
+    def _desired_spec(
         self, spec: FunctionSpec, info: dict[str, Any], removed_networks: Collection[str]
     ) -> tuple[dict[str, Any], tuple[str, ...]]:
-        resolved = find_attachments(
+        resolved = resolve_references(
             self._engine,
             spec,
             info,
             self._before,
             subnet=self._subnet,
-            gone=removed_networks,
+            removed_networks=removed_networks,
         )
         return service_spec(resolved.spec, resolved.swarm), resolved.warnings
 
@@ -189,12 +198,12 @@ class Rollback(ServiceRollout):
 
     def _verify(self, change: ServiceChange) -> None:
         """Skip the preflight, because a rollback is urgent. `wait` verifies the version instead."""
-        change.wanted["UpdateConfig"] = UPDATE_AT_ONCE
-        if not replicas_wanted(change.wanted):  # scaled to zero, so `wait` can't verify it
+        change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
+        if not desired_replicas(change.desired_spec):  # scaled to zero, so `wait` can't verify it
             super()._verify(change)
 
 
-def running(engine: Engine, service: Service | None) -> Running | None:
+def running_version(engine: Engine, service: Service | None) -> RunningVersion | None:
     """Return the running version. None if the service is missing, invalid or part of a stack."""
     if service is None or stack_of(service):
         return None
@@ -203,14 +212,14 @@ def running(engine: Engine, service: Service | None) -> Running | None:
     except SpecError:  # manually edited
         return None
     is_verified = functools.partial(_is_verified, engine, service)
-    return Running(spec, unix_time(service["UpdatedAt"]), is_verified)
+    return RunningVersion(spec, unix_time(service["UpdatedAt"]), is_verified)
 
 
 def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> None:
     """Set the number of replicas. With `wait`, block until exactly that many are running."""
     services = Services(engine)
     name = service["Spec"]["Name"]
-    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], wanted=replicas)
+    watch = TaskWatch(name, service["Spec"]["TaskTemplate"], desired=replicas)
     if services.scale(service, replicas):
         report_progress(f"{name}: {replicas} replica{'' if replicas == 1 else 's'} wanted")
     service = services.existing(name)
@@ -224,10 +233,10 @@ def scale(engine: Engine, service: Service, replicas: int, *, wait: bool) -> Non
 
 def _is_verified(engine: Engine, service: Service) -> bool:
     """Whether the function can load its handler. Pings a replica, or runs a preflight if none."""
-    if replicas_wanted(service["Spec"]) != 0:
+    if desired_replicas(service["Spec"]) != 0:
         return has_loaded(engine, service)
     try:
-        try_out(engine, service["Spec"])
+        run_preflight(engine, service["Spec"])
     except BackendError:
         return False
     return True

@@ -48,7 +48,7 @@ def ports(service: Service) -> list[int]:
     return [int(port["PublishedPort"]) for port in endpoint.get("Ports") or []]
 
 
-def published(service: Service) -> int:
+def published_port(service: Service) -> int:
     return next(iter(ports(service)), 0)
 
 
@@ -67,7 +67,7 @@ def variable(engine: Engine, component: str, name: str) -> str:
 def address(engine: Engine, name: str) -> str:
     """Return a component's published `host:port`, or an empty string if it isn't reachable."""
     service = services_by_component(engine).get(name)
-    if service is None or not (port := published(service)):
+    if service is None or not (port := published_port(service)):
         return ""
     with engine.errors():
         tasks = engine.api.tasks(filters={"service": service["ID"], "desired-state": "running"})
@@ -87,7 +87,7 @@ def anchors(engine: Engine) -> list[dict[str, Any]]:
     return sorted(running, key=lambda container: -int(container["Created"]))
 
 
-def anchor_starts(engine: Engine) -> bool:
+def is_anchor_starting(engine: Engine) -> bool:
     """Whether this node's anchor is about to start."""
     service = services_by_component(engine).get("anchor")
     if service is None or anchors(engine):
@@ -99,7 +99,7 @@ def anchor_starts(engine: Engine) -> bool:
     return not tasks or any(task.get("NodeID") == node for task in tasks)
 
 
-def no_anchor(engine: Engine) -> NoController:
+def no_anchor_error(engine: Engine) -> NoController:
     return NoController(
         f"no controller is up: {engine.host} has no anchor", hint="`funker up` brings it up."
     )
@@ -109,7 +109,7 @@ def run_in_anchor(engine: Engine, *command: str) -> bytes:
     """Run a command in this node's anchor, and return its stdout. Raises `NoController`."""
     with engine.errors():
         if not (containers := anchors(engine)):
-            raise no_anchor(engine)
+            raise no_anchor_error(engine)
         process = engine.api.exec_create(containers[0]["Id"], list(command))
         stdout, stderr = engine.api.exec_start(process["Id"], demux=True)
         code = engine.api.exec_inspect(process["Id"])["ExitCode"]

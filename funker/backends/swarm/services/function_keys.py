@@ -25,7 +25,7 @@ ROUTER_LABEL = "funker.router-key"
 
 
 def ensure(
-    engine: Engine, function: str, router_public_key: str, *, another: bool = False
+    engine: Engine, function: str, router_public_key: str, *, add_second: bool = False
 ) -> list[Item]:
     """Return the secrets with the function's keys, newest first. Creates a key if there is none.
 
@@ -36,7 +36,7 @@ def ensure(
     store = SwarmStore(engine)
     existing = store.items("secret", FUNCTION_LABEL, function)
     unused_names = [name for name in names if name not in {item.name for item in existing}]
-    if unused_names == names or (another and unused_names):
+    if unused_names == names or (add_second and unused_names):
         file = make_client_key(router_public_key, serves=True)
         labels = {FUNCTION_LABEL: function, KEY_LABEL: parse(file)["CLIENT_PUBLIC"]}
         # Has no effect if a concurrent deploy has just created the secret.
@@ -53,7 +53,7 @@ def remove(engine: Engine, function: str, *, keep: str = "") -> None:
             store.remove(item)
 
 
-def remove_unused(engine: Engine, functions: Collection[str], age: float) -> None:
+def remove_unused(engine: Engine, functions: Collection[str], min_age_s: float) -> None:
     """Remove keys that are older than `min_age_s` and belong to none of `functions`.
 
     `docker service rm` leaves a function's key behind.
@@ -61,7 +61,7 @@ def remove_unused(engine: Engine, functions: Collection[str], age: float) -> Non
     store = SwarmStore(engine)
     for item in store.items("secret", KEY_LABEL):
         function = item.labels.get(FUNCTION_LABEL)
-        if function and function not in functions and time.time() - item.created > age:
+        if function and function not in functions and time.time() - item.created > min_age_s:
             with contextlib.suppress(BackendError):  # a service may still use the secret
                 store.remove(item)
 
@@ -71,7 +71,7 @@ def label(keys: Sequence[Item]) -> str:
     return ",".join(item.labels[KEY_LABEL] for item in keys)
 
 
-def in_service(spec: Mapping[str, Any]) -> list[Key]:
+def valid_keys(spec: Mapping[str, Any]) -> list[Key]:
     """Return the function's valid keys: two during a rotation, none if it uses a shared key."""
     labels = spec.get("Labels") or {}
     public_keys = filter(None, labels.get(KEY_LABEL, "").split(","))

@@ -14,15 +14,15 @@ import docker.errors
 
 from funker.backends.errors import BackendError, NameTaken, NoPolicy, Removed
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.network import gone_network
+from funker.backends.swarm.services.network import removed_network_error
 from funker.backends.swarm.services.placement import Node, is_down
 from funker.backends.swarm.services.service_reader import (
     Service,
     container_of,
-    grace_of,
+    desired_replicas,
+    grace_period_of,
     is_function,
     policies_of,
-    replicas_wanted,
     stack_of,
 )
 from funker.backends.swarm.services.tasks import (
@@ -30,7 +30,7 @@ from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
     Task,
     dead_slots,
-    orphaned,
+    mark_orphaned,
     state_of,
     stopping_tasks,
     surplus_replicas,
@@ -81,7 +81,7 @@ class Services:
         """Return the function with this full or short name."""
         services = {service["Spec"]["Name"]: service for service in self.functions()}
         stacks = {full_name: stack_of(service) for full_name, service in services.items()}
-        return services[lookup.choose(name, stacks)]
+        return services[lookup.resolve_name(name, stacks)]
 
     def named(self, name: str) -> Service | None:
         """Return the service with exactly this name, whether or not it is a function."""
@@ -102,7 +102,7 @@ class Services:
         except docker.errors.NotFound as exc:
             raise Removed(service["Spec"]["Name"]) from exc
         self._find_lost_nodes()
-        return orphaned(tasks, {node["ID"] for node in self.lost_nodes})
+        return mark_orphaned(tasks, {node["ID"] for node in self.lost_nodes})
 
     def _find_lost_nodes(self) -> None:
         self.lost_nodes = [node for node in self._engine.api.nodes() if is_down(node)]
@@ -123,7 +123,7 @@ class Services:
                     f"{desired_spec['Name']} was just created by another deploy",
                     hint="Deploy again.",
                 ) from exc
-            raise gone_network(exc) or exc from exc.__cause__
+            raise removed_network_error(exc) or exc from exc.__cause__
 
     def update(
         self, service_id: str, desired_spec: dict[str, Any], *, restart: bool = False
@@ -132,14 +132,14 @@ class Services:
 
         With `restart`, all tasks are replaced, like `docker service update --force`.
         """
-        policy = read_policies(desired_spec.get("Labels") or {}).followed
+        policy = read_policies(desired_spec.get("Labels") or {}).active_scale
         for attempt in itertools.count(1):
-            latest = self._newest(service_id, desired_spec["Name"])
+            latest = self._inspect(service_id, desired_spec["Name"])
             # Resetting this counter would restart all tasks.
             force = latest["Spec"]["TaskTemplate"].get("ForceUpdate") or 0
             desired_spec["TaskTemplate"]["ForceUpdate"] = force + 1 if restart else force
-            replicas = replicas_wanted(latest["Spec"])
-            if policy and replicas is not None and policies_of(latest).followed:
+            replicas = desired_replicas(latest["Spec"])
+            if policy and replicas is not None and policies_of(latest).active_scale:
                 desired_spec["Mode"] = {"Replicated": {"Replicas": max(1, policy.clamp(replicas))}}
             try:
                 self._engine.api.update_service(
@@ -155,8 +155,8 @@ class Services:
                 )
                 return
             except docker.errors.APIError as exc:
-                if not _is_outdated(exc) or attempt == _MAX_WRITE_ATTEMPTS:
-                    raise gone_network(exc) or exc from exc.__cause__
+                if not _is_version_conflict(exc) or attempt == _MAX_WRITE_ATTEMPTS:
+                    raise removed_network_error(exc) or exc from exc.__cause__
 
     def scale(self, service: Service, replicas: int) -> bool:
         """Set the replica count, and return whether anything changed. Pins autoscaled functions."""
@@ -176,14 +176,14 @@ class Services:
 
         def apply(latest: Service) -> None:
             is_redeployed = container_of(latest) != container_of(service)
-            if is_redeployed and replicas < (replicas_wanted(latest["Spec"]) or 0):
+            if is_redeployed and replicas < (desired_replicas(latest["Spec"]) or 0):
                 return
-            if policies_of(latest).followed is not None:
+            if policies_of(latest).active_scale is not None:
                 _set_replicas(latest["Spec"], replicas)
 
         return self._edit(service, apply, cached=service)
 
-    def put_back(self, service: Service, spec: Mapping[str, Any]) -> bool:
+    def restore_spec(self, service: Service, spec: Mapping[str, Any]) -> bool:
         """Restore an earlier spec, but keep the replica count.
 
         Returns False if the function was redeployed since `service` was read.
@@ -220,7 +220,7 @@ class Services:
                 login=login.decode(),
             )
 
-    def _newest(self, service_id: str, name: str) -> Service:
+    def _inspect(self, service_id: str, name: str) -> Service:
         try:
             latest: Service = self._engine.api.inspect_service(service_id)
         except docker.errors.NotFound as exc:
@@ -240,7 +240,7 @@ class Services:
         unchanged spec is only written if there is a `login` to send.
         """
         for attempt in itertools.count(1):
-            latest = cached or self._newest(service["ID"], service["Spec"]["Name"])
+            latest = cached or self._inspect(service["ID"], service["Spec"]["Name"])
             latest = copy.deepcopy(latest)
             cached = None
             before = copy.deepcopy(latest["Spec"])
@@ -251,7 +251,7 @@ class Services:
                 self._write(latest, login)
                 return True
             except docker.errors.APIError as exc:
-                if not _is_outdated(exc) or attempt == _MAX_WRITE_ATTEMPTS:
+                if not _is_version_conflict(exc) or attempt == _MAX_WRITE_ATTEMPTS:
                     raise
         raise AssertionError  # unreachable
 
@@ -275,12 +275,12 @@ class Services:
                     return False  # another client has just changed the service
             self._write(latest, rollback="previous")
         except docker.errors.APIError as exc:
-            if _is_outdated(exc):
+            if _is_version_conflict(exc):
                 return False
             raise
         return True
 
-    def end_surplus(self, service: Service) -> None:
+    def stop_surplus(self, service: Service) -> None:
         """Make the swarm stop surplus replicas, which two races in its orchestrator leave behind.
 
         One-shot replicas exit all the time. If one exits just as the swarm is about to stop it, the
@@ -297,7 +297,7 @@ class Services:
         try:
             self._write(latest)
         except docker.errors.APIError as exc:
-            if not _is_outdated(exc):  # a concurrent write has the same effect
+            if not _is_version_conflict(exc):  # a concurrent write has the same effect
                 raise
 
     def _write(self, service: Service, login: str = "", **options: str) -> None:
@@ -325,7 +325,7 @@ class Services:
                 return
 
             def count_alive() -> int:
-                alive[:] = [task for task in alive if not self._is_over(task)]
+                alive[:] = [task for task in alive if not self._is_finished(task)]
                 return len(alive)
 
             self._wait_for_stops(service, "removed", count_alive, quietly=quietly)
@@ -338,7 +338,7 @@ class Services:
             tasks = self.tasks(service)
             surplus = surplus_replicas(service["Spec"], tasks)
             if surplus and time.monotonic() >= remind_at:
-                self.end_surplus(service)
+                self.stop_surplus(service)
                 remind_at = time.monotonic() + _SURPLUS_RETRY_INTERVAL_S
             return surplus + len(stopping_tasks(tasks))
 
@@ -353,7 +353,7 @@ class Services:
         quietly: bool = False,
     ) -> None:
         name = service["Spec"]["Name"]
-        deadline = time.monotonic() + grace_of(service["Spec"]) + _STOP_TIMEOUT_MARGIN_S
+        deadline = time.monotonic() + grace_period_of(service["Spec"]) + _STOP_TIMEOUT_MARGIN_S
         last_count = 0
         while count := count_remaining():
             if count != last_count and not quietly:
@@ -366,7 +366,7 @@ class Services:
                 )
             time.sleep(POLL_INTERVAL_S)
 
-    def _is_over(self, task: str) -> bool:
+    def _is_finished(self, task: str) -> bool:
         try:
             return state_of(self._engine.api.inspect_task(task)) in TERMINAL_STATES
         except docker.errors.NotFound:
@@ -374,7 +374,7 @@ class Services:
 
 
 def _set_replicas(spec: dict[str, Any], replicas: int) -> None:
-    if replicas_wanted(spec) is None:
+    if desired_replicas(spec) is None:
         raise BackendError(
             f"{spec['Name']} has no number of replicas (its mode is "
             f"{', '.join(spec['Mode']).lower()})",
@@ -383,5 +383,5 @@ def _set_replicas(spec: dict[str, Any], replicas: int) -> None:
     spec["Mode"]["Replicated"]["Replicas"] = replicas
 
 
-def _is_outdated(error: docker.errors.APIError) -> bool:
+def _is_version_conflict(error: docker.errors.APIError) -> bool:
     return "out of sequence" in str(error.explanation)

@@ -28,7 +28,7 @@ _NEVER_S = 86_400
 _START_INTERVAL_MIN_VERSION = [25, 0, 1]
 
 
-def check_health(engine: Engine, desired_spec: dict[str, Any], pong: Pong) -> None:
+def set_health_check(engine: Engine, desired_spec: dict[str, Any], pong: Pong) -> None:
     """Set the spec's health check to the one that the pong recommends, or disable it."""
     container = desired_spec["TaskTemplate"]["ContainerSpec"]
     container["Healthcheck"] = NO_HEALTH_CHECK

@@ -13,11 +13,11 @@ from typing import Any
 
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_reader import (
-    grace_of,
+    grace_period_of,
     has_key,
     is_routed,
     isolation_of,
-    longest_call,
+    max_call_duration,
     network_aliases,
     networks_of,
     variables_of,
@@ -26,7 +26,7 @@ from funker.backends.swarm.services.service_spec import (
     CLIENT_SECRET,
     IDENTITY_VARIABLES,
     NANOSECONDS,
-    same,
+    specs_equal,
 )
 from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
 from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, RELOCATABLE_ENTRYPOINT
@@ -72,7 +72,7 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
 
     `image` is the config of the service's image, or empty if it is unknown.
     """
-    if not _is_of_a_stack(spec):
+    if not _is_in_stack(spec):
         return
     port = read_port(spec.get("Labels") or {})
     service_env = variables_of(spec)
@@ -123,7 +123,7 @@ def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[A
     lacks_key = not has_key(spec)
     lacking = [*(["its network"] if lacks_network else []), *(["its key"] if lacks_key else [])]
     problem = f"replicas can't join the router: they lack {' and '.join(lacking)}"
-    if not _is_of_a_stack(spec):
+    if not _is_in_stack(spec):
         flags = [
             *([f"--network-add {NETWORK}"] if lacks_network else []),
             *([f"--secret-add {CLIENT_SECRET}"] if lacks_key else []),
@@ -142,13 +142,13 @@ def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[A
     return [Advice(problem, lines)]
 
 
-def _is_of_a_stack(spec: Mapping[str, Any]) -> bool:
+def _is_in_stack(spec: Mapping[str, Any]) -> bool:
     return bool((spec.get("Labels") or {}).get(STACK_LABEL))
 
 
 def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
-    required = longest_call(spec) + STOP_GRACE_S
-    grace = grace_of(spec)
+    required = max_call_duration(spec) + STOP_GRACE_S
+    grace = grace_period_of(spec)
     if grace < required:
         yield Advice(
             f"stop_grace_period is {grace:g}s: an update or a drain kills calls that may run "
@@ -188,14 +188,14 @@ def _endpoint(endpoint: Mapping[str, Any]) -> Iterator[Advice]:
 
 def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
     update = spec.get("UpdateConfig") or {}
-    if same(update, UPDATE_IN_PLACE):
+    if specs_equal(update, UPDATE_IN_PLACE):
         return  # chosen because the swarm lacks the capacity for two versions
     order = update.get("Order") or "stop-first"
     action = update.get("FailureAction") or "pause"
     lines = "deploy:\n  update_config:\n    order: start-first\n    failure_action: "
     # The exit of a long-lived replica means that its version has failed. `funker deploy` runs a
     # preflight instead, and needs no automatic rollback.
-    if _is_of_a_stack(spec) and isolation_of(spec) != "container":
+    if _is_in_stack(spec) and isolation_of(spec) != "container":
         monitor = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR_S
         delay = (update.get("Delay") or 0) / NANOSECONDS
         if (order, action) != ("start-first", "rollback") or min(

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 import docker.errors
 import requests
 
-from funker.backends.log_lines import unwrapped
+from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
 from funker.backends.swarm.engine.client import API_TIMEOUT_S, Engine
 
@@ -69,7 +69,7 @@ def _stream(engine: Engine, names: _TaskNames, query: dict[str, str]) -> Iterato
                 docker.errors.create_api_error_from_http_exception(
                     requests.HTTPError(response=response)
                 )
-            for stream, data in _blocks(response.raw):
+            for stream, data in _frames(response.raw):
                 yield parse(stream, data, names)
 
 
@@ -83,7 +83,7 @@ def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
     task = details.get(_TASK_ID_KEY, "")
     node = details.get(_NODE_ID_KEY, "")
     kind: Literal["stdout", "stderr"] = "stderr" if stream == 2 else "stdout"
-    return unwrapped(
+    return parse_structured_line(
         LogLine(
             text=text,
             stream=kind,
@@ -126,7 +126,7 @@ class _TaskNames:
             return ""  # logs can outlive their task
 
 
-def _blocks(raw: Any) -> Iterator[tuple[int, bytes]]:
+def _frames(raw: Any) -> Iterator[tuple[int, bytes]]:
     while len(header := raw.read(8)) == 8:
         stream, size = struct.unpack(">BxxxL", header)
         yield stream, raw.read(size)

@@ -62,22 +62,22 @@ class NetworkGone(NetworkUnusable):
 
     def __init__(self, network_id: str) -> None:
         super().__init__(f"the network {network_id} was removed meanwhile", hint="Deploy again.")
-        self.identity = network_id
+        self.network_id = network_id
 
 
-def without_gone(attempt: Callable[[Collection[str]], T]) -> T:
+def retry_without_removed_networks(attempt: Callable[[Collection[str]], T]) -> T:
     """Call `attempt` with the IDs of removed networks, retrying for each new `NetworkGone`."""
     removed_networks: set[str] = set()
     while True:
         try:
             return attempt(removed_networks)
         except NetworkGone as error:
-            if error.identity in removed_networks:
+            if error.network_id in removed_networks:
                 raise
-            removed_networks.add(error.identity)
+            removed_networks.add(error.network_id)
 
 
-def gone_network(error: docker.errors.APIError) -> NetworkGone | None:
+def removed_network_error(error: docker.errors.APIError) -> NetworkGone | None:
     """Return a `NetworkGone` if the API error is about a missing network, or else None."""
     match = re.search(r"network (\w+) not found", str(error.explanation))
     return NetworkGone(match[1]) if match else None
@@ -87,7 +87,7 @@ def ensure_network(
     engine: Engine,
     *,
     subnet: str | None,
-    without: Collection[str] = (),
+    removed_networks: Collection[str] = (),
     name: str = NETWORK,
 ) -> str:
     """Return the ID of the network with this `name`, creating the network if necessary.
@@ -96,9 +96,11 @@ def ensure_network(
     """
     requested = parse_subnet(subnet)
     with engine.errors():
-        networks = [network for network in engine.api.networks() if network["Id"] not in without]
+        networks = [
+            network for network in engine.api.networks() if network["Id"] not in removed_networks
+        ]
         if (existing := find_network(networks, name)) is not None:
-            return _checked(existing)
+            return _require_attachable(existing)
         taken = [*_subnets(networks), *_addresses_of_nodes(engine)]
         _check_free(name, requested, taken)
         report_progress(f"creating the network {name} ({requested})")
@@ -112,7 +114,7 @@ def find_network(networks: Sequence[Network], name: str) -> Network | None:
     return matches[0] if matches else None
 
 
-def is_ours(network: Network) -> bool:
+def is_funker_network(network: Network) -> bool:
     return bool(network["Name"] == NETWORK and network.get("Scope") == "swarm")
 
 
@@ -121,16 +123,18 @@ def is_attachable(network: Network) -> bool:
     return bool(network.get("Driver") == "overlay" and network.get("Attachable"))
 
 
-def our_network(networks: Sequence[Network]) -> str:
+def funker_network_id(networks: Sequence[Network]) -> str:
     network = find_network(networks, NETWORK)
     if network is None:
         raise NetworkUnusable(
             f"there is no network {NETWORK} yet", hint="The first `funker deploy` makes it."
         )
-    return _checked(network)
+    return _require_attachable(network)
 
 
-def attachable_of(networks: Sequence[Network], network_ids: Sequence[str], *, function: str) -> str:
+def attachable_network_id(
+    networks: Sequence[Network], network_ids: Sequence[str], *, function: str
+) -> str:
     """Return the ID of an attachable network among `network_ids`, preferably `funker`."""
     joined = [network for network in networks if network["Id"] in network_ids]
     usable = [network for network in joined if is_attachable(network)]
@@ -146,7 +150,7 @@ def attachable_of(networks: Sequence[Network], network_ids: Sequence[str], *, fu
     )
 
 
-def _checked(network: Network) -> str:
+def _require_attachable(network: Network) -> str:
     """Return the network's ID. Raises `NetworkUnusable` if it isn't attachable."""
     if is_attachable(network):
         return str(network["Id"])
@@ -173,9 +177,9 @@ def _create(engine: Engine, name: str, subnet: ipaddress.IPv4Network) -> str:
         message = str(exc.explanation)
         if "already exists" in message or "name conflicts" in message:  # another deploy was faster
             if (existing := find_network(engine.api.networks(), name)) is not None:
-                return _checked(existing)
+                return _require_attachable(existing)
         elif "overlap" in message:
-            raise _clash(name, subnet, "a network of another node", []) from exc
+            raise _overlap_error(name, subnet, "a network of another node", []) from exc
         raise
 
 
@@ -184,10 +188,12 @@ def _check_free(
 ) -> None:
     for other, owner in taken:
         if requested.overlaps(other):
-            raise _clash(name, requested, f"{owner} ({other})", [subnet for subnet, _ in taken])
+            raise _overlap_error(
+                name, requested, f"{owner} ({other})", [subnet for subnet, _ in taken]
+            )
 
 
-def _clash(
+def _overlap_error(
     name: str, requested: ipaddress.IPv4Network, owner: str, taken: Sequence[ipaddress.IPv4Network]
 ) -> SubnetClash:
     candidates = (ipaddress.IPv4Network(text) for text in _CANDIDATE_SUBNETS)

@@ -91,8 +91,13 @@ def last_node(tasks: Iterable[Mapping[str, Any]], nodes: Sequence[Node]) -> str:
     return names[newest["NodeID"]] if newest else ""
 
 
-def scattered(
-    name: str, volumes: Sequence[str], nodes: Sequence[Node], *, had: str = "", here: str = ""
+def volume_warning(
+    name: str,
+    volumes: Sequence[str],
+    nodes: Sequence[Node],
+    *,
+    previous_node: str = "",
+    volume_node: str = "",
 ) -> str:
     """Return a warning if a function may be scheduled away from its volumes' data, or else "".
 
@@ -100,9 +105,9 @@ def scattered(
     node that ran it until now, and `volume_node` of a node that has such volumes, if any.
     """
     names = sorted(map(hostname, nodes))
-    if not volumes or names == [had] or (len(names) == 1 and not had):
+    if not volumes or names == [previous_node] or (len(names) == 1 and not previous_node):
         return ""
-    data_node = had or (here if here in names else names[0])
+    data_node = previous_node or (volume_node if volume_node in names else names[0])
     return (
         f"each node has a volume {' and '.join(volumes)} of its own, and {name} can run on "
         f"{', '.join(names)}; `--constraint node.hostname=={data_node}` keeps {name} with its data"
@@ -112,12 +117,12 @@ def scattered(
 def fits(spec: FunctionSpec, node: Node) -> bool:
     if spec.platform:
         system, architecture, *_ = spec.platform.split("/")
-        if not _is_of({"OS": system, "Architecture": architecture}, node):
+        if not _matches_platform({"OS": system, "Architecture": architecture}, node):
             return False
-    return all(_meets(constraint, node) for constraint in spec.constraints)
+    return all(_satisfies(constraint, node) for constraint in spec.constraints)
 
 
-def able(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
+def eligible_nodes(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
     """Return the nodes that are available and satisfy the task template's placement."""
     placement = template.get("Placement") or {}
     platforms = placement.get("Platforms") or []
@@ -125,14 +130,14 @@ def able(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
         node
         for node in nodes
         if node_state(node) == "ready"
-        and all(_meets(constraint, node) for constraint in placement.get("Constraints") or [])
-        and (not platforms or any(_is_of(platform, node) for platform in platforms))
+        and all(_satisfies(constraint, node) for constraint in placement.get("Constraints") or [])
+        and (not platforms or any(_matches_platform(platform, node) for platform in platforms))
     ]
 
 
 def cores(template: Mapping[str, Any], nodes: Sequence[Node]) -> int:
     """Return the total CPU cores of the nodes that can run this task template, at least 1."""
-    descriptions = (node.get("Description") or {} for node in able(template, nodes))
+    descriptions = (node.get("Description") or {} for node in eligible_nodes(template, nodes))
     counts = (
         int((description.get("Resources") or {}).get("NanoCPUs") or 0)
         for description in descriptions
@@ -151,29 +156,29 @@ def is_down(node: Node) -> bool:
     return (node.get("Status") or {}).get("State") == "down"
 
 
-def _is_of(platform: Mapping[str, str], node: Node) -> bool:
+def _matches_platform(platform: Mapping[str, str], node: Node) -> bool:
     actual = (node.get("Description") or {}).get("Platform") or {}
     system = platform.get("OS")
     architecture = platform.get("Architecture")
     return (not system or not actual.get("OS") or system == actual["OS"]) and (
         not architecture
         or not actual.get("Architecture")
-        or _common(architecture) == _common(actual["Architecture"])
+        or _normalize_architecture(architecture) == _normalize_architecture(actual["Architecture"])
     )
 
 
-def _meets(constraint: str, node: Node) -> bool:
+def _satisfies(constraint: str, node: Node) -> bool:
     match = re.fullmatch(r"\s*(\S+?)\s*(==|!=)\s*(.+?)\s*", constraint)
     if match is None:
         return True  # the swarm's scheduler reports the invalid constraint
     key, operator, expected = match.groups()
-    actual = _property(key, node)
+    actual = _node_attribute(key, node)
     if actual is None:
         return True
     return (actual.lower() == expected.lower()) == (operator == "==")
 
 
-def _property(key: str, node: Node) -> str | None:
+def _node_attribute(key: str, node: Node) -> str | None:
     """Return the node attribute for a constraint's key, or None if only the scheduler has it."""
     spec = node.get("Spec") or {}
     description = node.get("Description") or {}
@@ -195,5 +200,5 @@ def hostname(node: Node) -> str:
     return str((node.get("Description") or {}).get("Hostname") or node["ID"])
 
 
-def _common(architecture: str) -> str:
+def _normalize_architecture(architecture: str) -> str:
     return _ARCHITECTURES.get(architecture, architecture)

@@ -30,7 +30,7 @@ _NO_NEW_PRIVILEGES_MIN_API = "1.44"
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ResolvedSpec:
     """A function spec completed with defaults and its key, and the swarm IDs that it refers to."""
 
     spec: FunctionSpec
@@ -38,15 +38,15 @@ class Found:
     warnings: tuple[str, ...]
 
 
-def find_attachments(
+def resolve_references(
     engine: Engine,
     spec: FunctionSpec,
     info: Mapping[str, Any],
     before: Service | None,
     *,
     subnet: str | None,
-    gone: Collection[str] = (),
-) -> Found:
+    removed_networks: Collection[str] = (),
+) -> ResolvedSpec:
     """Resolve everything that the function's service needs. Creates the `funker` network if needed.
 
     `before` is the current service. `removed_networks` are IDs that the engine still lists.
@@ -67,7 +67,7 @@ def find_attachments(
     pinned = before is not None and f"node.id=={builder}" in constraints_of(before["Spec"])
     pinning = placement.place(spec, nodes, builder=builder, pinned=pinned)
     # Create the network only after all other checks have passed.
-    networks = _networks(engine, spec, subnet=subnet, gone=gone)
+    networks = _networks(engine, spec, subnet=subnet, removed_networks=removed_networks)
     key = ""
     if keyed_spec != spec and (router := listed[CLIENT_SECRET].labels.get(ROUTER_LABEL)):
         keys = function_keys.ensure(engine, spec.name, router)
@@ -81,18 +81,18 @@ def find_attachments(
         configs=configs,
         node=pinning.node,
         key=key,
-        knows_privileges=utils.version_gte(api.api_version, _NO_NEW_PRIVILEGES_MIN_API),
+        supports_no_new_privileges=utils.version_gte(api.api_version, _NO_NEW_PRIVILEGES_MIN_API),
     )
     if pinning.warning:
         warnings.append(pinning.warning)
     if volumes := placement.node_local_volumes(spec.mounts):
         eligible = [node for node in nodes if pinning.node in ("", node["ID"])]
         eligible = [node for node in eligible if placement.fits(spec, node)]
-        warnings += _scattered(engine, spec.name, volumes, before, nodes, eligible, builder)
-    return Found(keyed_spec, swarm, tuple(warnings))
+        warnings += _volume_warnings(engine, spec.name, volumes, before, nodes, eligible, builder)
+    return ResolvedSpec(keyed_spec, swarm, tuple(warnings))
 
 
-def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
+def check_references(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
     """Raise what `resolve_references` would raise for a new function, without creating anything."""
     spec, _ = _with_image(engine, spec)
     store = SwarmStore(engine)
@@ -101,10 +101,10 @@ def require_attachments(engine: Engine, spec: FunctionSpec, info: Mapping[str, A
     for config in spec.configs:
         _require("config", config.source, {item.name: item for item in store.items("config")})
     placement.place(spec, engine.api.nodes(), builder=str(info["Swarm"]["NodeID"]), pinned=False)
-    _user_networks(engine, spec, gone=())
+    _user_networks(engine, spec, removed_networks=())
 
 
-def _scattered(
+def _volume_warnings(
     engine: Engine,
     name: str,
     volumes: Sequence[str],
@@ -129,7 +129,9 @@ def _scattered(
             volumes = [source for source in volumes if source != volume]
         else:
             volume_node = next(placement.hostname(node) for node in nodes if node["ID"] == builder)
-    warning = placement.scattered(name, volumes, eligible, had=previous_node, here=volume_node)
+    warning = placement.volume_warning(
+        name, volumes, eligible, previous_node=previous_node, volume_node=volume_node
+    )
     return [warning] if warning else []
 
 
@@ -137,7 +139,7 @@ def relay_image(engine: Engine, service: Service | None) -> str:
     """Return an image on this engine that can run a relay."""
     function_image = str(container_of(service).get("Image") or "") if service else ""
     for image in (RUNTIME_IMAGE, function_image):
-        if image and _inspected(engine, image):
+        if image and _inspect_image(engine, image):
             return image
     if "@" in function_image:
         try:
@@ -156,7 +158,7 @@ def relay_image(engine: Engine, service: Service | None) -> str:
 
 def image_config(engine: Engine, spec: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the config of a service's image, or an empty mapping if this engine lacks it."""
-    return _inspected(engine, container_of({"Spec": spec})["Image"]).get("Config") or {}
+    return _inspect_image(engine, container_of({"Spec": spec})["Image"]).get("Config") or {}
 
 
 def _with_user(spec: FunctionSpec, image_user: str) -> FunctionSpec:
@@ -165,7 +167,7 @@ def _with_user(spec: FunctionSpec, image_user: str) -> FunctionSpec:
 
 
 def _with_image(engine: Engine, spec: FunctionSpec) -> tuple[FunctionSpec, list[str]]:
-    if not (image := _inspected(engine, spec.image)):
+    if not (image := _inspect_image(engine, spec.image)):
         if "@" in spec.image:
             return _with_user(spec, ""), []  # the nodes pull the image
         raise ImageMissing(
@@ -207,17 +209,22 @@ def _networks(
     spec: FunctionSpec,
     *,
     subnet: str | None,
-    gone: Collection[str],
+    removed_networks: Collection[str],
 ) -> dict[str, str]:
-    funker_network = ensure_network(engine, subnet=subnet, without=gone)
-    return {NETWORK: funker_network, **_user_networks(engine, spec, gone=gone)}
+    funker_network = ensure_network(engine, subnet=subnet, removed_networks=removed_networks)
+    return {
+        NETWORK: funker_network,
+        **_user_networks(engine, spec, removed_networks=removed_networks),
+    }
 
 
-def _user_networks(engine: Engine, spec: FunctionSpec, *, gone: Collection[str]) -> dict[str, str]:
+def _user_networks(
+    engine: Engine, spec: FunctionSpec, *, removed_networks: Collection[str]
+) -> dict[str, str]:
     """Return the IDs of the networks that the spec names, by name."""
     network_ids = {}
     listed: Sequence[Network] = engine.api.networks() if spec.networks else []
-    existing = [network for network in listed if network["Id"] not in gone]
+    existing = [network for network in listed if network["Id"] not in removed_networks]
     usable = {network["Name"]: network for network in existing if network["Scope"] == "swarm"}
     for name in sorted({network.name for network in spec.networks} - {NETWORK}):
         network = find_network(existing, name)
@@ -246,7 +253,7 @@ def _require(kind: str, name: str, existing: Mapping[str, Any]) -> None:
     raise MissingResource(f"the swarm has no {kind} {name}", hint=hint)
 
 
-def _inspected(engine: Engine, image: str) -> dict[str, Any]:
+def _inspect_image(engine: Engine, image: str) -> dict[str, Any]:
     """Return the result of inspecting an image, or an empty dict if this engine lacks the image."""
     try:
         details: dict[str, Any] = engine.api.inspect_image(image)

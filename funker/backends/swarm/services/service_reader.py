@@ -97,7 +97,7 @@ def unix_time(text: str) -> float:
 # -- service specs ---------------------------------------------------------------------------------
 
 
-def replicas_wanted(spec: Mapping[str, Any]) -> int | None:
+def desired_replicas(spec: Mapping[str, Any]) -> int | None:
     """Return the desired replica count, or None for modes without one, such as `global`."""
     replicated = spec["Mode"].get("Replicated")
     return None if replicated is None else int(replicated.get("Replicas") or 0)
@@ -109,7 +109,7 @@ def variables_of(spec: Mapping[str, Any]) -> dict[str, str]:
     return {name: value for name, _, value in pairs}
 
 
-def given_variables(spec: Mapping[str, Any]) -> dict[str, str]:
+def unescaped_variables(spec: Mapping[str, Any]) -> dict[str, str]:
     """Return the containers' environment as the user wrote it, with braces unescaped."""
     return {name: text.replace(ESCAPED_BRACES, "{{") for name, text in variables_of(spec).items()}
 
@@ -125,7 +125,7 @@ def timeout_of(spec: Mapping[str, Any]) -> float:
     return _duration(spec, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)
 
 
-def longest_call(spec: Mapping[str, Any]) -> float:
+def max_call_duration(spec: Mapping[str, Any]) -> float:
     """Return the longest that a call may run, in seconds: the largest of a replica's timeouts."""
     limits = [setting.variable for setting in SETTINGS.values() if setting.unit == "duration"]
     return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
@@ -139,7 +139,7 @@ def _duration(spec: Mapping[str, Any], variable: str, default: float) -> float:
         return default  # the replica rejects the value, and logs why
 
 
-def grace_of(spec: Mapping[str, Any]) -> float:
+def grace_period_of(spec: Mapping[str, Any]) -> float:
     """Return the stop grace period: the seconds between SIGTERM and SIGKILL."""
     grace = _container(spec).get("StopGracePeriod")
     return _DEFAULT_GRACE_PERIOD_S if grace is None else grace / NANOSECONDS
@@ -172,7 +172,7 @@ def constraints_of(spec: Mapping[str, Any]) -> list[str]:
     return placement.get("Constraints") or []
 
 
-def counts_resources(spec: Mapping[str, Any]) -> bool:
+def reserves_generic_resources(spec: Mapping[str, Any]) -> bool:
     """Whether replicas reserve generic resources, such as GPUs."""
     resources = (spec.get("TaskTemplate") or {}).get("Resources") or {}
     return bool((resources.get("Reservations") or {}).get("GenericResources"))
@@ -248,7 +248,7 @@ def _settings(service: Service) -> dict[str, Any]:
     is_local = "@" not in str(container.get("Image") or "")
     settings: dict[str, Any] = {
         "name": service["Spec"]["Name"],
-        "replicas": replicas_wanted(service["Spec"]) or 0,
+        "replicas": desired_replicas(service["Spec"]) or 0,
         "scale": policies.scale,
         "watch": policies.watch,
         "calls": policies.calls,
@@ -262,7 +262,7 @@ def _settings(service: Service) -> dict[str, Any]:
         **read_container(container | without_key, port=port),
         **read_resources(template.get("Resources") or {}),
         "constraints": read_constraints(template.get("Placement") or {}, is_local=is_local),
-        **settings_of(given_variables(service["Spec"])),
+        **settings_of(unescaped_variables(service["Spec"])),
     }
     if settings["user"] == f"{UID}:{UID}":
         settings["user"] = ""

@@ -38,7 +38,7 @@ class SwarmContext:
     #: The value of the `funker.key` label. Empty if the function has no key of its own.
     key: str = ""
     #: Whether the managers support `NoNewPrivileges`. They silently drop unknown fields.
-    knows_privileges: bool = True
+    supports_no_new_privileges: bool = True
 
 
 def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
@@ -52,7 +52,7 @@ def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     else:
         if spec.port is not None:
             container["CapabilityAdd"] = [NET_BIND_SERVICE]
-        if swarm.knows_privileges:
+        if swarm.supports_no_new_privileges:
             container["Privileges"] = {"NoNewPrivileges": True}
     mounts = [_write_mount(mount) for mount in spec.mounts]
     if spec.read_only and not spec.writable:  # with `writable`, Landlock protects other paths

@@ -95,17 +95,19 @@ def task_template(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     }
 
 
-def same(left: Any, right: Any) -> bool:
+def specs_equal(left: Any, right: Any) -> bool:
     """Whether two specs are equivalent. The engine adds and drops empty, zero and false values."""
-    return bool(_bare(left) == _bare(right))
+    return bool(_normalize(left) == _normalize(right))
 
 
-def _bare(value: Any) -> Any:
+def _normalize(value: Any) -> Any:
     if isinstance(value, Mapping):
-        normalized = {key: _bare(item) for key, item in value.items() if key not in _IGNORED_FIELDS}
+        normalized = {
+            key: _normalize(item) for key, item in value.items() if key not in _IGNORED_FIELDS
+        }
         return {key: item for key, item in normalized.items() if item not in (None, "", 0, {}, [])}
     if isinstance(value, list | tuple):
-        return [_bare(item) for item in value]
+        return [_normalize(item) for item in value]
     return value
 
 
@@ -127,7 +129,7 @@ def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
         variables |= named_environment.variable()
     container: dict[str, Any] = {
         "Image": spec.image,
-        "Env": [f"{name}={_template(value)}" for name, value in sorted(variables.items())],
+        "Env": [f"{name}={_escape_braces(value)}" for name, value in sorted(variables.items())],
         "StopGracePeriod": round(spec.stop_grace * NANOSECONDS),
         "DNSConfig": DNS_CONFIG,
         # The images contain tini, which starts sooner than the engine's init process.
@@ -139,7 +141,7 @@ def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     return container | write_container(spec, swarm)
 
 
-def _template(value: str) -> str:
+def _escape_braces(value: str) -> str:
     """Escape all double braces except the swarm's own template placeholders."""
     return _BRACES.sub(lambda match: match[1] or ESCAPED_BRACES, value)
 

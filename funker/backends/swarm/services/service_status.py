@@ -10,23 +10,22 @@ from typing import Any
 from funker.backends.models import DeployedFunction, NodeReport
 from funker.backends.swarm.services import lint
 from funker.backends.swarm.services.components import component_of
-from funker.backends.swarm.services.network import is_attachable, is_ours
+from funker.backends.swarm.services.network import is_attachable, is_funker_network
 from funker.backends.swarm.services.placement import (
     Node,
-    able,
+    eligible_nodes,
     hostname,
     last_node,
     node_local_volumes,
     node_state,
-    scattered,
+    volume_warning,
 )
 from funker.backends.swarm.services.service_reader import (
     Service,
     aliases_of,
     constraints_of,
     container_of,
-    given_variables,
-    grace_of,
+    grace_period_of,
     image_of,
     is_function,
     is_routed,
@@ -35,6 +34,7 @@ from funker.backends.swarm.services.service_reader import (
     policies_of,
     stack_of,
     timeout_of,
+    unescaped_variables,
     unix_time,
     valid_settings,
     variables_of,
@@ -98,11 +98,13 @@ def details_of(
     if not any(is_attachable(network) for network in attached):
         warnings.append("no attachable network: it can be called from its own networks only")
     funker_networks = [
-        network_id for network_id, network in networks_by_id.items() if is_ours(network)
+        network_id for network_id, network in networks_by_id.items() if is_funker_network(network)
     ]
     volumes = node_local_volumes(function.spec.mounts)
-    eligible = able(service["Spec"]["TaskTemplate"], nodes)
-    if warning := scattered(function.name, volumes, eligible, had=last_node(tasks, nodes)):
+    eligible = eligible_nodes(service["Spec"]["TaskTemplate"], nodes)
+    if warning := volume_warning(
+        function.name, volumes, eligible, previous_node=last_node(tasks, nodes)
+    ):
         warnings.append(warning)
     findings = [*lint.advise(service["Spec"]), *lint.advise_server(service["Spec"], image)]
     if has_key:
@@ -134,8 +136,8 @@ def _settings(service: Service) -> dict[str, object]:
     return {
         "image": container.get("Image"),
         "timeout": timeout_of(spec),
-        "stop_grace_period": grace_of(spec),
-        "env": given_variables(spec),
+        "stop_grace_period": grace_period_of(spec),
+        "env": unescaped_variables(spec),
         "secrets": [item["SecretName"] for item in container.get("Secrets") or []],
         "configs": [item["ConfigName"] for item in container.get("Configs") or []],
         "mounts": container.get("Mounts") or [],

@@ -57,7 +57,7 @@ class SwarmStore:
         with self._engine.errors(), contextlib.suppress(docker.errors.NotFound):
             remove(item.id)
 
-    def held(self) -> str:
+    def references_text(self) -> str:
         with self._engine.errors():
             containers = [container_of(service) for service in self._engine.api.services()]
         return "\n".join(

@@ -15,8 +15,8 @@ from typing import Any
 
 from funker.backends.errors import LOGIN_HINT, DeployFailed, ImageMissing, NoNodeFits
 from funker.backends.swarm.services.placement import REGISTRY_HINT
-from funker.backends.swarm.services.service_reader import replicas_wanted, unix_time
-from funker.backends.swarm.services.service_spec import same
+from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
+from funker.backends.swarm.services.service_spec import specs_equal
 
 #: A task as the Docker API returns it.
 Task = dict[str, Any]
@@ -60,7 +60,7 @@ ACTIVE_STATES = (
 
 def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
     """Return the number of desired replicas that aren't running and won't be started."""
-    return max(0, (replicas_wanted(spec) or 0) - len(live_slots(tasks)))
+    return max(0, (desired_replicas(spec) or 0) - len(live_slots(tasks)))
 
 
 def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
@@ -70,7 +70,7 @@ def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
     starts another in its slot, the swarm also restarts the old one and keeps both. A replica that
     is still loading isn't surplus, because the other replica in its slot is serving.
     """
-    desired = replicas_wanted(spec)
+    desired = desired_replicas(spec)
     if desired is None:
         return 0
     up = [
@@ -86,7 +86,7 @@ def live_slots(tasks: Sequence[Task]) -> set[str]:
     return {_slot(task) for task in tasks if task.get("DesiredState") not in TERMINAL_STATES}
 
 
-def orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
+def mark_orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
     """Mark unfinished tasks on `down_nodes` as orphaned, which the swarm only does a day later."""
     return [
         {**task, "Status": {**task["Status"], "State": "orphaned"}}
@@ -104,7 +104,7 @@ def stopping_tasks(tasks: Sequence[Task]) -> list[Task]:
     ]
 
 
-def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
+def missing_replicas_reason(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
     """Return the swarm's reason for missing replicas, or an empty string if they are starting."""
     newest: dict[str, Task] = {}
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
@@ -112,23 +112,25 @@ def why_missing(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
     for task in newest.values():
         if state_of(task) == "pending" and error_of(task):
             return error_of(task)
-    error_suffix = _last_end(tasks)
+    error_suffix = _error_suffix(tasks)
     if dead := dead_slots(spec, tasks):
         verb = "replica has" if dead == 1 else "replicas have"
         return f"{dead} {verb} ended, and the restart policy starts none{error_suffix}"
-    return why_ending(tasks)
+    return crash_loop_reason(tasks)
 
 
-def why_ending(tasks: Sequence[Task]) -> str:
+def crash_loop_reason(tasks: Sequence[Task]) -> str:
     """Return the swarm's reason for a crash loop, or an empty string if there is none."""
     slots = collections.defaultdict(list)
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True):
         slots[_slot(task)].append(task)
-    error_suffix = _last_end([task for slot in slots.values() for task in _ended_again(slot)])
+    error_suffix = _error_suffix(
+        [task for slot in slots.values() for task in _consecutive_failures(slot)]
+    )
     return f"replicas end{error_suffix}" if error_suffix else ""
 
 
-def comparable(template: dict[str, Any]) -> dict[str, Any]:
+def version_fields(template: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a task template that identify a version.
 
     Networks are omitted because tasks and services describe them differently. Placement is omitted
@@ -149,7 +151,7 @@ def has_no_image(task: Task) -> bool:
     return state_of(task) == "rejected" and "No such image" in error_of(task)
 
 
-def _ended_again(slot: Sequence[Task]) -> list[Task]:
+def _consecutive_failures(slot: Sequence[Task]) -> list[Task]:
     """Return a slot's current run of consecutive failed tasks, newest first.
 
     A single failed task doesn't count unless it was rejected, because its node may have gone down.
@@ -176,7 +178,7 @@ def _ended_again(slot: Sequence[Task]) -> list[Task]:
     )
 
 
-def _last_end(tasks: Sequence[Task]) -> str:
+def _error_suffix(tasks: Sequence[Task]) -> str:
     """Return ": " and the most frequent error of the failed tasks, or an empty string."""
     errors = collections.Counter(
         error_of(task) for task in tasks if state_of(task) in _FAILED_STATES and error_of(task)
@@ -198,21 +200,21 @@ class TaskWatch:
 
     name: str
     template: dict[str, Any]
-    wanted: int
+    desired: int
     #: The time of the first poll, or when the latest slot came up.
-    started: float = 0.0
+    last_progress_at: float = 0.0
     #: The slots that have been up.
-    up: set[int] = field(default_factory=set)
+    up_slots: set[int] = field(default_factory=set)
     #: The IDs of all tasks of this version.
     tasks: set[str] = field(default_factory=set)
     #: The error of each failed task, by task ID.
-    ended: dict[str, str] = field(default_factory=dict)
+    failures: dict[str, str] = field(default_factory=dict)
     #: Whether a replica has exited successfully, as one-shot replicas do after a call.
     has_served: bool = False
     #: IDs of tasks that had finished before the first poll, from an earlier deploy of this version.
     _history: set[str] | None = None
-    _no_node_since: float | None = None
-    _refused_since: float | None = None
+    _unschedulable_since: float | None = None
+    _pull_failing_since: float | None = None
     #: The last error from a node that couldn't pull the image.
     _pull_error: str = ""
 
@@ -221,28 +223,32 @@ class TaskWatch:
 
         Raises `BackendError` if the remaining slots can no longer be expected to come up.
         """
-        new = [task for task in tasks if same(comparable(task["Spec"]), comparable(self.template))]
+        new = [
+            task
+            for task in tasks
+            if specs_equal(version_fields(task["Spec"]), version_fields(self.template))
+        ]
         self.tasks |= {task["ID"] for task in new}
         if self._history is None:
             self._history = {task["ID"] for task in new if state_of(task) not in ACTIVE_STATES}
-            self.started = now
+            self.last_progress_at = now
         new = [task for task in new if task["ID"] not in self._history]
-        previously_up = len(self.up)
+        previously_up = len(self.up_slots)
         for task in new:
             self.has_served |= state_of(task) == "complete"
             if state_of(task) in _UP_STATES:
-                self.up.add(int(task.get("Slot") or 0))
+                self.up_slots.add(int(task.get("Slot") or 0))
             elif state_of(task) in _FAILED_STATES and not has_no_image(task):
-                self.ended[task["ID"]] = error_of(task)
-        if self._pull_error and not self.wanted and not self.up:
+                self.failures[task["ID"]] = error_of(task)
+        if self._pull_error and not self.desired and not self.up_slots:
             # The autoscaler scales a failing function to zero before the pull timeout expires.
             problem = self._pull_error
-            raise _no_image(self.name, problem, is_of_registry="@" in problem)
-        if len(self.up) >= self.wanted:
+            raise _no_image_error(self.name, problem, is_from_registry="@" in problem)
+        if len(self.up_slots) >= self.desired:
             return True
-        if len(self.up) > previously_up:  # each batch of replicas gets the full timeout
-            self.started = now
-        self._judge(new, now, has_stopping_tasks=bool(stopping_tasks(tasks)))
+        if len(self.up_slots) > previously_up:  # each batch of replicas gets the full timeout
+            self.last_progress_at = now
+        self._raise_if_failed(new, now, has_stopping_tasks=bool(stopping_tasks(tasks)))
         return False
 
     def summary(self, tasks: Sequence[Task]) -> str:
@@ -255,48 +261,50 @@ class TaskWatch:
             {state_of(task) for task in new if state_of(task) not in _UP_STATES}
         )
         suffix = f" ({', '.join(pending_states)})" if pending_states else ""
-        return f"{self.name}: {min(len(self.up), self.wanted)} of {self.wanted} replicas up{suffix}"
+        return f"{self.name}: {min(len(self.up_slots), self.desired)} of {self.desired} replicas up{suffix}"
 
-    def _judge(self, new: Sequence[Task], now: float, *, has_stopping_tasks: bool) -> None:
+    def _raise_if_failed(
+        self, new: Sequence[Task], now: float, *, has_stopping_tasks: bool
+    ) -> None:
         """Raise if the rollout has failed. Stopping replicas will free resources for new ones."""
         if pull_errors := [error_of(task) for task in new if has_no_image(task)]:
-            if self._refused_since is None:
-                self._refused_since = now
+            if self._pull_failing_since is None:
+                self._pull_failing_since = now
             self._pull_error = pull_errors[0]
             is_of_registry = "@" in pull_errors[0]
-            if now - self._refused_since >= (_PULL_FAILURE_TIMEOUT_S if is_of_registry else 0):
-                raise _no_image(self.name, pull_errors[0], is_of_registry=is_of_registry)
+            if now - self._pull_failing_since >= (_PULL_FAILURE_TIMEOUT_S if is_of_registry else 0):
+                raise _no_image_error(self.name, pull_errors[0], is_from_registry=is_of_registry)
         stuck = [task for task in new if state_of(task) == "pending" and error_of(task)]
         if stuck and not has_stopping_tasks:
-            if self._no_node_since is None:
-                self._no_node_since = now
-            if now - self._no_node_since >= _SCHEDULING_TIMEOUT_S:
-                raise _no_node(self.name, error_of(stuck[0]))
+            if self._unschedulable_since is None:
+                self._unschedulable_since = now
+            if now - self._unschedulable_since >= _SCHEDULING_TIMEOUT_S:
+                raise _no_node_error(self.name, error_of(stuck[0]))
         else:
-            self._no_node_since = None
-        if len(self.ended) >= _MAX_FAILED_TASKS and not self.up:
-            last_error = next(reversed(self.ended.values()))
+            self._unschedulable_since = None
+        if len(self.failures) >= _MAX_FAILED_TASKS and not self.up_slots:
+            last_error = next(reversed(self.failures.values()))
             raise DeployFailed(
                 f"the replicas of {self.name} exit at startup: {last_error}",
                 hint=f"See `funker logs {self.name}`.",
             )
-        if now - self.started > PROGRESS_TIMEOUT_S:
-            last_error = next(reversed(self.ended.values()), "")
+        if now - self.last_progress_at > PROGRESS_TIMEOUT_S:
+            last_error = next(reversed(self.failures.values()), "")
             raise DeployFailed(
-                f"only {len(self.up)} of {self.wanted} replicas of {self.name} came up, and none "
+                f"only {len(self.up_slots)} of {self.desired} replicas of {self.name} came up, and none "
                 f"in {PROGRESS_TIMEOUT_S:g}s{': ' + last_error if last_error else ''}",
                 hint=f"See `docker service ps --no-trunc {self.name}`.",
             )
 
 
-def _no_image(name: str, problem: str, *, is_of_registry: bool) -> ImageMissing:
+def _no_image_error(name: str, problem: str, *, is_from_registry: bool) -> ImageMissing:
     hint = REGISTRY_HINT
-    if is_of_registry:
+    if is_from_registry:
         hint = f"Check that the registry has the image, and nodes reach and trust it. {LOGIN_HINT}"
     return ImageMissing(f"a node has no image for {name}: {problem}", hint=hint)
 
 
-def _no_node(name: str, problem: str) -> NoNodeFits:
+def _no_node_error(name: str, problem: str) -> NoNodeFits:
     hint = "See `docker node ls`; a node may be down, drained or of another platform."
     if "insufficient resources" in problem:
         hint = (

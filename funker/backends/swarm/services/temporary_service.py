@@ -68,7 +68,7 @@ def available_name(engine: Engine, spec: Mapping[str, Any]) -> str:
     return name
 
 
-def tasks_when(
+def poll_tasks(
     engine: Engine, service: Service, is_done: Callable[[Sequence[Task]], bool], timeout_s: float
 ) -> list[Task]:
     """Poll the service's tasks, and return them once `is_done` holds or the timeout expires."""
@@ -80,7 +80,7 @@ def tasks_when(
             return tasks
 
 
-def once_per_node(name: str, labels: Mapping[str, str], **template: Any) -> dict[str, Any]:
+def global_job_spec(name: str, labels: Mapping[str, str], **template: Any) -> dict[str, Any]:
     """Return the spec of a global job, which runs a container once on each node.
 
     `template` has the fields of the `TaskTemplate`. Its `Placement` restricts the nodes.
@@ -107,7 +107,7 @@ def run_on_nodes(
     Returns the last line that each node has printed, by node ID. Nodes without output are omitted.
     """
     constraint = f"node.id=={nodes[0]['ID']}" if len(nodes) == 1 else "node.platform.os==linux"
-    spec = once_per_node(
+    spec = global_job_spec(
         name,
         labels,
         ContainerSpec=container,
@@ -122,7 +122,7 @@ def run_on_nodes(
         return ended >= {node["ID"] for node in nodes}
 
     with running(engine, spec) as service:
-        tasks = tasks_when(engine, service, have_ended, PROGRESS_TIMEOUT_S)
+        tasks = poll_tasks(engine, service, have_ended, PROGRESS_TIMEOUT_S)
         node_by_task = {task["ID"]: str(task.get("NodeID") or "") for task in tasks}
         lines = logs.read(engine, service, follow=False, tail=None, since=None)
         return {node_by_task[line.task]: line.text for line in lines if line.task in node_by_task}

@@ -48,7 +48,7 @@ _SCHEDULE_COLUMNS = {
 
 Id = Annotated[str, typer.Argument(metavar="ID", help="The job: its id, or its idempotency key.")]
 Ids = Annotated[list[str] | None, typer.Argument(metavar="ID", help="The jobs.")]
-OfFunction = Annotated[
+FunctionFilter = Annotated[
     str,
     typer.Option(
         "--function", metavar="NAME", help="Select all failed jobs of this function instead."
@@ -132,14 +132,14 @@ def submit(
     json: options.Json = False,
 ) -> None:
     """Submit a background job and print its id."""
-    output_format = options.chosen(format, json, default=Format.NAME)
+    output_format = options.resolve_format(format, json, default=Format.NAME)
     request_body = payload(arguments or [], data, content_type).require_single_message()
     request = jobs_api.submit(
         _full_name(ctx, name, router),
         request_body.body,
         request_body.content_type,
         delay=delay,
-        at=None if at is None else _time(at),
+        at=None if at is None else _parse_time(at),
         priority=priority,
         idempotency_key=idempotency_key,
         callback=_full_name(ctx, callback, router) if callback else None,
@@ -173,11 +173,11 @@ def publish(
     json: options.Json = False,
 ) -> None:
     """Publish an event and print the jobs created for subscribers."""
-    from funker.client.events import described
+    from funker.client.events import build_event
 
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     request_body = payload(arguments or [], data, content_type).require_single_message()
-    event = described(type, request_body.body, {"datacontenttype": request_body.content_type})
+    event = build_event(type, request_body.body, {"datacontenttype": request_body.content_type})
     (published,) = send_request(ctx, router, jobs_api.publish([event], environment=environment))
     created_jobs = [{"function": name, "id": id} for name, id in published["jobs"].items()]
     if not created_jobs:
@@ -216,7 +216,7 @@ def list_jobs(
     json: options.Json = False,
 ) -> None:
     """List recent jobs."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
 
     def fetch(function: str) -> Sequence[Mapping[str, Any]]:
         if schedules:
@@ -224,7 +224,7 @@ def list_jobs(
         request = jobs_admin_api.ls(function=function, state=state, search=search, limit=limit)
         return send_request(ctx, router, request)
 
-    rows = _of_function(ctx, router, name or "", fetch)
+    rows = _with_name_fallback(ctx, router, name or "", fetch)
     columns, key = (_SCHEDULE_COLUMNS, "function") if schedules else (_COLUMNS, "id")
     if output_format is Format.TABLE and schedules:
         rows = [
@@ -245,7 +245,7 @@ def run(
     json: options.Json = False,
 ) -> None:
     """Trigger a scheduled function now. Runs it without arguments and prints the job's id."""
-    output_format = options.chosen(format, json, default=Format.NAME)
+    output_format = options.resolve_format(format, json, default=Format.NAME)
     request = jobs_api.submit(
         _full_name(ctx, name, router), EMPTY_PAYLOAD.body, EMPTY_PAYLOAD.content_type
     )
@@ -261,7 +261,7 @@ def inspect(
     json: options.Json = False,
 ) -> None:
     """Show all details of a job."""
-    output_format = options.chosen(format, json, default=Format.JSON)
+    output_format = options.resolve_format(format, json, default=Format.JSON)
     job = send_request(ctx, router, jobs_admin_api.inspect(resolve_job_id(ctx, router, id)))
     output.data(as_yaml(job) if output_format is Format.YAML else as_json(job))
 
@@ -282,7 +282,7 @@ def result(
     from funker.client.jobs import Job
     from funker.spec.parse.values import parse_duration
 
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     seconds = None if timeout is None else parse_duration(timeout, field="timeout")
     job = Job(
         resolve_job_id(ctx, router, id), ask=lambda request: send_request(ctx, router, request)
@@ -302,14 +302,17 @@ def cancel(
     json: options.Json = False,
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
-    output_format = options.chosen(format, json, default=Format.NAME)
+    output_format = options.resolve_format(format, json, default=Format.NAME)
     job = send_request(ctx, router, jobs_api.cancel(resolve_job_id(ctx, router, id)))
     output.data(render_one(job, output_format, key="state"))
 
 
 @app.command()
 def retry(
-    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", router: options.Router = None
+    ctx: typer.Context,
+    ids: Ids = None,
+    function: FunctionFilter = "",
+    router: options.Router = None,
 ) -> None:
     """Retry finished jobs and print their number.
 
@@ -324,7 +327,7 @@ def retry(
             )
         return result["retried"]
 
-    _change(ctx, router, ids or [], function, retry_jobs)
+    _apply_to_jobs(ctx, router, ids or [], function, retry_jobs)
 
 
 @app.command()
@@ -352,7 +355,10 @@ def transfer(
 
 @app.command("rm")
 def remove(
-    ctx: typer.Context, ids: Ids = None, function: OfFunction = "", router: options.Router = None
+    ctx: typer.Context,
+    ids: Ids = None,
+    function: FunctionFilter = "",
+    router: options.Router = None,
 ) -> None:
     """Delete finished jobs and print their number."""
 
@@ -361,10 +367,10 @@ def remove(
             "removed"
         ]
 
-    _change(ctx, router, ids or [], function, remove_jobs)
+    _apply_to_jobs(ctx, router, ids or [], function, remove_jobs)
 
 
-def _change(
+def _apply_to_jobs(
     ctx: typer.Context,
     router: str | None,
     ids: list[str],
@@ -375,7 +381,7 @@ def _change(
     if not ids and not function:
         raise UsageError("the job's id is missing", hint="Give ids, or `--function NAME`.")
     ids = [resolve_job_id(ctx, router, id) for id in ids]
-    count = _of_function(ctx, router, function, functools.partial(change, ids))
+    count = _with_name_fallback(ctx, router, function, functools.partial(change, ids))
     if count < len(set(ids)):
         output.warn("jobs that are waiting or running stay; `funker jobs cancel` cancels them")
     output.data(f"{count}\n")
@@ -423,7 +429,9 @@ def _job_with_key(ctx: typer.Context, router: str | None, key: str) -> jobs_api.
         raise
 
 
-def _of_function(ctx: typer.Context, router: str | None, name: str, get: Callable[[str], T]) -> T:
+def _with_name_fallback(
+    ctx: typer.Context, router: str | None, name: str, get: Callable[[str], T]
+) -> T:
     """Call `get` with a function name, and retry with the full name if the result is empty.
 
     A removed function is found only by its full name. Raises `FunctionNotFound`.
@@ -444,7 +452,7 @@ def _full_name(ctx: typer.Context, name: str, router: str | None) -> str:
     return str(ctx.obj.backend().find(name).name)
 
 
-def _time(text: str) -> str:
+def _parse_time(text: str) -> str:
     from datetime import datetime
 
     from funker.spec.parse.values import SpecError
@@ -457,7 +465,7 @@ def _time(text: str) -> str:
 
 
 @functools.cache
-def _expect_process(backend: Backend) -> None:
+def _require_job_service(backend: Backend) -> None:
     """Raise `BackendError` if the job service isn't running. Success is cached."""
     if problem := backend.jobs_problem():
         raise problem
@@ -468,7 +476,7 @@ def send_request(ctx: typer.Context, router: str | None, request: BuiltinRequest
     from funker.client.jobs import build_jobs_call
 
     if not router_address.address(router):
-        _expect_process(ctx.obj.backend())
+        _require_job_service(ctx.obj.backend())
     with transport(ctx.obj, JOBS, None, router) as (connection, _):
         try:
             return request.result(connection.run(build_jobs_call(request)))

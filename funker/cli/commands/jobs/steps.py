@@ -29,7 +29,7 @@ def steps(
     json: options.Json = False,
 ) -> None:
     """List a job's workflow steps, and what it is waiting for."""
-    output_format = options.chosen(format, json, default=Format.TABLE)
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
     job_steps = send_request(ctx, router, jobs_api.steps(resolve_job_id(ctx, router, id)))
     rows = [_row(step) for step in job_steps] if output_format is Format.TABLE else job_steps
     columns = {

@@ -56,26 +56,26 @@ class Access:
         #: Number of messages that were rejected because of their key.
         self.refused = 0
         # Whether the reconciler has sent this router a catalogue.
-        self._knows_keys = False
+        self._has_all_keys = False
         #: Whether the previous router's replicas have had time to join and register their tokens.
-        self.knows_tokens = True
+        self.has_all_tokens = True
         self._static_keys = {fingerprint(key.public): key for key in static_keys or ()}
         self._keys = dict(self._static_keys)
         self._tokens: dict[str, Key] = {}
         #: Token hashes that key owners have registered, by key fingerprint.
         self._credentials: dict[bytes, str] = {}
         self._names: dict[str, list[Key]] = {}
-        self._anybody = Key("", "")
+        self._anonymous = Key("", "")
 
-    def learn(
-        self, keys: Collection[Key], public: Collection[str], *, is_recalled: bool = False
+    def update(
+        self, keys: Collection[Key], public: Collection[str], *, is_cached: bool = False
     ) -> None:
         """Replace the set of keys, except the static ones, and the list of public functions.
 
         `is_cached` means that a previous router received this catalogue, so newer keys may exist.
         """
-        self._knows_keys = not is_recalled
-        self.knows_tokens = self.knows_tokens and not is_recalled
+        self._has_all_keys = not is_cached
+        self.has_all_tokens = self.has_all_tokens and not is_cached
         self._keys = {fingerprint(key.public): key for key in keys} | self._static_keys
         self._tokens = {key.token: key for key in keys if key.token}
         self._credentials = {
@@ -83,8 +83,8 @@ class Access:
         }
         for owner, credential in self._credentials.items():
             self._tokens.setdefault(credential, self._keys[owner])
-        self._anybody = Key("", "", call=(*public, ASYNC, SIGN_IN))
-        self._names = {ANONYMOUS_OWNER: [self._anybody]}
+        self._anonymous = Key("", "", call=(*public, ASYNC, SIGN_IN))
+        self._names = {ANONYMOUS_OWNER: [self._anonymous]}
         for key in keys:
             self._names.setdefault(key.name, []).append(key)
 
@@ -100,7 +100,7 @@ class Access:
 
     def may_connect(self, public: str) -> bool | None:
         """Return whether a Z85-encoded public key may connect, or None if not known yet."""
-        return fingerprint(public) in self._keys or (False if self._knows_keys else None)
+        return fingerprint(public) in self._keys or (False if self._has_all_keys else None)
 
     def may_see(self, peer: bytes, credential: str, function: str) -> bool:
         """Return whether the peer may see the function and its calls.
@@ -136,9 +136,9 @@ class Access:
 
     def may_become_known(self, peer: bytes, credential: str) -> bool:
         """Return whether the token is unknown, but may still be registered by a replica."""
-        return bool(credential) and not self.knows_tokens and not self.caller(peer, credential)
+        return bool(credential) and not self.has_all_tokens and not self.caller(peer, credential)
 
-    def refusal(
+    def check_call(
         self, peer: bytes, credential: str, function: str, on_behalf_of: str = ""
     ) -> Error | None:
         """Return the error if the caller may not call the function, or None if it may."""
@@ -148,19 +148,19 @@ class Access:
         if key is not None and key.may_call(function):
             return None
         # Anyone may call public functions. An unknown token may be meant for the function itself.
-        is_job = self._calls_for(peer, on_behalf_of)
-        if (is_job or self._is_for_others(peer)) and self._anybody.may_call(function):
+        is_job = self._is_delegated(peer, on_behalf_of)
+        if (is_job or self._is_gateway(peer)) and self._anonymous.may_call(function):
             return None
         if is_job and key is not None and function == CALLBACK:
             return None
-        if function == DASHBOARD_FUNCTION and key is not None and key is not self._anybody:
+        if function == DASHBOARD_FUNCTION and key is not None and key is not self._anonymous:
             return None
         is_static = peer[:FINGERPRINT_BYTES] in self._static_keys and not is_job
-        is_known = self._knows_keys and (key is not None or not credential or self.knows_tokens)
+        is_known = self._has_all_keys and (key is not None or not credential or self.has_all_tokens)
         if not is_static and not is_known:
             return UNDECIDED
         self.refused += 1
-        if key is self._anybody:
+        if key is self._anonymous:
             message = f"{function} isn't public: calls need a token"
             hint = f"`funker keys create NAME --call {function}` creates one"
             if not is_reserved(function):
@@ -176,17 +176,17 @@ class Access:
         )
 
     def _caller(self, peer: bytes, credential: str, on_behalf_of: str = "") -> Key | None:
-        if self._is_for_others(peer):
-            return self._tokens.get(credential) if credential else self._anybody
-        if self._calls_for(peer, on_behalf_of):
-            return _common(self._names.get(on_behalf_of, ()))
+        if self._is_gateway(peer):
+            return self._tokens.get(credential) if credential else self._anonymous
+        if self._is_delegated(peer, on_behalf_of):
+            return _merge_keys(self._names.get(on_behalf_of, ()))
         return self._keys.get(peer[:FINGERPRINT_BYTES])
 
-    def _is_for_others(self, peer: bytes) -> bool:
+    def _is_gateway(self, peer: bytes) -> bool:
         key = self._keys.get(peer[:FINGERPRINT_BYTES])
         return key is not None and key.for_others
 
-    def _calls_for(self, peer: bytes, on_behalf_of: str) -> bool:
+    def _is_delegated(self, peer: bytes, on_behalf_of: str) -> bool:
         """Return whether the peer is the job service, calling on behalf of another key."""
         key = self._keys.get(peer[:FINGERPRINT_BYTES])
         return (
@@ -197,7 +197,7 @@ class Access:
         )
 
 
-def _common(keys: Sequence[Key]) -> Key | None:
+def _merge_keys(keys: Sequence[Key]) -> Key | None:
     """Merge keys that share a name into one with only their common grants. None if empty."""
     if len(keys) < 2:
         return keys[0] if keys else None

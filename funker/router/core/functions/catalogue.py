@@ -40,7 +40,7 @@ class Catalogue(NamedTuple):
     #: Functions whose replicas can't join this router.
     unrouted: Collection[str] = frozenset()
     #: The desired replica count of each function.
-    wanted: Mapping[str, int] = {}
+    desired_replicas: Mapping[str, int] = {}
     #: Call policies by function. A missing function has the default policy.
     policies: Mapping[str, CallPolicy] = {}
     keys: Collection[Key] = ()
@@ -51,14 +51,14 @@ class Catalogue(NamedTuple):
     #: Functions whose report has changed, ignoring `scaling`. An empty name means all functions.
     changed: Collection[str] = ()
     #: Whether the catalogue was cached by a previous router.
-    is_recalled: bool = False
+    is_cached: bool = False
     #: The error for calls to the job service, if that service can't run.
     jobs_problem: Error | None = None
     #: Functions that have a new version, or whose rollout has just finished.
     redeployed: Collection[str] = ()
 
 
-class Names:
+class NameResolver:
     """Resolves the names that callers use to full function names.
 
     Before the first catalogue, every name is accepted. An unknown name may belong to a function
@@ -72,7 +72,7 @@ class Names:
         #: Resolves a project's short names for the functions of each environment.
         self.environments = Environments()
 
-    def learn(
+    def update(
         self,
         functions: Mapping[str, Sequence[str]],
         now: float,
@@ -82,21 +82,21 @@ class Names:
         self._updated_at = now
         self.environments = Environments(environments)
 
-    def may_come(self, name: str, now: float) -> bool:
+    def may_appear(self, name: str, now: float) -> bool:
         """Return whether the name is unknown, but may appear in the next catalogue."""
         if self._function_names is None or self.is_overdue(now):
             return False
-        return not self._function_names.meant_by(name)
+        return not self._function_names.candidates(name)
 
-    def may_mean(self, name: str, function: str, service: str = "") -> bool:
+    def may_refer_to(self, name: str, function: str, service: str = "") -> bool:
         """Return whether `name` can refer to `function` for a caller in `service`."""
         if is_reserved(name):
             return name == function
-        return self._function_names is None or function in self._function_names.meant_by(
+        return self._function_names is None or function in self._function_names.candidates(
             name, service
         )
 
-    def are_in_stack(self, name: str, service: str) -> bool:
+    def is_in_stack(self, name: str, service: str) -> bool:
         """Return whether `name` refers to a function in the same stack as `service`."""
         return self._function_names is not None and bool(
             self._function_names.in_stack(name, service)
@@ -115,7 +115,7 @@ class Names:
         """
         if self._function_names is None or is_reserved(name):
             return name
-        candidates = self._function_names.meant_by(name, service)
+        candidates = self._function_names.candidates(name, service)
         if len(candidates) == 1:
             return candidates[0]
         if candidates:
@@ -143,23 +143,23 @@ class Names:
         )
 
 
-class Reports:
+class ReconcilerReports:
     """The reconciler's last report. `received_at` is None until the first one arrives."""
 
     def __init__(self) -> None:
-        self.at: float | None = None
+        self.received_at: float | None = None
         #: The status fields that come from the reconciler, by function.
         self.functions: dict[str, dict[str, Any]] = {}
         self.environments: list[Mapping[str, Any]] = []
         self._health_reports: list[HealthReport] = []
 
-    def learn(self, body: bytes, now: float) -> Catalogue:
+    def update(self, body: bytes, now: float) -> Catalogue:
         """Apply a SNAPSHOT. If it is invalid, raises `ProtocolError` and changes nothing."""
         try:
             catalogue = json.loads(body)
             reports = catalogue["functions"]
             keys = [Key.from_json(fields) for fields in catalogue.get("keys", ())]
-            functions = {function: _checked(report) for function, report in reports.items()}
+            functions = {function: _parse_report(report) for function, report in reports.items()}
             environments = list(catalogue.get("environments", ()))
             jobs_problem = _unavailable(catalogue.get("jobs_problem"))
             health_reports = [
@@ -174,16 +174,16 @@ class Reports:
             for name in before.keys() | functions.keys()
             if _without_scaling(before.get(name)) != _without_scaling(functions.get(name))
         ]
-        if self.at is None or self.environments != environments:
+        if self.received_at is None or self.environments != environments:
             changed.append("")
-        self.at = now
+        self.received_at = now
         self.functions = functions
         self.environments = environments
         self._health_reports = health_reports
         return Catalogue(
             {name: fields["names"] for name, fields in functions.items()},
             unrouted=frozenset(name for name, fields in functions.items() if not fields["routed"]),
-            wanted={name: fields["wanted"] for name, fields in functions.items()},
+            desired_replicas={name: fields["wanted"] for name, fields in functions.items()},
             policies={name: fields["policy"] for name, fields in functions.items()},
             keys=keys,
             public=frozenset(
@@ -199,15 +199,15 @@ class Reports:
             ),
         )
 
-    def recall(self, body: bytes) -> Catalogue:
+    def load_cached(self, body: bytes) -> Catalogue:
         """Load a previous router's cached catalogue, to use until the reconciler sends one."""
-        catalogue = self.learn(body, 0.0)
-        self.at = None
-        return catalogue._replace(is_recalled=True, jobs_problem=None)
+        catalogue = self.update(body, 0.0)
+        self.received_at = None
+        return catalogue._replace(is_cached=True, jobs_problem=None)
 
     def health_reports(self, now: float) -> list[HealthReport]:
         """Return the reconciler's health reports, which list the nodes that are down."""
-        return [report.older(now - (self.at or now)) for report in self._health_reports]
+        return [report.aged_by(now - (self.received_at or now)) for report in self._health_reports]
 
     def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
         """Fill in the reconciler's fields. `functions` must include all reported functions."""
@@ -233,13 +233,13 @@ def _unavailable(problem: Mapping[str, Any] | None) -> Error | None:
     return Error(code="router_unavailable", message=message, hint=hint)
 
 
-def _names(names: object) -> tuple[str, ...]:
+def _parse_names(names: object) -> tuple[str, ...]:
     if type(names) is not list or not all(type(name) is str for name in names):
         raise TypeError("names: not a list of strings")
     return tuple(names)
 
 
-def _checked(report: dict[str, Any]) -> dict[str, Any]:
+def _parse_report(report: dict[str, Any]) -> dict[str, Any]:
     fields = {name: report.get(name, missing) for name, missing in REPORTED_FIELDS.items()}
     for name, missing in REPORTED_FIELDS.items():
         if type(fields[name]) is not type(missing):
@@ -248,4 +248,4 @@ def _checked(report: dict[str, Any]) -> dict[str, Any]:
     if scaling is not None and type(scaling) is not dict:
         raise TypeError(f"scaling: {scaling!r}")
     policy = CallPolicy.from_json(report.get("calls", {}))
-    return fields | {"names": _names(report["names"]), "scaling": scaling, "policy": policy}
+    return fields | {"names": _parse_names(report["names"]), "scaling": scaling, "policy": policy}

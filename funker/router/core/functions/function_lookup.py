@@ -12,7 +12,7 @@ from funker.names.canaries import function_of_canary
 from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS
 from funker.protocol.messages import Error
 from funker.router.core.functions.access import UNDECIDED, Access
-from funker.router.core.functions.catalogue import Names
+from funker.router.core.functions.catalogue import NameResolver
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool, Replicas
 
@@ -23,7 +23,7 @@ RECENT_JOIN_WINDOW_S = 60.0
 class FunctionLookup:
     """Combines name resolution, access control and availability checks."""
 
-    def __init__(self, *, replicas: Replicas, names: Names, access: Access) -> None:
+    def __init__(self, *, replicas: Replicas, names: NameResolver, access: Access) -> None:
         #: Functions whose replicas can't join this router.
         self.unrouted: Collection[str] = ()
         #: The error for calls to the job service, if that service can't run.
@@ -36,11 +36,11 @@ class FunctionLookup:
         """Return the full name of the call's function, or the error that rejects the call."""
         message = call.message
         peer = call.caller.peer
-        return self.meant_by(
+        return self.resolve(
             message.function, peer, message.credential, message.caller, now, service=message.service
         )
 
-    def meant_by(
+    def resolve(
         self,
         name: str,
         peer: bytes,
@@ -56,13 +56,13 @@ class FunctionLookup:
         name = self._global_name(name, peer, credential, on_behalf_of, service)
         pool = self._replicas.pools.get(name)
         is_served = pool is not None and pool.joined_at is not None  # with or without a catalogue
-        if is_served and not self._names.are_in_stack(name, service):
+        if is_served and not self._names.is_in_stack(name, service):
             function: str | Error = name
         else:
             function = self._names.resolve(name, service)
         if isinstance(function, Error):
             return function
-        refusal = self._access.refusal(peer, credential, function, on_behalf_of)
+        refusal = self._access.check_call(peer, credential, function, on_behalf_of)
         return refusal or self.unserved_error(function, now) or function
 
     def _global_name(
@@ -82,12 +82,12 @@ class FunctionLookup:
             message.function, peer, message.credential, message.caller, message.service
         )
 
-    def is_meant(self, call: OpenCall, function: str) -> bool:
+    def may_refer_to(self, call: OpenCall, function: str) -> bool:
         """Return whether the call may refer to this function, given the names known so far."""
         name = self.full_name(call)
         service = call.message.service
         return any(
-            name == candidate or self._names.may_mean(name, candidate, service)
+            name == candidate or self._names.may_refer_to(name, candidate, service)
             for candidate in filter(None, (function, function_of_canary(function)))
         )
 
@@ -101,7 +101,7 @@ class FunctionLookup:
         pool = self._replicas.pools.get(function)
         if self.jobs_problem and function in JOB_SERVICE_FUNCTIONS and not (pool and pool.replicas):
             return self.jobs_problem.replace(function=function)
-        if function not in self.unrouted or (pool is not None and _joined_lately(pool, now)):
+        if function not in self.unrouted or (pool is not None and _joined_recently(pool, now)):
             return None
         return Error(
             code="router_unavailable",
@@ -113,7 +113,7 @@ class FunctionLookup:
         )
 
 
-def _joined_lately(pool: FunctionPool, now: float) -> bool:
+def _joined_recently(pool: FunctionPool, now: float) -> bool:
     """Return whether replicas have joined recently, which overrides the reconciler's report."""
     return bool(pool.replicas) or (
         pool.joined_at is not None and now < pool.joined_at + RECENT_JOIN_WINDOW_S

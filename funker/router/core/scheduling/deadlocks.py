@@ -24,7 +24,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from funker.protocol.messages import Error
-from funker.router.core.scheduling.load_shedding import refusal
+from funker.router.core.scheduling.load_shedding import queue_full_error
 from funker.router.core.state.liveness import SWEEP_INTERVAL_S
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import FunctionPool, Replicas
@@ -41,16 +41,16 @@ AVOIDANCE_PERIOD_S = 600.0
 _IN_SLOT = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
 
-class Chains(NamedTuple):
+class CallGraph(NamedTuple):
     """The parent-child graph of open calls: all calls by id, and each call's nested calls.
 
     Callers can name any parent, so the graph may contain cycles.
     """
 
     calls: Mapping[str, OpenCall]
-    made: defaultdict[str, dict[str, OpenCall]]
+    children: defaultdict[str, dict[str, OpenCall]]
 
-    def above(self, call: OpenCall) -> list[OpenCall]:
+    def ancestors(self, call: OpenCall) -> list[OpenCall]:
         """Return the running calls that are waiting for this call, nearest first."""
         chain: dict[str, OpenCall] = {}
         parent = self.calls.get(call.parent or "")
@@ -59,13 +59,13 @@ class Chains(NamedTuple):
             parent = self.calls.get(parent.parent or "")
         return list(chain.values())
 
-    def down(self, first: OpenCall | None) -> list[OpenCall]:
+    def chain_from(self, first: OpenCall | None) -> list[OpenCall]:
         """Return the chain that starts at `first` and follows each call's oldest pending child."""
         chain: dict[str, OpenCall] = {}
         call = first
         while call is not None and call.id not in chain:
             chain[call.id] = call
-            children = self.made.get(call.id, {}).values() if call.phase in _IN_SLOT else ()
+            children = self.children.get(call.id, {}).values() if call.phase in _IN_SLOT else ()
             call = next((child for child in children if child.phase is not Phase.COMPLETED), None)
         return list(chain.values())
 
@@ -73,14 +73,14 @@ class Chains(NamedTuple):
 class Deadlock:
     """A set of functions that have deadlocked, and the state for avoiding a recurrence."""
 
-    def __init__(self, pools: set[FunctionPool], chains: Chains) -> None:
+    def __init__(self, pools: set[FunctionPool], chains: CallGraph) -> None:
         self.pools = pools
         self.functions = tuple(sorted(pool.function for pool in pools))
         #: When the router last failed a call to break the deadlock.
-        self.ended_at = float("-inf")
+        self.broken_at = float("-inf")
         #: How often each running call was chosen as the victim, by call id.
-        self.ended = Counter[str]()
-        self._chains = chains
+        self.victim_counts = Counter[str]()
+        self._graph = chains
         self._oldest: OpenCall | None = None
         # The most slots that a single chain has needed at once, by function.
         self._needed = Counter(self.functions)
@@ -89,20 +89,20 @@ class Deadlock:
     def oldest(self) -> OpenCall | None:
         """The oldest running call. Cached until it finishes."""
         oldest = self._oldest
-        if oldest is None or oldest.id not in self._chains.calls or oldest.phase not in _IN_SLOT:
+        if oldest is None or oldest.id not in self._graph.calls or oldest.phase not in _IN_SLOT:
             replicas = [replica for pool in self.pools for replica in pool.replicas.values()]
             calls = [call for replica in replicas for call in replica.calls.values()]
             running = [call for call in calls if call.phase in _IN_SLOT]
             self._oldest = min(running, key=lambda call: call.queued_at, default=None)
         return self._oldest
 
-    def has_made(self, call: OpenCall) -> bool:
+    def is_waiting_for(self, call: OpenCall) -> bool:
         """Return whether a running call of these functions is waiting for this call."""
-        return any(ancestor.function in self.functions for ancestor in self._chains.above(call))
+        return any(ancestor.function in self.functions for ancestor in self._graph.ancestors(call))
 
     def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
         """Dequeue the next call, unless the oldest chain may need the free slots."""
-        chain = self._chains.down(self.oldest)
+        chain = self._graph.chain_from(self.oldest)
         function = pool.function
         chain_calls = [call for call in chain if call.function == function]
         self._needed[function] = needed = max(self._needed[function], len(chain_calls))
@@ -119,39 +119,41 @@ class Deadlock:
             return pool.queue.pop() if is_next else None
         free = min(sum(replica.free for replica in pool.free.values()), pool.spare_concurrency)
         held = sum(call.phase in _IN_SLOT for call in chain_calls)
-        may_pass = free + held > needed and now >= self.ended_at + STUCK_AFTER_S
+        may_pass = free + held > needed and now >= self.broken_at + STUCK_AFTER_S
         return pool.queue.pop() if may_pass else None
 
 
 class DeadlockDetector:
     def __init__(self, *, calls: Mapping[str, OpenCall], replicas: Replicas) -> None:
-        self._chains = Chains(calls, defaultdict(dict))
+        self._graph = CallGraph(calls, defaultdict(dict))
         self._replicas = replicas
 
     def add(self, call: OpenCall, parent: str) -> None:
         """Track a nested call. Its parent may arrive later, or may have finished."""
-        self._chains.made[parent][call.id] = call
+        self._graph.children[parent][call.id] = call
 
     def remove(self, call: OpenCall, parent: str) -> None:
-        children = self._chains.made[parent]
+        children = self._graph.children[parent]
         del children[call.id]
         if not children:
-            del self._chains.made[parent]
-        if (parent_call := self._chains.calls.get(parent)) is not None:
+            del self._graph.children[parent]
+        if (parent_call := self._graph.calls.get(parent)) is not None:
             pool = self._replicas.pools.get(parent_call.function)
             if pool is not None and pool.deadlock is not None:
                 self._replicas.unblocked |= pool.deadlock.pools
 
-    def break_up(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
+    def break_deadlocks(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
         """Yield a queued call to fail for each current deadlock, with its error."""
         for pool in self._replicas.pools.values():
             if pool.deadlock is not None:
                 self._replicas.unblocked.add(pool)  # another chain may be the oldest now
-                if now >= pool.deadlock.ended_at + AVOIDANCE_PERIOD_S:
+                if now >= pool.deadlock.broken_at + AVOIDANCE_PERIOD_S:
                     pool.deadlock = None
         stuck = self._stuck(now)
         waiting = [call for call in stuck.values() if call.phase is Phase.QUEUED]
-        chains = [(call, ancestors) for call in waiting if (ancestors := self._chains.above(call))]
+        chains = [
+            (call, ancestors) for call in waiting if (ancestors := self._graph.ancestors(call))
+        ]
         waits_for: defaultdict[str, set[str]] = defaultdict(set)
         for call, ancestors in chains:
             for ancestor in ancestors:
@@ -162,16 +164,16 @@ class DeadlockDetector:
                 waits_for[call.function] |= {*existing.functions}
         for functions in _find_cycles(waits_for):
             deadlock = self._deadlock_for(functions)
-            if (victim := self._in_the_way(deadlock, stuck)) is not None:
-                deadlock.ended_at = now
-                yield victim, _error(victim, deadlock.functions)
+            if (victim := self._select_victim(deadlock, stuck)) is not None:
+                deadlock.broken_at = now
+                yield victim, _deadlock_error(victim, deadlock.functions)
 
-    def _in_the_way(self, deadlock: Deadlock, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
+    def _select_victim(self, deadlock: Deadlock, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
         """Return the queued call to fail so that the oldest chain gets a free slot.
 
         Returns None if that chain can proceed, or is waiting for a different deadlock.
         """
-        oldest = self._chains.down(deadlock.oldest)
+        oldest = self._graph.chain_from(deadlock.oldest)
         if (
             not oldest
             or oldest[-1].id not in stuck
@@ -190,13 +192,15 @@ class DeadlockDetector:
             return oldest[-1]  # the chain needs more slots than exist
 
         def victim_priority(id: str) -> tuple[int, float]:
-            root = [stuck[id], *self._chains.above(stuck[id])][-1]
-            return -deadlock.ended[id], root.queued_at
+            root = [stuck[id], *self._graph.ancestors(stuck[id])][-1]
+            return -deadlock.victim_counts[id], root.queued_at
 
         victim = max(sorted(others), key=victim_priority)
-        deadlock.ended = Counter({id: count for id, count in deadlock.ended.items() if id in stuck})
-        deadlock.ended[victim] += 1
-        return self._chains.down(stuck[victim])[-1]
+        deadlock.victim_counts = Counter(
+            {id: count for id, count in deadlock.victim_counts.items() if id in stuck}
+        )
+        deadlock.victim_counts[victim] += 1
+        return self._graph.chain_from(stuck[victim])[-1]
 
     def _deadlock_for(self, functions: frozenset[str]) -> Deadlock:
         """Return the `Deadlock` for these functions, merged with earlier ones that overlap."""
@@ -206,7 +210,7 @@ class DeadlockDetector:
         existing = next(iter(pools)).deadlock
         if isinstance(existing, Deadlock) and existing.pools == pools:
             return existing
-        deadlock = Deadlock(pools, self._chains)
+        deadlock = Deadlock(pools, self._graph)
         for pool in pools:
             pool.deadlock = deadlock
         return deadlock
@@ -217,7 +221,7 @@ class DeadlockDetector:
         stuck = dict[str, OpenCall]()
         progressing = list[OpenCall]()
         full = {pool for pool in pools.values() if self._is_full(pool)}
-        for call in self._chains.calls.values() if full else ():
+        for call in self._graph.calls.values() if full else ():
             if call.phase is Phase.QUEUED and call.parent is None:
                 continue  # no other call is waiting for this one
             if self._may_be_stuck(call, full, now):
@@ -234,7 +238,7 @@ class DeadlockDetector:
                     freed = pool.deadlock.pools  # their other calls are waiting only for this chain
                 for freed_pool in full & freed:
                     full.remove(freed_pool)
-                    waiting += [queued.id for queued in freed_pool.queue.awaited()]
+                    waiting += [queued.id for queued in freed_pool.queue.foreground()]
             progressing += [stuck.pop(id) for id in waiting if id in stuck]
         return stuck
 
@@ -244,7 +248,7 @@ class DeadlockDetector:
         if not pool.queue or not replicas:
             return False
         if any(
-            replica.orphans or replica.running - self._chains.made.keys() for replica in replicas
+            replica.orphans or replica.running - self._graph.children.keys() for replica in replicas
         ):
             return False
         is_held_back = pool.deadlock is not None or pool.spare_concurrency <= 0
@@ -252,12 +256,12 @@ class DeadlockDetector:
 
     def _may_be_stuck(self, call: OpenCall, full: set[FunctionPool], now: float) -> bool:
         if call.phase is not Phase.QUEUED:
-            return call.phase in _IN_SLOT and call.id in self._chains.made
+            return call.phase in _IN_SLOT and call.id in self._graph.children
         pool = self._replicas.pools.get(call.function)
         if pool is None or pool not in full:
             return False
         threshold_s = STUCK_WHILE_STARTING_S if pool.starting else STUCK_AFTER_S
-        if pool.deadlock is not None and now < pool.deadlock.ended_at + STUCK_AFTER_S:
+        if pool.deadlock is not None and now < pool.deadlock.broken_at + STUCK_AFTER_S:
             threshold_s = STUCK_AFTER_RECOVERY_S
         return now >= call.queued_at + threshold_s
 
@@ -279,9 +283,11 @@ def _find_cycles(waits_for: Mapping[str, set[str]]) -> set[frozenset[str]]:
     }
 
 
-def _error(call: OpenCall, functions: Sequence[str]) -> Error:
+def _deadlock_error(call: OpenCall, functions: Sequence[str]) -> Error:
     cycle = f"{functions[0]} waits for itself"
     if len(functions) > 1:
         cycle = f"{', '.join(functions[:-1])} and {functions[-1]} wait for each other"
     hint = "add replicas (`funker scale`, `--max`), or reduce the calls between these functions"
-    return refusal(call, f"{cycle}: deadlock, all replicas are held by waiting calls", hint)
+    return queue_full_error(
+        call, f"{cycle}: deadlock, all replicas are held by waiting calls", hint
+    )

@@ -17,7 +17,7 @@ from funker.router.core.state.replicas import FunctionPool
 MAX_RUN_TIME_FRACTION = 0.1
 
 
-def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCall, Error]]:
+def calls_to_shed(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCall, Error]]:
     """Yield the queued calls that can't start in time, each with its error.
 
     Halfway to the deadline, the estimate allows for throughput to double as replicas are added.
@@ -26,19 +26,19 @@ def hopeless(pools: Iterable[FunctionPool], now: float) -> Iterator[tuple[OpenCa
     for pool in [pool for pool in pools if pool.queue]:
         run_s = (pool.demand.service.value or 0.0) + SWEEP_INTERVAL_S
         ahead = 0
-        for call in list(pool.queue.awaited()):
+        for call in list(pool.queue.foreground()):
             waited = now - call.queued_at
             served = pool.queue.served - call.served_before
             remaining = call.deadline - now
             remaining -= min(run_s, (waited + remaining) * MAX_RUN_TIME_FRACTION)
             can_estimate = served > 0 and waited > remaining
             if can_estimate and ahead * waited / served >= remaining * (1 + remaining / waited):
-                yield call, too_many_waiting(call, pool, now)
+                yield call, overload_error(call, pool, now)
             else:
                 ahead += 1
 
 
-def too_many_waiting(call: OpenCall, pool: FunctionPool, now: float) -> Error:
+def overload_error(call: OpenCall, pool: FunctionPool, now: float) -> Error:
     served = pool.queue.served - call.served_before
     waited = now - call.queued_at
     message = (
@@ -46,10 +46,10 @@ def too_many_waiting(call: OpenCall, pool: FunctionPool, now: float) -> Error:
         "this call can't start before its deadline"
     )
     hint = "reduce the call rate, add replicas (`funker scale`), or raise the deadline"
-    return refusal(call, message, hint)
+    return queue_full_error(call, message, hint)
 
 
-def refusal(call: OpenCall, message: str, hint: str) -> Error:
+def queue_full_error(call: OpenCall, message: str, hint: str) -> Error:
     """Return a `queue_full` error for the call."""
     return Error(
         id=call.id,

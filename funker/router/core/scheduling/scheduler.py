@@ -24,9 +24,9 @@ from funker.protocol.errors import QueueFull
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
 from funker.router.core.functions.access import UNDECIDED
-from funker.router.core.functions.catalogue import Names
+from funker.router.core.functions.catalogue import NameResolver
 from funker.router.core.functions.function_lookup import FunctionLookup
-from funker.router.core.scheduling.load_shedding import refusal, too_many_waiting
+from funker.router.core.scheduling.load_shedding import overload_error, queue_full_error
 from funker.router.core.state.liveness import LOST_AFTER_S
 from funker.router.core.state.open_calls import Caller, OpenCall
 from funker.router.core.state.queue import Limits
@@ -37,10 +37,10 @@ class Scheduler:
     """Determines the order in which queued calls are dispatched."""
 
     def __init__(
-        self, *, replicas: Replicas, names: Names, lookup: FunctionLookup, limits: Limits
+        self, *, replicas: Replicas, names: NameResolver, lookup: FunctionLookup, limits: Limits
     ) -> None:
         #: Functions with more queued calls than their starting replicas can take.
-        self.demanding: set[str] = set()
+        self.needs_replicas: set[str] = set()
         self._replicas = replicas
         self._names = names
         self._lookup = lookup
@@ -56,7 +56,7 @@ class Scheduler:
         while free and pool.spare_concurrency > 0:
             replica = next(iter(free.values()))
             if replica.is_suspect(now):
-                self._replicas.set_aside(replica)  # until its next message
+                self._replicas.make_unavailable(replica)  # until its next message
                 continue
             call = queue.pop() if pool.deadlock is None else pool.deadlock.pop(pool, now)
             if call is None:
@@ -93,33 +93,35 @@ class Scheduler:
         if isinstance(function, Error):
             is_unknown = function.code == "function_not_found"
             name = self._lookup.full_name(call)
-            if not is_unknown or not self._names.may_come(name, now):
+            if not is_unknown or not self._names.may_appear(name, now):
                 return function.replace(id=call.id, retry_safe=not call.may_have_started)
             function = name
-        function = self._present_or_canary(function, call)
+        function = self._stable_or_canary(function, call)
         pool = self._replicas.pools.get(function)
         if pool is None:
             pool_count = len(self._replicas.pools)
             if pool_count >= self._limits.names and function not in self._names:
                 message = f"calls are queued for {pool_count} unknown functions, which is the limit"
                 hint = "the router has no list of functions: is the reconciler running?"
-                return refusal(call, message, hint)
+                return queue_full_error(call, message, hint)
             pool = self._replicas.pool(function)
         call.function = function
         is_resend = call.message.resend
         call.served_before = pool.queue.served
         try:
-            has_priority = is_resend or (pool.deadlock is not None and pool.deadlock.has_made(call))
+            has_priority = is_resend or (
+                pool.deadlock is not None and pool.deadlock.is_waiting_for(call)
+            )
             pool.queue.push(
-                call.id, call, call.size, returned=has_priority, patient=call.is_patient
+                call.id, call, call.size, returned=has_priority, background=call.is_background
             )
         except QueueFull as full:
-            return refusal(call, f"{function}: {full}", full.hint)
+            return queue_full_error(call, f"{function}: {full}", full.hint)
         if not is_resend:  # a resent call isn't a new arrival, and may already be running
             pool.demand.arrived(now, 0 if call.message.visit else 1)
         return pool
 
-    def _present_or_canary(self, function: str, call: OpenCall) -> str:
+    def _stable_or_canary(self, function: str, call: OpenCall) -> str:
         """Choose between the function and its canary, by weight, if the canary has a free replica.
 
         The choice is a hash of the call id, or of the job id for a job, so all routers agree.
@@ -135,9 +137,11 @@ class Scheduler:
         pool = self._replicas.pool(call.function)
         call.served_before = pool.queue.served
         if at_head:
-            pool.queue.push_front(call.id, call, call.size, patient=call.is_patient)
+            pool.queue.push_front(call.id, call, call.size, background=call.is_background)
         else:
-            pool.queue.push_back(call.id, call, call.size, returned=True, patient=call.is_patient)
+            pool.queue.push_back(
+                call.id, call, call.size, returned=True, background=call.is_background
+            )
         return pool
 
     def remove(self, call: OpenCall) -> None:
@@ -158,7 +162,7 @@ class Scheduler:
         """Flag the function for scale-up if its starting replicas can't take all queued calls."""
         is_short = len(pool.queue) > pool.starting * pool.slots and not pool.free
         if is_short and pool.spare_concurrency > 0 and pool.function in self._names:
-            self.demanding.add(pool.function)
+            self.needs_replicas.add(pool.function)
 
     # Errors and retries
 
@@ -174,14 +178,14 @@ class Scheduler:
             replica=failure.replica,
         )
 
-    def next_try(self, call: OpenCall, error: Error, now: float) -> float | None:
+    def retry_at(self, call: OpenCall, error: Error, now: float) -> float | None:
         """Return when to retry a failed call, or None if the error is final.
 
         No attempt starts after the deadline.
         """
-        if call.cancelled or not call.has_message or call.message.seen:
+        if call.cancelled or not call.has_body or call.message.seen:
             return None
-        wait = self._replicas.policy(call.function).next_try(
+        wait = self._replicas.policy(call.function).retry_delay(
             error, id=call.id, attempt=call.attempt, idempotent=call.message.idempotent
         )
         if wait is None or (wait and now + wait >= call.deadline):
@@ -194,8 +198,8 @@ class Scheduler:
             return UNDECIDED.replace(retry_safe=not call.may_have_started)
         pool = self._replicas.pools.get(call.function)
         served = pool.queue.served - call.served_before if pool and call.id in pool.queue else 0
-        if pool and served and not call.is_patient:
-            return too_many_waiting(call, pool, now)
+        if pool and served and not call.is_background:
+            return overload_error(call, pool, now)
         waited = now - call.queued_at
         replicas = len(pool.replicas) if pool else 0
         if not replicas and isinstance(missing := self._names.resolve(call.function), Error):

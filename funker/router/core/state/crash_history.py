@@ -27,12 +27,12 @@ _REPORT_DELAY_S = 0.25
 
 
 class CrashHistory:
-    __slots__ = ("_at", "_how", "_in_a_row", "_interval_s", "_uptime_s", "total")
+    __slots__ = ("_at", "_consecutive", "_how", "_interval_s", "_uptime_s", "total")
 
     def __init__(self) -> None:
         #: Number of crashes since the router started.
         self.total = 0
-        self._in_a_row = 0
+        self._consecutive = 0
         # The last counted crash: its time, the interval since the previous one, and the process's
         # uptime and cause of death.
         self._at = -inf
@@ -44,25 +44,27 @@ class CrashHistory:
         """Record `count` consecutive crashes. The last process had been ready for `uptime_s`."""
         self.total += count
         if at - self._at >= RESET_AFTER_S:
-            self._in_a_row = 0
+            self._consecutive = 0
         elif at - uptime_s < self._at - _REPORT_DELAY_S or at < self._at + _REPORT_DELAY_S:
             return  # the process ran concurrently with the one that crashed last
-        self._interval_s = at - self._at if self._in_a_row else uptime_s
-        self._in_a_row += count
+        self._interval_s = at - self._at if self._consecutive else uptime_s
+        self._consecutive += count
         self._at = at
         self._uptime_s = uptime_s
         self._how = how
 
     def reset(self) -> None:
         """Reset the count of consecutive crashes, because the replicas have been replaced."""
-        self._in_a_row = 0
+        self._consecutive = 0
         self._at = -inf
 
     def loop(self, now: float) -> CrashLoop | None:
         """Return the ongoing crash loop, if any."""
         if (
-            self._in_a_row < CRASH_LOOP_THRESHOLD
+            self._consecutive < CRASH_LOOP_THRESHOLD
             or now > self._at + 2 * self._interval_s + RESTART_MARGIN_S
         ):
             return None
-        return CrashLoop(crashes=self._in_a_row, how=self._how, uptime_s=round(self._uptime_s, 1))
+        return CrashLoop(
+            crashes=self._consecutive, how=self._how, uptime_s=round(self._uptime_s, 1)
+        )

@@ -72,7 +72,7 @@ class Rate:
         self._second = max(second, self._second)
 
 
-class Mean:
+class Ewma:
     __slots__ = ("_at", "_sum", "_weight")
 
     def __init__(self) -> None:
@@ -124,9 +124,9 @@ class DemandMeter:
         #: When the last call arrived. None if none has.
         self.last_at: float | None = None
         #: The service time S.
-        self.service = Mean()
+        self.service = Ewma()
         #: The recycle time R.
-        self.recycle = Mean()
+        self.recycle = Ewma()
         self.recycles = Histogram()
         # Departure times of replicas that await a replacement: by task slot, and chronologically.
         self._departures_by_slot: dict[str, deque[float]] = {}
@@ -143,13 +143,13 @@ class DemandMeter:
     def departed(self, replica: str, now: float) -> None:
         """Record that a one-shot replica has completed its call."""
         task_slot = _task_slot(replica)
-        self._forget(now)
+        self._prune(now)
         self._departures.append((now, task_slot))
         self._departures_by_slot.setdefault(task_slot, deque()).append(now)
 
     def joined(self, replica: str, now: float) -> None:
         """Record that a replica has joined, possibly as a replacement."""
-        self._forget(now)
+        self._prune(now)
         task_slot = _task_slot(replica)
         waiting = self._departures_by_slot.get(task_slot)
         if waiting:
@@ -159,7 +159,7 @@ class DemandMeter:
             if not waiting:
                 del self._departures_by_slot[task_slot]
 
-    def _forget(self, now: float) -> None:
+    def _prune(self, now: float) -> None:
         departures = self._departures
         while departures and (
             departures[0][0] < now - RECYCLE_MAX_S or len(departures) >= MAX_DEPARTURES

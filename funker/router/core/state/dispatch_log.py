@@ -41,7 +41,7 @@ class DispatchLog(Protocol):
         """Return whether the previous router is known to have forwarded a one-shot's outcome."""
 
 
-class Unrecorded:
+class NullDispatchLog:
     def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:  # noqa: ARG002
         return None if routers else NOT_DISPATCHED
 

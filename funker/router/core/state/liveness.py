@@ -39,33 +39,33 @@ MAX_TRACKED_PONGS = 8
 class Peer:
     """A caller or replica, identified by its ZeroMQ routing id."""
 
-    __slots__ = ("gone_at", "last_seen", "peer", "silent_at")
-    return_s: ClassVar[float] = CALLER_RECONNECT_GRACE_S
+    __slots__ = ("disconnected_at", "last_seen", "peer", "silent_at")
+    reconnect_grace_s: ClassVar[float] = CALLER_RECONNECT_GRACE_S
 
     def __init__(self, peer: bytes, now: float) -> None:
         self.peer = peer
         self.last_seen = now
         #: When the connection was found to be broken. None while it works.
-        self.gone_at: float | None = None
+        self.disconnected_at: float | None = None
         #: When the peer was last found to be silent while it had open calls.
         self.silent_at = float("-inf")
 
-    def unreachable(self, now: float) -> None:
-        if self.gone_at is None:
-            self.gone_at = now
+    def mark_unreachable(self, now: float) -> None:
+        if self.disconnected_at is None:
+            self.disconnected_at = now
 
     def is_suspect(self, now: float) -> bool:
-        return self.gone_at is not None or now - self.last_seen > SUSPECT_AFTER_S
+        return self.disconnected_at is not None or now - self.last_seen > SUSPECT_AFTER_S
 
     def is_lost(self, now: float) -> bool:
-        if self.gone_at is not None:
-            return now - self.gone_at > self.return_s
+        if self.disconnected_at is not None:
+            return now - self.disconnected_at > self.reconnect_grace_s
         return now - self.last_seen > LOST_AFTER_S
 
     def is_ping_due(self, now: float) -> bool:
         """Return True once per `PROBE_INTERVAL_S` of silence, if called on every sweep."""
         silent = now - self.last_seen
         return (
-            self.gone_at is None
+            self.disconnected_at is None
             and silent // PROBE_INTERVAL_S > max(0, silent - SWEEP_INTERVAL_S) // PROBE_INTERVAL_S
         )

@@ -53,25 +53,25 @@ class OpenCall:
     __slots__ = (
         "attempt",
         "awaited_since",
-        "beginning",
+        "body_prefix",
         "body_size",
         "caller",
         "caller_name",
         "cancelled",
         "deadline",
         "deferred_resend",
+        "downstream_ms",
         "error",
         "failed_by",
         "failure",
         "function",
         "hard_deadline",
-        "has_message",
+        "has_body",
         "id",
         "logged_dispatch",
         "may_have_started",
         "message",
         "missing_s",
-        "others",
         "parent",
         "pending_queries",
         "phase",
@@ -88,7 +88,7 @@ class OpenCall:
         self.id = message.id
         #: The caller's latest message. Its body is dropped once the router no longer needs it.
         self.message = message
-        self.has_message = True
+        self.has_body = True
         self.function = message.function
         self.caller = caller
         #: The name of the caller's key, as sent to the replica. None before the first dispatch.
@@ -97,9 +97,9 @@ class OpenCall:
         self.size = size
         self.body_size = 0 if message.body is None else len(message.body)
         #: The first bytes of a dropped body, if the function records payload samples.
-        self.beginning = b""
+        self.body_prefix = b""
         #: Milliseconds spent calling other functions, by function name.
-        self.others = _NO_DOWNSTREAM
+        self.downstream_ms = _NO_DOWNSTREAM
         #: The id of the call that occupies a slot while waiting for this one, if any.
         self.parent = None if message.keep_ms else message.parent
         self.phase = Phase.QUEUED
@@ -139,7 +139,7 @@ class OpenCall:
         self.error: Error | None = None
 
     @property
-    def is_patient(self) -> bool:
+    def is_background(self) -> bool:
         """Whether the call continues without its caller, as a job does."""
         return self.message.keep_ms > 0
 
@@ -173,7 +173,7 @@ class EndedCalls:
         """Allow the call to start again."""
         del self._calls[id]
 
-    def forget_old(self, now: float) -> None:
+    def prune(self, now: float) -> None:
         while self._calls and next(iter(self._calls.values())).at < now - ENDED_CALL_TTL_S:
             self._calls.popitem(last=False)
 
@@ -187,7 +187,7 @@ class Caller(Peer):
     routers never dispatch the same call, and the next router finds a complete dispatch log.
     """
 
-    __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "stalled", "would_serve")
+    __slots__ = ("_attached_until", "_keep_s", "_pongs", "calls", "refused_function", "stalled")
 
     def __init__(self, peer: bytes, now: float) -> None:
         super().__init__(peer, now)
@@ -197,12 +197,12 @@ class Caller(Peer):
         #: Calls whose turn came while the caller wasn't attached. They go first once it is.
         self.stalled: dict[str, OpenCall] = {}
         #: If this peer is a replica whose key was rejected, the function that it tried to serve.
-        self.would_serve = ""
+        self.refused_function = ""
         # Send times of recent PONGs, by stamp.
         self._pongs: OrderedDict[int, float] = OrderedDict()
         self._attached_until = float("-inf")
 
-    def take(self, call: OpenCall) -> None:
+    def add_call(self, call: OpenCall) -> None:
         self.calls[call.id] = call
         self._keep_s = max(self._keep_s, min(call.message.keep_ms / 1000, MAX_DETACHED_S))
 
@@ -214,7 +214,7 @@ class Caller(Peer):
         return super().is_lost(now - self._keep_s)
 
     def is_attached(self, now: float) -> bool:
-        return self._attached_until > now and self.gone_at is None
+        return self._attached_until > now and self.disconnected_at is None
 
     def record_pong(self, stamp: int, now: float) -> None:
         self._pongs[stamp] = now
@@ -231,7 +231,7 @@ class Caller(Peer):
 
 
 class Callers(dict[bytes, Caller]):
-    def meet(self, peer: bytes, now: float) -> Caller:
+    def get_or_create(self, peer: bytes, now: float) -> Caller:
         if peer not in self:
             self[peer] = Caller(peer, now)
         return self[peer]

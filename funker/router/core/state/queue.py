@@ -50,23 +50,23 @@ class Queue(Generic[Item]):
         self._budget = budget
         self._returned: OrderedDict[str, tuple[Item, int]] = OrderedDict()
         self._new: OrderedDict[str, tuple[Item, int]] = OrderedDict()
-        self._patient: OrderedDict[str, tuple[Item, int]] = OrderedDict()
+        self._background: OrderedDict[str, tuple[Item, int]] = OrderedDict()
         self.size = 0
         self.served = 0
 
     def __len__(self) -> int:
-        return len(self._returned) + len(self._new) + len(self._patient)
+        return len(self._returned) + len(self._new) + len(self._background)
 
-    def awaited(self) -> Iterator[Item]:
+    def foreground(self) -> Iterator[Item]:
         """Yield the items in order, except background items."""
         for item, _ in (*self._returned.values(), *self._new.values()):
             yield item
 
     def __contains__(self, id: str) -> bool:
-        return id in self._returned or id in self._new or id in self._patient
+        return id in self._returned or id in self._new or id in self._background
 
     def push(
-        self, id: str, item: Item, size: int, *, returned: bool = False, patient: bool = False
+        self, id: str, item: Item, size: int, *, returned: bool = False, background: bool = False
     ) -> None:
         """Append an item to its priority class: returned, new or background, in that order.
 
@@ -86,29 +86,29 @@ class Queue(Generic[Item]):
                 hint="reduce the call rate, send smaller bodies, add replicas (`funker scale`), "
                 "or raise FUNKER_QUEUE_BYTES of the router",
             )
-        self._line(returned=returned, patient=patient)[id] = (item, size)
+        self._priority_class(returned=returned, background=background)[id] = (item, size)
         self._account(size)
 
     def push_back(
-        self, id: str, item: Item, size: int, *, returned: bool = False, patient: bool = False
+        self, id: str, item: Item, size: int, *, returned: bool = False, background: bool = False
     ) -> None:
         """Append an item that was already admitted elsewhere, ignoring the limits."""
-        self._line(returned=returned, patient=patient)[id] = (item, size)
+        self._priority_class(returned=returned, background=background)[id] = (item, size)
         self._account(size)
 
-    def push_front(self, id: str, item: Item, size: int, *, patient: bool = False) -> None:
+    def push_front(self, id: str, item: Item, size: int, *, background: bool = False) -> None:
         """Put an item back at the head, ignoring the limits."""
-        items = self._line(returned=True, patient=patient)
+        items = self._priority_class(returned=True, background=background)
         items[id] = (item, size)
         items.move_to_end(id, last=False)
         self._account(size)
 
     def first(self) -> Item | None:
-        items = self._returned or self._new or self._patient
+        items = self._returned or self._new or self._background
         return next(iter(items.values()))[0] if items else None
 
     def pop(self) -> Item | None:
-        items = self._returned or self._new or self._patient
+        items = self._returned or self._new or self._background
         if not items:
             return None
         _, (item, size) = items.popitem(last=False)
@@ -118,7 +118,7 @@ class Queue(Generic[Item]):
 
     def remove(self, id: str) -> bool:
         """Remove an item from anywhere in the queue. Return False if it isn't queued."""
-        classes = (self._returned, self._new, self._patient)
+        classes = (self._returned, self._new, self._background)
         entry = next((items.pop(id) for items in classes if id in items), None)
         if entry is None:
             return False
@@ -132,9 +132,11 @@ class Queue(Generic[Item]):
             self.served += 1
         return was_queued
 
-    def _line(self, *, returned: bool, patient: bool) -> OrderedDict[str, tuple[Item, int]]:
-        if patient:
-            return self._patient
+    def _priority_class(
+        self, *, returned: bool, background: bool
+    ) -> OrderedDict[str, tuple[Item, int]]:
+        if background:
+            return self._background
         return self._returned if returned else self._new
 
     def _account(self, size: int) -> None:

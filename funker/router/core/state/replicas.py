@@ -23,7 +23,7 @@ from typing import NamedTuple, Protocol
 from funker.protocol.messages import Call, Ready
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus, ReplicaStatus
-from funker.router.core.fast_codec import addressed
+from funker.router.core.fast_codec import encode_address
 from funker.router.core.state.crash_history import CrashHistory
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import PANIC_WINDOW_S, STABLE_WINDOW_S, DemandMeter
@@ -47,20 +47,20 @@ class Replica(Peer):
     __slots__ = (
         "accepted",
         "address",
+        "backoff_s",
         "calls",
         "draining",
         "free",
-        "full_at",
         "function",
         "joined_at",
+        "last_busy_at",
         "orphans",
         "pool",
         "ready",
-        "rest_s",
         "running",
         "slots",
     )  # fmt: skip
-    return_s = REPLICA_RECONNECT_GRACE_S
+    reconnect_grace_s = REPLICA_RECONNECT_GRACE_S
 
     def __init__(self, peer: bytes, ready: Ready, pool: FunctionPool, now: float) -> None:
         super().__init__(peer, now)
@@ -69,7 +69,7 @@ class Replica(Peer):
         self.pool = pool
         self.joined_at = now
         #: The pre-encoded CALL header fields that address this replica.
-        self.address = addressed(ready.function, ready.session, ready.link)
+        self.address = encode_address(ready.function, ready.session, ready.link)
         self.draining = False
         #: Whether the replica may receive calls. False if it is incompatible with this router.
         self.accepted = True
@@ -82,9 +82,9 @@ class Replica(Peer):
         self.running: set[str] = set()
         self.orphans: set[str] = set()
         #: The current delay before retrying a slot after an unexpected BUSY.
-        self.rest_s = 0.0
+        self.backoff_s = 0.0
         #: When the last unexpected BUSY arrived.
-        self.full_at = float("-inf")
+        self.last_busy_at = float("-inf")
 
     @property
     def max_body(self) -> int:
@@ -149,13 +149,13 @@ class WaitCycle(Protocol):
     pools: set[FunctionPool]
     functions: tuple[str, ...]
     #: When the router last failed a call to break a deadlock.
-    ended_at: float
+    broken_at: float
 
     @property
     def oldest(self) -> OpenCall | None:
         """The oldest running call."""
 
-    def has_made(self, call: OpenCall) -> bool:
+    def is_waiting_for(self, call: OpenCall) -> bool:
         """Return whether a running call of the cycle waits for this call."""
 
     def pop(self, pool: FunctionPool, now: float) -> OpenCall | None:
@@ -171,12 +171,12 @@ class FunctionPool:
         queue: Queue[OpenCall],
         *,
         policy: CallPolicy,
-        wanted: int,
+        desired_replicas: int,
         since: float,
     ) -> None:
         self.function = function
         self.policy = policy
-        self.wanted = wanted
+        self.desired_replicas = desired_replicas
         #: Slot count of the replica that joined last. Starting replicas are assumed to match it.
         self.slots = 1
         #: Whether the replica that joined last supports leases (`Call.visit`).
@@ -192,11 +192,11 @@ class FunctionPool:
         #: When a replica last joined or failed to load. None if none has.
         self.joined_at: float | None = None
         #: When the current cold start began. None if there is none in progress.
-        self.woken_at: float | None = None
+        self.cold_start_began_at: float | None = None
         #: The duration of the last cold start.
-        self.start_s: float | None = None
+        self.cold_start_s: float | None = None
         #: When the last cold start ended.
-        self.awake_at = -math.inf
+        self.cold_start_ended_at = -math.inf
         self.load_failures = LoadFailures()
         self.crashes = CrashHistory()
         #: The recent deadlock that this function is part of, if any.
@@ -204,13 +204,15 @@ class FunctionPool:
 
     @property
     def starting(self) -> int:
-        return max(0, self.wanted - len(self.replicas) + self.draining)
+        return max(0, self.desired_replicas - len(self.replicas) + self.draining)
 
     def cold_ms(self, since: float, until: float) -> int | None:
         """Return how much of the interval overlaps the last cold start, or None if none does."""
-        if self.awake_at <= since or self.start_s is None:
+        if self.cold_start_ended_at <= since or self.cold_start_s is None:
             return None
-        overlap_s = min(until, self.awake_at) - max(since, self.awake_at - self.start_s)
+        overlap_s = min(until, self.cold_start_ended_at) - max(
+            since, self.cold_start_ended_at - self.cold_start_s
+        )
         return round(overlap_s * 1000) if overlap_s > 0 else None
 
     def status(self, now: float) -> FunctionStatus:
@@ -234,7 +236,7 @@ class FunctionPool:
             arrivals_fast=round(demand.rate(PANIC_WINDOW_S, now), 6),
             service_s=_rounded(demand.service.value),
             recycle_s=_rounded(demand.recycle.value),
-            start_s=_rounded(self.start_s),
+            start_s=_rounded(self.cold_start_s),
             last_call_s=None if demand.last_at is None else _rounded(now - demand.last_at),
             failing=failure.message if failure else None,
             crashes=self.crashes.total,
@@ -254,28 +256,28 @@ class Replicas:
         self._limits = limits
         self._deadlines = deadlines
         self._since = now
-        self.wanted: Mapping[str, int] = {}
+        self.desired_replicas: Mapping[str, int] = {}
         self._policies: Mapping[str, CallPolicy] = {}
         #: Pools that may be able to dispatch again, for example after falling below `max_inflight`.
         self.unblocked: set[FunctionPool] = set()
         self.budget = Budget(limits.queued_bytes)
         self.pools: dict[str, FunctionPool] = {}
-        self._rows: dict[bytes, Replica] = {}
+        self._by_peer: dict[bytes, Replica] = {}
         # Replicas that left gracefully, each with the calls that it still held at that time.
-        self._left: OrderedDict[bytes, Container[str]] = OrderedDict()
+        self._departed: OrderedDict[bytes, Container[str]] = OrderedDict()
         self._orphans: dict[str, Orphan] = {}
 
     def __contains__(self, peer: bytes) -> bool:
-        return peer in self._rows
+        return peer in self._by_peer
 
     def __iter__(self) -> Iterator[Replica]:
-        return iter(list(self._rows.values()))
+        return iter(list(self._by_peer.values()))
 
     def get(self, peer: bytes) -> Replica | None:
-        return self._rows.get(peer)
+        return self._by_peer.get(peer)
 
-    def row(self, peer: bytes) -> Replica:
-        return self._rows[peer]
+    def require(self, peer: bytes) -> Replica:
+        return self._by_peer[peer]
 
     # Functions
 
@@ -287,7 +289,7 @@ class Replicas:
                 function,
                 queue,
                 policy=self.policy(function),
-                wanted=self.wanted.get(function, 0),
+                desired_replicas=self.desired_replicas.get(function, 0),
                 since=self._since,
             )
         return pool
@@ -301,18 +303,20 @@ class Replicas:
 
     def is_at_desired_count(self, function: str) -> bool:
         pool = self.pools.get(function)
-        return pool is not None and function in self.wanted and not pool.starting
+        return pool is not None and function in self.desired_replicas and not pool.starting
 
-    def learn(
+    def update(
         self, desired: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
     ) -> None:
-        self.wanted = desired
+        self.desired_replicas = desired
         self._policies = policies
         for function, pool in self.pools.items():
-            was_scaled_to_zero = not pool.wanted
-            pool.wanted = desired.get(function, 0)
+            was_scaled_to_zero = not pool.desired_replicas
+            pool.desired_replicas = desired.get(function, 0)
             if was_scaled_to_zero:
-                pool.woken_at = now if pool.wanted and not pool.replicas else None
+                pool.cold_start_began_at = (
+                    now if pool.desired_replicas and not pool.replicas else None
+                )
             if pool.policy != (policy := self.policy(function)):
                 pool.policy = policy
                 self.unblocked.add(pool)
@@ -333,25 +337,25 @@ class Replicas:
     def join(self, peer: bytes, ready: Ready, now: float) -> Replica:
         is_new = self.forget(peer) is None
         pool = self.pool(ready.function)
-        replica = self._rows[peer] = Replica(peer, ready, pool, now)
+        replica = self._by_peer[peer] = Replica(peer, ready, pool, now)
         pool.replicas[peer] = replica
         pool.joined_at = now
-        if pool.woken_at is not None:
-            pool.awake_at = now
-            pool.start_s = now - pool.woken_at
-            pool.woken_at = None
+        if pool.cold_start_began_at is not None:
+            pool.cold_start_ended_at = now
+            pool.cold_start_s = now - pool.cold_start_began_at
+            pool.cold_start_began_at = None
         pool.slots = replica.slots
         pool.supports_leases = ready.visits
         if is_new and ready.once:
             pool.demand.joined(ready.replica, now)
         elif not ready.once and replica.free < replica.slots:
             # The other slots are busy, possibly with direct calls. Held outcomes occupy no slot.
-            self._rest(replica, BUSY_BACKOFF_MAX_S, now)
+            self._start_backoff(replica, BUSY_BACKOFF_MAX_S, now)
         return replica
 
     def forget(self, peer: bytes) -> Replica | None:
         """Remove the replica and its orphans. `call_state` handles its calls."""
-        replica = self._rows.pop(peer, None)
+        replica = self._by_peer.pop(peer, None)
         if replica is not None:
             pool = replica.pool
             pool.free.pop(peer, None)
@@ -360,7 +364,7 @@ class Replicas:
                 pool.draining -= 1
             for id in list(replica.orphans):
                 self.release_orphan(id)
-            self._ran(replica, len(replica.running))
+            self._reduce_inflight(replica, len(replica.running))
             replica.running = set()
             self._deadlines.cancel(replica)
         return replica
@@ -372,20 +376,20 @@ class Replicas:
 
     def drain(self, replica: Replica, held: Container[str] = ()) -> None:
         """Mark the replica as draining. `held` are the calls that it still holds."""
-        self._left[replica.peer] = held
-        if len(self._left) > MAX_DEPARTED_REPLICAS:
-            self._left.popitem(last=False)
+        self._departed[replica.peer] = held
+        if len(self._departed) > MAX_DEPARTED_REPLICAS:
+            self._departed.popitem(last=False)
         if not replica.draining:
             replica.draining = True
             replica.pool.draining += 1
         replica.free = 0
-        self.set_aside(replica)
+        self.make_unavailable(replica)
 
     def has_left_without(self, peer: bytes, id: str) -> bool:
         """Return whether the replica left gracefully and didn't hold this call."""
-        return peer in self._left and id not in self._left[peer]
+        return peer in self._departed and id not in self._departed[peer]
 
-    def set_aside(self, replica: Replica) -> None:
+    def make_unavailable(self, replica: Replica) -> None:
         """Stop dispatching to the replica until `make_available` is called."""
         replica.pool.free.pop(replica.peer, None)
 
@@ -416,7 +420,7 @@ class Replicas:
         self.add_running(replica, id)
         replica.free = max(0, min(replica.free, replica.slots - len(replica.running)))
         if not replica.free:
-            self.set_aside(replica)
+            self.make_unavailable(replica)
 
     def remove_running(self, replica: Replica, id: str) -> None:
         if id in replica.running:
@@ -428,7 +432,7 @@ class Replicas:
             if pool.deadlock is not None:
                 self.unblocked |= pool.deadlock.pools
 
-    def _ran(self, replica: Replica, calls: int) -> None:
+    def _reduce_inflight(self, replica: Replica, calls: int) -> None:
         pool = replica.pool
         pool.inflight -= calls
         if calls and pool.spare_concurrency < inf:
@@ -448,24 +452,24 @@ class Replicas:
         if replica.ready.once:
             return  # a direct call has used up this one-shot replica
         replica.free = 0
-        self.set_aside(replica)
+        self.make_unavailable(replica)
         if replica in self._deadlines:
             return  # already backing off; this BUSY was in flight with the first
-        should_reset = now - replica.full_at > BUSY_BACKOFF_RESET_S
-        replica.full_at = now
-        self._rest(
+        should_reset = now - replica.last_busy_at > BUSY_BACKOFF_RESET_S
+        replica.last_busy_at = now
+        self._start_backoff(
             replica,
-            BUSY_BACKOFF_S if should_reset else min(2 * replica.rest_s, BUSY_BACKOFF_MAX_S),
+            BUSY_BACKOFF_S if should_reset else min(2 * replica.backoff_s, BUSY_BACKOFF_MAX_S),
             now,
         )
 
-    def end_rest(self, replica: Replica, now: float) -> None:
+    def end_backoff(self, replica: Replica, now: float) -> None:
         self.free_slot(replica)
         if not replica.draining and replica.free + len(replica.running) < replica.slots:
-            self._rest(replica, replica.rest_s, now)
+            self._start_backoff(replica, replica.backoff_s, now)
 
-    def _rest(self, replica: Replica, seconds: float, now: float) -> None:
-        replica.rest_s = seconds
+    def _start_backoff(self, replica: Replica, seconds: float, now: float) -> None:
+        replica.backoff_s = seconds
         self._deadlines.set(replica, now + seconds)
 
     def add_orphan(self, id: str, replica: Replica, until: float) -> None:
@@ -485,7 +489,7 @@ class Replicas:
         if orphan is not None:
             self._deadlines.cancel(orphan)
             orphan.replica.orphans.discard(id)
-            self._ran(orphan.replica, 1)
+            self._reduce_inflight(orphan.replica, 1)
 
 
 def _rounded(value: float | None) -> float | None:

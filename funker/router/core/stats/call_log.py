@@ -20,15 +20,15 @@ from funker.router.core.fast_codec import read_stats
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica
 from funker.router.core.stats.call_statistics import Totals
-from funker.router.core.stats.outbox import Handover
+from funker.router.core.stats.outbox import Outbox
 from funker.router.core.stats.records import (
     MAX_OUTPUT_CHARS,
     CallRow,
-    ContentsRow,
-    RawContents,
+    PayloadSampleRow,
+    RawPayloadSample,
     RollupRow,
 )
-from funker.telemetry.payload_samples import CallContents
+from funker.telemetry.payload_samples import PayloadSample
 from funker.telemetry.rollups import MINUTE_S, Rollup
 
 #: Maximum number of logged calls per function.
@@ -44,7 +44,7 @@ _NO_STATS: Mapping[str, int] = {}
 _DISPATCHED_PHASES = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
 
-def record(
+def build_record(
     call: OpenCall,
     error: Error | None,
     replica: Replica | None,
@@ -108,17 +108,17 @@ class CallLog:
         """`first` is the initial sequence number of each `Outbox`."""
         #: Rows that the job service hasn't stored yet, by the `what` of the query that fetches
         #: them.
-        self.handovers = {
-            "receipts": Handover(first, CallRecord._fields, name="calls"),
-            "minutes": Handover(first, Rollup._fields),
-            "contents": Handover(first, CallContents._fields),
+        self.outboxes = {
+            "receipts": Outbox(first, CallRecord._fields, name="calls"),
+            "minutes": Outbox(first, Rollup._fields),
+            "contents": Outbox(first, PayloadSample._fields),
         }
-        self.record_outbox = self.handovers["receipts"]
+        self.record_outbox = self.outboxes["receipts"]
         # The reconciler's last reports.
         self._reports: Mapping[str, Mapping[str, Any]] = {}
         # The current minute, counted from the Unix epoch.
         self._minute = 0
-        self._calls = calls
+        self._max_calls = calls
         self._max_functions = functions
         self._max_bytes = size
         # The least recently called function comes first.
@@ -134,8 +134,8 @@ class CallLog:
         *,
         at: float,
         header: bytes = b"",
-        others: Mapping[str, int] = _NO_STATS,
-        contents: RawContents | None = None,
+        downstream_ms: Mapping[str, int] = _NO_STATS,
+        sample: RawPayloadSample | None = None,
     ) -> None:
         """Add a finished call. `at` is a Unix timestamp.
 
@@ -144,8 +144,8 @@ class CallLog:
         entry = CallRow(record, at, header)
         if not is_reserved(record.function):  # calls to built-in functions aren't stored
             self.record_outbox.add(entry)
-            if contents is not None:
-                self.handovers["contents"].add(ContentsRow(record, at, header, contents))
+            if sample is not None:
+                self.outboxes["contents"].add(PayloadSampleRow(record, at, header, sample))
         calls = self._functions.get(record.function)
         if calls is None:
             calls = self._functions[record.function] = deque()
@@ -156,8 +156,8 @@ class CallLog:
         calls.append(entry)
         self._by_id[record.id] = entry
         self._size += entry.size
-        self.count(record, at=at, header=header, others=others)
-        self._hold_bounds(calls)
+        self.count(record, at=at, header=header, downstream_ms=downstream_ms)
+        self._evict(calls)
 
     def count(
         self,
@@ -166,7 +166,7 @@ class CallLog:
         at: float,
         header: bytes = b"",
         number: int = 1,
-        others: Mapping[str, int] = _NO_STATS,
+        downstream_ms: Mapping[str, int] = _NO_STATS,
     ) -> None:
         """Add finished calls to the statistics without logging them."""
         self.end_minute(at)
@@ -174,21 +174,21 @@ class CallLog:
         if record.function not in self.totals:
             self.totals[record.function] = Totals()
             self._apply_report(record.function)
-        self.totals[record.function].add(record, header, number, others)
+        self.totals[record.function].add(record, header, number, downstream_ms)
 
     def end_minute(self, at: float, *, is_last: bool = False) -> None:
         """Move the current rollups to the outbox if `at` is in another minute, or if `is_last`."""
         if (minute := int(at // MINUTE_S)) != self._minute or is_last:
             for name, totals in self.totals.items():
-                self._hand_over(name, totals)
+                self._flush_rollups(name, totals)
             self._minute = minute
 
-    def _hand_over(self, function: str, totals: Totals) -> None:
+    def _flush_rollups(self, function: str, totals: Totals) -> None:
         for rollup in totals.take_rollups(function, self._minute):
             if not is_reserved(function):
-                self.handovers["minutes"].add(RollupRow(rollup))
+                self.outboxes["minutes"].add(RollupRow(rollup))
 
-    def learn(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
+    def update(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
         """Update each function's current version from the reconciler's reports."""
         self._reports = functions
         for name in self.totals:
@@ -202,9 +202,11 @@ class CallLog:
     def _apply_report(self, name: str) -> None:
         if report := self._reports.get(name):
             totals = self.totals[name]
-            if totals.is_namesake(report["created"]):
-                self._hand_over(name, totals)  # the calls of the removed function
-            totals.is_now(report["image"], report["created"], report["version"], report["digest"])
+            if totals.is_recreated(report["created"]):
+                self._flush_rollups(name, totals)  # the calls of the removed function
+            totals.set_version(
+                report["image"], report["created"], report["version"], report["digest"]
+            )
 
     def add_to(self, functions: Mapping[str, FunctionStatus], at: float) -> None:
         """Fill in the functions' call statistics. `at` is a Unix timestamp."""
@@ -227,8 +229,8 @@ class CallLog:
         cpu_us = sum(record.cpu_us or 0 for record in records)
         return round(cpu_us / 1000 / run_ms, 3) if run_ms else None
 
-    def _hold_bounds(self, calls: deque[CallRow]) -> None:
-        if len(calls) > self._calls:
+    def _evict(self, calls: deque[CallRow]) -> None:
+        if len(calls) > self._max_calls:
             self._drop(calls[0])
         if len(self._functions) > self._max_functions:
             function, dropped = next(iter(self._functions.items()))
@@ -243,7 +245,7 @@ class CallLog:
         del self._by_id[entry.record.id]
         self._size -= entry.size
 
-    def printed(self, id: str, text: str) -> None:
+    def add_output(self, id: str, text: str) -> None:
         """Attach output to a finished call. The output arrives after the outcome."""
         if (entry := self._by_id.get(id)) is not None:
             before = len(entry.output)
@@ -251,7 +253,7 @@ class CallLog:
             growth = len(entry.output) - before
             entry.size += growth
             self._size += growth
-            self.record_outbox.size += growth * entry.kept
+            self.record_outbox.size += growth * entry.ref_count
             if entry.is_sent and text:
                 self.record_outbox.add(entry)
 

@@ -55,10 +55,12 @@ class Totals:
         # The current version's counters for this minute and recent minutes, its last error, and the
         # successes since. The reconciler may report a new version late, so calls from an image that
         # isn't known to be older also count here, under that image.
-        self._now: defaultdict[str, MinuteCounters] = defaultdict(MinuteCounters)
-        self._before: deque[tuple[int, Mapping[str, MinuteCounters]]] = deque(maxlen=RECENT_MINUTES)
+        self._this_minute: defaultdict[str, MinuteCounters] = defaultdict(MinuteCounters)
+        self._recent_minutes: deque[tuple[int, Mapping[str, MinuteCounters]]] = deque(
+            maxlen=RECENT_MINUTES
+        )
         self._error = ""
-        self._good = 0
+        self._successes_since_error = 0
         # Used to detect a new version, or a recreated function.
         self._image: str | None = None
         self._created: float | None = None
@@ -69,16 +71,16 @@ class Totals:
         # Recent version numbers by image.
         self._versions: dict[str, int] = {}
         # This minute's counters that are no longer part of the current version's, by version.
-        self._others: defaultdict[int, MinuteCounters] = defaultdict(MinuteCounters)
+        self._by_version: defaultdict[int, MinuteCounters] = defaultdict(MinuteCounters)
         # Images of earlier versions with which no replica has joined since they were superseded.
-        self._older: set[str] = set()
+        self._old_images: set[str] = set()
 
     def add(
         self,
         record: CallRecord,
         header: bytes = b"",
         number: int = 1,
-        others: Mapping[str, int] = _NO_DOWNSTREAM,
+        downstream_ms: Mapping[str, int] = _NO_DOWNSTREAM,
     ) -> None:
         """Add `number` identical finished calls.
 
@@ -101,28 +103,32 @@ class Totals:
             image = record.image
             if not image or not self._digest or image == self._digest:
                 image = _CURRENT_VERSION
-            if image in self._older:
+            if image in self._old_images:
                 # After a deploy, replicas of the previous version still finish their calls.
-                minute = self._others[self._versions[image]]
+                minute = self._by_version[self._versions[image]]
             else:
-                minute = self._now[image]
+                minute = self._this_minute[image]
                 if error is None:
-                    self._good += number
+                    self._successes_since_error += number
                 else:
                     self._error = error
-                    self._good = 0
+                    self._successes_since_error = 0
             minute.calls += number
             minute.errors += number if error is not None else 0
             minute.queue_ms += queue_ms * number
             minute.run_ms += run_ms * number
-            buckets = minute.took if outcome == "ok" and error is None else minute.unanswered
+            buckets = (
+                minute.success_buckets
+                if outcome == "ok" and error is None
+                else minute.failure_buckets
+            )
             buckets[bucket_of(queue_ms + run_ms)] += number
             if record.cold_ms:
-                minute.others[COLD_START_KEY] += record.cold_ms * number
-            for name, ms in others.items():
-                minute.others[name] += ms
+                minute.downstream_ms[COLD_START_KEY] += record.cold_ms * number
+            for name, ms in downstream_ms.items():
+                minute.downstream_ms[name] += ms
 
-    def is_now(
+    def set_version(
         self, image: str, created: float | None, version: int | None = None, digest: str | None = ""
     ) -> None:
         """Set the current version. Resets the recent calls if the version or function has changed.
@@ -148,35 +154,35 @@ class Totals:
                 del self._versions[next(iter(self._versions))]
         if (digest or "") != self._digest:
             self._digest = digest or ""
-            self._older = self._versions.keys() - {digest}
+            self._old_images = self._versions.keys() - {digest}
 
     def on_joined(self, image: str) -> None:
         """Record that a replica started with this image, which may be back after a rollback."""
-        self._older.discard(image)
+        self._old_images.discard(image)
 
     def _keep_only(self, digest: str) -> None:
         """Reset the recent calls, except those that the new version served before its report."""
-        early = self._now.pop(digest, None) if digest else None
+        early = self._this_minute.pop(digest, None) if digest else None
         self._end_minute()
         if early is not None:
-            self._now[_CURRENT_VERSION] = early
+            self._this_minute[_CURRENT_VERSION] = early
         retained = [
             (at, {_CURRENT_VERSION: old[digest]})
-            for at, old in self._before
+            for at, old in self._recent_minutes
             if digest and digest in old
         ]
-        self._before = deque(retained, maxlen=RECENT_MINUTES)
+        self._recent_minutes = deque(retained, maxlen=RECENT_MINUTES)
 
-    def is_namesake(self, created: float | None) -> bool:
+    def is_recreated(self, created: float | None) -> bool:
         """Return whether the function was removed and recreated under the same name."""
         return created is not None and self._created is not None and created != self._created
 
     def take_rollups(self, function: str, minute: int) -> Iterator[Rollup]:
         """Yield one rollup per version for the calls since the last flush, and reset them."""
-        self._before.append((minute, self._now))
+        self._recent_minutes.append((minute, self._this_minute))
         self._end_minute()
-        by_version = self._others
-        self._others = defaultdict(MinuteCounters)
+        by_version = self._by_version
+        self._by_version = defaultdict(MinuteCounters)
         minute_start = minute * MINUTE_S
         # A removed function of the same name may own the part of the minute before `_created`.
         at = min(max(minute_start, ceil(self._created or 0)), minute_start + MINUTE_S - 1)
@@ -186,34 +192,37 @@ class Totals:
                 counters.errors,
                 counters.queue_ms,
                 counters.run_ms,
-                counters.took,
-                counters.others,
+                counters.success_buckets,
+                counters.downstream_ms,
             )
             yield Rollup(function, version, at, *counts)
 
     def _end_minute(self) -> None:
         """Merge the current version's counters into the per-version counters of this minute."""
-        for image, counts in self._now.items():
-            self._others[self._versions.get(image, self.version)].include(counts)
-        self._now = defaultdict(MinuteCounters)
+        for image, counts in self._this_minute.items():
+            self._by_version[self._versions.get(image, self.version)].merge(counts)
+        self._this_minute = defaultdict(MinuteCounters)
 
     def recent(self, minute: int) -> RecentCalls:
         """Summarize the current version's calls in this minute and the few minutes before it."""
         errors = 0
         buckets = dict[int, int]()
-        for at, by_image in (*self._before, (minute, self._now)):
+        for at, by_image in (*self._recent_minutes, (minute, self._this_minute)):
             if not 0 <= minute - at <= RECENT_MINUTES:  # the clock may have been set back
                 continue
             for counts in by_image.values():
                 errors += counts.errors
-                for bucket, number in (*counts.took.items(), *counts.unanswered.items()):
+                for bucket, number in (
+                    *counts.success_buckets.items(),
+                    *counts.failure_buckets.items(),
+                ):
                     buckets[bucket] = buckets.get(bucket, 0) + number
         calls = sum(buckets.values())
         median, p95 = (quantile_ms(buckets, quantile) for quantile in (0.5, 0.95))
         return RecentCalls(
             calls=calls,
             errors=errors,
-            good=min(calls, self._good),
+            good=min(calls, self._successes_since_error),
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
             error=self._error.strip().partition("\n")[0][:_MAX_ERROR_CHARS] if errors else "",
@@ -241,17 +250,17 @@ class MinuteCounters:
         self.queue_ms = 0
         self.run_ms = 0
         #: Latency histogram of successful calls: counts by bucket.
-        self.took: Counter[int] = Counter()
+        self.success_buckets: Counter[int] = Counter()
         #: Latency histogram of failed and cancelled calls.
-        self.unanswered: Counter[int] = Counter()
+        self.failure_buckets: Counter[int] = Counter()
         #: Milliseconds spent in cold starts and in calls to other functions, by function name.
-        self.others: Counter[str] = Counter()
+        self.downstream_ms: Counter[str] = Counter()
 
-    def include(self, other: MinuteCounters) -> None:
+    def merge(self, other: MinuteCounters) -> None:
         self.calls += other.calls
         self.errors += other.errors
         self.queue_ms += other.queue_ms
         self.run_ms += other.run_ms
-        self.took.update(other.took)
-        self.unanswered.update(other.unanswered)
-        self.others.update(other.others)
+        self.success_buckets.update(other.success_buckets)
+        self.failure_buckets.update(other.failure_buckets)
+        self.downstream_ms.update(other.downstream_ms)

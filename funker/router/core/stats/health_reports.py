@@ -16,7 +16,7 @@ class JobServiceHealth:
         # The time and contents of each process's last report.
         self._reports: dict[bytes, tuple[float, list[HealthReport]]] = {}
 
-    def learn(self, peer: bytes, text: str, now: float) -> None:
+    def update(self, peer: bytes, text: str, now: float) -> None:
         """Parse and store a report. Raises `ProtocolError` if it is malformed."""
         try:
             reports = [HealthReport.from_json(fields) for fields in json.loads(text)]
@@ -36,5 +36,5 @@ class JobServiceHealth:
 
     def health_reports(self, now: float) -> list[HealthReport]:
         return [
-            report.older(now - at) for at, reports in self._reports.values() for report in reports
+            report.aged_by(now - at) for at, reports in self._reports.values() for report in reports
         ]

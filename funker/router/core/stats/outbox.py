@@ -30,13 +30,13 @@ MAX_PENDING_QUERIES = 64
 class Row:
     """A row to store. `at` is a Unix timestamp, and `size` the approximate size in bytes."""
 
-    __slots__ = ("at", "is_sent", "kept", "size")
+    __slots__ = ("at", "is_sent", "ref_count", "size")
 
     def __init__(self, at: float, size: int) -> None:
         self.at = at
         self.size = size
         #: How many times the row is currently in an `Outbox`.
-        self.kept = 0
+        self.ref_count = 0
         #: Whether the row's latest state has been sent.
         self.is_sent = False
 
@@ -45,7 +45,7 @@ class Row:
         raise NotImplementedError
 
 
-class Handover:
+class Outbox:
     """A buffer of rows with consecutive sequence numbers, starting at the router-specific `first`.
 
     A reply lists the column names once under `fields`, and the rows under the key `name`.
@@ -68,22 +68,22 @@ class Handover:
         self.dropped = 0
         #: The timestamp of the last dropped row.
         self.dropped_at = 0.0
-        self.is_ending = False
+        self.is_closing = False
 
     def add(self, row: Row) -> None:
         self._rows.append(row)
-        row.kept = row.kept + 1
+        row.ref_count = row.ref_count + 1
         row.is_sent = False
         self.size += row.size
         while self.size > self._max_bytes:
             self.dropped += 1
             self.dropped_at = self._rows[0].at
-            self._let_go()
+            self._drop_oldest()
 
     def hold(self, peer: bytes, query: Query, now: float) -> bool:
         """Drop acknowledged rows and hold the query. Return False to reply immediately instead."""
         while self._first <= query.seen < self._settled:
-            self._let_go()
+            self._drop_oldest()
         if not query.wait_ms:  # a job service that is shutting down fetches everything
             self._settled = self._settling = self._first + len(self._rows)
         if (
@@ -99,14 +99,14 @@ class Handover:
     def pop_ready(self, now: float) -> list[PendingQuery]:
         """Remove and return the queries due for a reply. Call this every `SETTLE_INTERVAL_S`."""
         end = self._first + len(self._rows)
-        self._settled = end if self.is_ending else self._settling
+        self._settled = end if self.is_closing else self._settling
         self._settling = end
-        if self._settled > self._first or self.is_ending:
+        if self._settled > self._first or self.is_closing:
             ready = self._pending
             self._pending = []
             return ready
-        ready = [poll for poll in self._pending if poll.until <= now]
-        self._pending = [poll for poll in self._pending if poll.until > now]
+        ready = [poll for poll in self._pending if poll.deadline <= now]
+        self._pending = [poll for poll in self._pending if poll.deadline > now]
         return ready
 
     def next_batch(self, *, at_once: bool = False) -> tuple[dict[str, object], int]:
@@ -126,15 +126,15 @@ class Handover:
             "dropped": self.dropped,
             "dropped_at": self.dropped_at,
             # During shutdown of the router or the client: whether no rows remain after these.
-            "complete": (self.is_ending or at_once) and len(rows) == len(self._rows),
+            "complete": (self.is_closing or at_once) and len(rows) == len(self._rows),
             "fields": self._fields,
             self._name: rows,
         }
         return body, self._first + len(rows) - 1
 
-    def _let_go(self) -> None:
+    def _drop_oldest(self) -> None:
         row = self._rows.popleft()
-        row.kept -= 1
+        row.ref_count -= 1
         self.size -= row.size
         self._first += 1
         self._settled = max(self._settled, self._first)

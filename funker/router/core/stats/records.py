@@ -9,7 +9,7 @@ from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import JSON
 from funker.router.core.fast_codec import read_stats
 from funker.router.core.stats.outbox import Row
-from funker.telemetry.payload_samples import CallContents, beginning, middle_cut
+from funker.telemetry.payload_samples import PayloadSample, sample_text, truncate_middle
 from funker.telemetry.rollups import Rollup
 from funker.util.fast_json import loads
 
@@ -63,7 +63,7 @@ class RollupRow(Row):
         return self.rollup
 
 
-class RawContents(NamedTuple):
+class RawPayloadSample(NamedTuple):
     """The first bytes of a call's input and result, not yet decoded."""
 
     query: str
@@ -73,32 +73,34 @@ class RawContents(NamedTuple):
     traceback: str = ""
 
 
-class ContentsRow(Row):
-    __slots__ = ("contents", "header", "record")
+class PayloadSampleRow(Row):
+    __slots__ = ("header", "record", "sample")
 
-    def __init__(self, record: CallRecord, at: float, header: bytes, sample: RawContents) -> None:
+    def __init__(
+        self, record: CallRecord, at: float, header: bytes, sample: RawPayloadSample
+    ) -> None:
         self.record = record
         self.header = header
-        self.contents = sample
+        self.sample = sample
         size = len(sample.body) + len(sample.result) + len(sample.traceback)
         super().__init__(at, _ROW_OVERHEAD_BYTES + size)
 
-    def values(self) -> CallContents:
-        raw = self.contents
-        header = _head(self.header)
-        return CallContents(
+    def values(self) -> PayloadSample:
+        raw = self.sample
+        header = _parse_header(self.header)
+        return PayloadSample(
             self.record.id,
             self.record.function,
             round(self.at, 3),
             raw.query,
-            beginning(raw.body),
+            sample_text(raw.body),
             raw.body_type,
-            beginning(raw.result),
+            sample_text(raw.result),
             str(header.get("content_type", JSON)) if raw.result else "",
-            middle_cut(raw.traceback),
+            truncate_middle(raw.traceback),
         )
 
 
-def _head(header: bytes) -> Mapping[str, object]:
+def _parse_header(header: bytes) -> Mapping[str, object]:
     fields = loads(header) if header else {}
     return fields if isinstance(fields, dict) else {}

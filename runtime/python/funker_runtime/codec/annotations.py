@@ -13,7 +13,7 @@ _FILE_TYPES = (typing.BinaryIO, typing.IO, typing.IO[bytes], typing.IO[Any])
 _UNION_TYPES = (typing.Union, types.UnionType)
 
 
-def of(function: Any) -> dict[str, Any]:
+def parameter_types(function: Any) -> dict[str, Any]:
     """Return the types of the function's parameters. An annotation that can't resolve is None."""
     try:
         raw_annotations = function.__annotations__
@@ -29,12 +29,12 @@ def of(function: Any) -> dict[str, Any]:
 
 def is_file(annotation: Any) -> bool:
     """Return whether an annotation means a readable binary file."""
-    return _is_each(annotation, _is_file)
+    return _all_match(annotation, _is_file)
 
 
 def is_text(annotation: Any) -> bool:
     """Return whether an annotation means `str`."""
-    return _is_each(annotation, lambda member: member is str)
+    return _all_match(annotation, lambda member: member is str)
 
 
 class _Names(dict[str, Any]):
@@ -52,15 +52,15 @@ def _evaluated(annotation: Any, names: _Names) -> Any:
         return None
 
 
-def _is_each(annotation: Any, matches: Callable[[Any], bool]) -> bool:
+def _all_match(annotation: Any, matches: Callable[[Any], bool]) -> bool:
     """Return whether the type matches or, for a union, whether every member except None does."""
     for alias in ("__value__", "__supertype__"):  # `type X = …`, NewType
         if hasattr(annotation, alias):
-            return _is_each(getattr(annotation, alias), matches)
+            return _all_match(getattr(annotation, alias), matches)
     if typing.get_origin(annotation) not in _UNION_TYPES:
         return matches(annotation)
     members = [member for member in typing.get_args(annotation) if member is not types.NoneType]
-    return all(_is_each(member, matches) for member in members)
+    return all(_all_match(member, matches) for member in members)
 
 
 def _is_file(annotation: Any) -> bool:

@@ -17,7 +17,7 @@ FORM = "application/x-www-form-urlencoded"
 MULTIPART = "multipart/form-data"
 
 
-def argument(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
+def decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
     """Return the handler's keyword arguments as a dict, or else its single positional argument.
 
     Keyword arguments come from the fields of a JSON object, of a form, or of the query string of an
@@ -28,14 +28,14 @@ def argument(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> An
     Raises `ValueError` if the body doesn't match its content type (`BadBody` for HTTP requests).
     """
     try:
-        return _argument(call, body, parameters)
+        return _decode_arguments(call, body, parameters)
     except ValueError as error:
         if call.get("http"):
             raise BadBody(str(error)) from None
         raise
 
 
-def _argument(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
+def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> Any:
     body_type = media_type(call["content_type"])
     if parameters.files:
         return _as_file(call, body, body_type, parameters)
@@ -43,13 +43,13 @@ def _argument(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> A
     if not body and http and http["query"]:
         from funker.protocol.arguments import from_form
 
-        return from_form(http["query"], parameters.largest)
+        return from_form(http["query"], parameters.max_safe_integer)
     if not body and not _is_empty_argument(body_type, http, parameters):
         return {}
     decoded = None
     if body and is_json(body_type):
         value = from_json(body)
-        if body_type == JSON or not isinstance(value, dict) or parameters.knows(value):
+        if body_type == JSON or not isinstance(value, dict) or parameters.accepts_fields(value):
             return value
     elif body and body_type == FORM:
         from funker_runtime.codec import forms
@@ -75,13 +75,13 @@ def _is_empty_argument(
 ) -> bool:
     """Return whether an empty body is an argument, such as an empty file in a PUT."""
     is_put = http is not None and http["method"] == "PUT"
-    if not parameters.takes_value:
+    if not parameters.takes_positional:
         return False
     if is_json(body_type):
-        return is_put and bool(parameters.only)
+        return is_put and bool(parameters.sole_required)
     if body_type == FORM:
-        return bool(parameters.only)
-    return is_put or http is None or parameters.required is None or bool(parameters.only)
+        return bool(parameters.sole_required)
+    return is_put or http is None or parameters.required is None or bool(parameters.sole_required)
 
 
 def _as_file(call: Mapping[str, Any], body: bytes, body_type: str, parameters: Parameters) -> Any:
@@ -96,14 +96,14 @@ def _as_file(call: Mapping[str, Any], body: bytes, body_type: str, parameters: P
         with contextlib.suppress(ValueError):  # a file with a wrong content type is still a file
             fields = from_json(body)
     if not isinstance(fields, dict) or (parameters.file not in fields and body_type != MULTIPART):
-        file = request_stream.opened(call, body, for_handler=True)
+        file = request_stream.open_body(call, body, for_handler=True)
         return file if parameters.file == parameters.first else {parameters.file: file}
     for name in parameters.files:
         if name in fields:
-            fields[name] = multipart.opened(fields[name])
+            fields[name] = multipart.as_file(fields[name])
     return fields
 
 
-def is_form(content_type: str) -> bool:
+def is_multipart(content_type: str) -> bool:
     """Return whether the body is a multipart form, which can't be parsed until it is complete."""
     return media_type(content_type) == MULTIPART

@@ -33,7 +33,7 @@ def describe(error: BaseException) -> dict[str, Any]:
     if isinstance(error, ForeignError):
         report = error.description
         trace = clip(report["traceback"], MAX_TRACEBACK_BYTES)
-        return {**report, "message": _with_advice(report["message"]), "traceback": trace}
+        return {**report, "message": _with_hint(report["message"]), "traceback": trace}
     name = clip(type(error).__name__, 256)
     try:
         text = str(error)
@@ -44,22 +44,22 @@ def describe(error: BaseException) -> dict[str, Any]:
         if isinstance(error, CallError):  # a failed step
             return {**report, "traceback": error.traceback, "permanent": True}
         return {**report, "code": error.code} if isinstance(error, TooLarge | BadBody) else report
-    if isinstance(error, CallError) and not _names(text, error.function):
+    if isinstance(error, CallError) and not _mentions(text, error.function):
         text = f"{error.function}: {text}"  # name the function that the handler called
-    message = _beginning(f"{name}: {text}" if text else name)
+    message = _truncate(f"{name}: {text}" if text else name)
     return {
-        "message": _with_advice(message) if isinstance(error, ModuleNotFoundError) else message,
+        "message": _with_hint(message) if isinstance(error, ModuleNotFoundError) else message,
         "exception_type": name,
         "traceback": _traceback(error),
         "permanent": is_permanent(error),
     }
 
 
-def _names(text: str, function: str) -> bool:
+def _mentions(text: str, function: str) -> bool:
     return not function or f"'{function}'" in text or text.startswith(f"{function}: ")
 
 
-def _with_advice(message: str) -> str:
+def _with_hint(message: str) -> str:
     try:
         hint = missing_package(message, os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms
     except (OSError, MemoryError):
@@ -99,10 +99,10 @@ def _traceback(error: BaseException) -> str:
     trace.stack = traceback.StackSummary.from_list(handler_frames)
     entries = trace.format() if handler_frames or trace.__cause__ else trace.format_exception_only()
     # Truncate each entry separately, so that a long message can't crowd out the stack frames.
-    return clip("".join(map(_beginning, entries)), MAX_TRACEBACK_BYTES)
+    return clip("".join(map(_truncate, entries)), MAX_TRACEBACK_BYTES)
 
 
-def _beginning(text: str) -> str:
+def _truncate(text: str) -> str:
     if len(text) <= MAX_MESSAGE_CHARS:
         return text
     return text[:MAX_MESSAGE_CHARS] + ("…\n" if text.endswith("\n") else "…")

@@ -16,11 +16,11 @@ def read(body: bytes, parameters: Parameters) -> Any:
     Returns None if the body is neither or lacks the only required parameter, in which case the
     whole body is one argument. Raises `ValueError` for a malformed form or malformed JSON.
     """
-    sole_required = parameters.only
+    sole_required = parameters.sole_required
     try:
         text = body.decode("utf-8-sig")
     except UnicodeDecodeError:
-        if parameters.takes_value:
+        if parameters.takes_positional:
             return None
         raise ValueError("the form isn't UTF-8") from None
     if text.lstrip()[:1] in ("{", "["):  # forms never begin like this
@@ -36,13 +36,13 @@ def read(body: bytes, parameters: Parameters) -> Any:
             else value
         )
     names = _names(text)
-    if not parameters.takes_value:
+    if not parameters.takes_positional:
         is_form = True
     elif "=" in text:
         is_form = bool(names) and (not sole_required or sole_required in names)
     else:  # a single word may be a flag or plain text
         is_form = bool(names) and names <= {*parameters.names}
-    return from_form(text, parameters.largest) if is_form else None
+    return from_form(text, parameters.max_safe_integer) if is_form else None
 
 
 def flags(body: bytes) -> dict[str, Any]:

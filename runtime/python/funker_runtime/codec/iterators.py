@@ -13,7 +13,7 @@ from typing import Any
 CHUNK_SIZE = 64 * 1024
 
 
-def iterated(result: object) -> Iterator[Any] | AsyncIterator[Any] | None:
+def as_chunks(result: object) -> Iterator[Any] | AsyncIterator[Any] | None:
     """Return an iterator over the chunks of an iterator or file, or None for any other result."""
     if hasattr(result, "__anext__"):
         return result  # type: ignore[return-value]
@@ -29,20 +29,22 @@ class FileChunks(Iterator[Any]):
 
     def __init__(self, file: Any) -> None:
         #: The size in bytes, or None if unknown.
-        self.length = self._left = _length(file)
+        self.length = self._remaining = _length(file)
         # On a pipe, `read` would block until a full chunk has arrived.
         self._read = getattr(file, "read1", file.read)
-        self._has_begun = False
+        self._has_started = False
 
     def __next__(self) -> Any:
-        chunk = self._read(CHUNK_SIZE if self._left is None else min(CHUNK_SIZE, self._left))
-        if not chunk and self._has_begun:
+        chunk = self._read(
+            CHUNK_SIZE if self._remaining is None else min(CHUNK_SIZE, self._remaining)
+        )
+        if not chunk and self._has_started:
             raise StopIteration
         # Yield the first chunk even if it is empty, so that an empty file becomes empty text or
         # bytes rather than an empty list.
-        self._has_begun = True
-        if self._left is not None:
-            self._left -= len(chunk)
+        self._has_started = True
+        if self._remaining is not None:
+            self._remaining -= len(chunk)
         return chunk
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from email.parser import HeaderParser
 from typing import Any
 
-from funker.protocol.arguments import by_name, value
+from funker.protocol.arguments import group_by_name, value
 from funker.protocol.messages import BYTES
 from funker.util import fast_json
 from funker_runtime.codec.parameters import Parameters
@@ -34,7 +34,7 @@ class OpenFile(io.BytesIO):
         self.content_type = file.content_type
 
 
-def opened(value: Any) -> io.BytesIO | None:
+def as_file(value: Any) -> io.BytesIO | None:
     """Return an argument as a file object. Text is encoded, and any other value becomes JSON."""
     if value is None:
         return None
@@ -52,10 +52,10 @@ def read(content_type: str, body: bytes, parameters: Parameters) -> dict[str, An
     delimiter = f"--{boundary}".encode()
     if not boundary or delimiter not in body:
         return None
-    fields = [*_fields(body, delimiter, parameters.largest)]
-    if not parameters.knows({name for name, _ in fields}):
+    fields = [*_fields(body, delimiter, parameters.max_safe_integer)]
+    if not parameters.accepts_fields({name for name, _ in fields}):
         return None
-    return by_name((name, value) for name, value in fields if value is not _NO_FILE_SELECTED)
+    return group_by_name((name, value) for name, value in fields if value is not _NO_FILE_SELECTED)
 
 
 def _fields(

@@ -24,9 +24,9 @@ class Parameters:
     #: All named parameters.
     names: tuple[str, ...] = ()
     #: Whether the handler takes `**kwargs`.
-    takes_names = False
+    takes_kwargs = False
     #: Whether the handler can be called with one positional argument.
-    takes_value = True
+    takes_positional = True
     #: The name of the first positional parameter, or "".
     first = ""
     #: Whether the first parameter is annotated as text.
@@ -34,27 +34,27 @@ class Parameters:
     #: The parameters that are annotated as files. The first one receives a raw body.
     files: tuple[str, ...] = ()
     #: The largest integer that the handler's language represents exactly, or None if unlimited.
-    largest: int | None = None
+    max_safe_integer: int | None = None
 
-    def __init__(self, function: Any, *, given: str = "") -> None:
+    def __init__(self, function: Any, *, injected: str = "") -> None:
         function, is_bound = unwrapped(function)
         if (code := getattr(function, "__code__", None)) is None:
             return
         names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
         defaults = len(function.__defaults__ or ())
-        optional = {given, *names[code.co_argcount - defaults : code.co_argcount]}
+        optional = {injected, *names[code.co_argcount - defaults : code.co_argcount]}
         optional |= {*(function.__kwdefaults__ or ())}
-        self.names = body_names = tuple(name for name in names[is_bound:] if name != given)
+        self.names = body_names = tuple(name for name in names[is_bound:] if name != injected)
         self.required = [name for name in body_names if name not in optional]
-        self.takes_names = bool(code.co_flags & VARKEYWORDS)
-        positional = [name for name in names[is_bound : code.co_argcount] if name != given]
+        self.takes_kwargs = bool(code.co_flags & VARKEYWORDS)
+        positional = [name for name in names[is_bound : code.co_argcount] if name != injected]
         self.first = positional[0] if positional else ""
         has_positional = bool(positional or code.co_flags & VARARGS)
-        self.takes_value = has_positional and {*self.required} <= {self.first}
+        self.takes_positional = has_positional and {*self.required} <= {self.first}
         if getattr(function, "__annotate__", None) or function.__annotations__:
             from funker_runtime.codec import annotations
 
-            types = annotations.of(function)
+            types = annotations.parameter_types(function)
             self.takes_text = annotations.is_text(types.get(self.first))
             self.files = tuple(name for name in body_names if annotations.is_file(types.get(name)))
 
@@ -64,17 +64,17 @@ class Parameters:
         return self.files[0] if self.files else ""
 
     @property
-    def only(self) -> str:
+    def sole_required(self) -> str:
         """The name of the required parameter if there is exactly one, or ""."""
         return self.required[0] if self.required and len(self.required) == 1 else ""
 
-    def knows(self, fields: Collection[str]) -> bool:
+    def accepts_fields(self, fields: Collection[str]) -> bool:
         """Return whether a body's fields are keyword arguments, rather than one whole argument."""
-        if self.required is None or not self.takes_value:
+        if self.required is None or not self.takes_positional:
             return True
-        if self.only:
-            return self.only in fields
-        return self.takes_names or any(name in fields for name in self.names)
+        if self.sole_required:
+            return self.sole_required in fields
+        return self.takes_kwargs or any(name in fields for name in self.names)
 
 
 def unwrapped(function: Any) -> tuple[Any, bool]:
@@ -90,11 +90,11 @@ def unwrapped(function: Any) -> tuple[Any, bool]:
 
 
 #: Keyed by `id(handler)`. Each entry keeps its handler alive, so that the id can't be reused.
-_found: dict[int, tuple[Any, Parameters]] = {}
+_cache: dict[int, tuple[Any, Parameters]] = {}
 
 
 def parameters_of(handler: Any) -> Parameters:
     """Return the handler's parameters. They are cached, so later forks inherit them."""
-    if (entry := _found.get(id(handler))) is None:
-        entry = _found[id(handler)] = handler, Parameters(handler)
+    if (entry := _cache.get(id(handler))) is None:
+        entry = _cache[id(handler)] = handler, Parameters(handler)
     return entry[1]

@@ -42,7 +42,7 @@ class _Source(io.RawIOBase):
         super().close()
 
 
-def opened(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -> BinaryIO:
+def open_body(call: Mapping[str, Any], body: bytes, *, for_handler: bool = False) -> BinaryIO:
     """Return a call's body as a file object, whether it is streamed or already complete.
 
     `for_handler` means that the user's code will read the file.
@@ -58,7 +58,7 @@ def read_all(call: Mapping[str, Any]) -> tuple[dict[str, Any], bytes]:
     Raises `TooLarge` or `BrokenOff`.
     """
     limit = call["outlet"][2]
-    with opened(call, b"") as file:
+    with open_body(call, b"") as file:
         body = file.read(limit + 1)
     if len(body) > limit:
         raise TooLarge(f"the body has more than {limit} bytes, the limit of this function")

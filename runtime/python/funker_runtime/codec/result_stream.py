@@ -26,7 +26,7 @@ JSON_LINES_TYPES = ("application/x-ndjson", "application/jsonl", "application/js
 _NO_LIMIT = float("inf")
 
 
-class Delivery:
+class ResultWriter:
     """Sends one result in chunks. `head` has its `content_type`, and maybe `http` or `items`.
 
     If the caller didn't request a stream, the chunks are buffered and `end` returns them joined.
@@ -46,20 +46,20 @@ class Delivery:
     def write(self, chunk: bytes) -> bool:
         """Send a chunk to the caller. Return False once a buffered result is too large."""
         if not self._is_buffered:
-            for piece in self._pieces(chunk):
-                self._out().sendall(framed(piece))
-        return self._keeps(chunk)
+            for piece in self._split(chunk):
+                self._stream_socket().sendall(framed(piece))
+        return self._buffer(chunk)
 
-    async def send(self, chunk: bytes) -> bool:
+    async def write_async(self, chunk: bytes) -> bool:
         """Like `write`, but for an event loop."""
         if not self._is_buffered:
             import asyncio  # takes 25 ms, which synchronous generators shouldn't pay
 
-            for piece in self._pieces(chunk):
-                out = self._out()
+            for piece in self._split(chunk):
+                out = self._stream_socket()
                 out.setblocking(False)
                 await asyncio.get_running_loop().sock_sendall(out, framed(piece))
-        return self._keeps(chunk)
+        return self._buffer(chunk)
 
     def end(self) -> EncodedResult:
         """Wait until the main process has read all chunks. Return the head and buffered body."""
@@ -70,7 +70,7 @@ class Delivery:
                 self._socket.recv(1)
         return self._final_result()
 
-    async def ended(self) -> EncodedResult:
+    async def end_async(self) -> EncodedResult:
         """Like `end`, but for an event loop."""
         if self._socket is not None:
             import asyncio
@@ -80,7 +80,7 @@ class Delivery:
                 await asyncio.get_running_loop().sock_recv(self._socket, 1)
         return self._final_result()
 
-    def _pieces(self, chunk: bytes) -> list[bytes]:
+    def _split(self, chunk: bytes) -> list[bytes]:
         """Split text or bytes to the maximum body size. Raises `TooLarge` for a large JSON item."""
         if len(chunk) <= self._max_body:
             return [chunk]
@@ -90,7 +90,7 @@ class Delivery:
         limit = int(self._max_body)
         return [chunk[start : start + limit] for start in range(0, len(chunk), limit)]
 
-    def _out(self) -> socket.socket:
+    def _stream_socket(self) -> socket.socket:
         if self._socket is None:
             check(self._head)
             main_end, self._socket = socket.socketpair()
@@ -101,7 +101,7 @@ class Delivery:
                 socket.send_fds(self._link, [fast_json.dumps(message)], [main_end.fileno()])
         return self._socket
 
-    def _keeps(self, chunk: bytes) -> bool:
+    def _buffer(self, chunk: bytes) -> bool:
         if self._is_buffered:
             # Count a bracket or comma before each item, and the closing bracket.
             if self._head.get("items"):
@@ -127,16 +127,16 @@ class _ChunkEncoder:
             headers = [*http["headers"], ("content-length", str(values.length))]
             head["http"] = {**http, "headers": headers}
         self._kind = ""
-        self._is_lined = False
-        self.delivery = Delivery(call, head)
+        self._is_json_lines = False
+        self.writer = ResultWriter(call, head)
 
-    def encoded(self, value: object) -> bytes:
+    def encode(self, value: object) -> bytes:
         try:
-            return self._encoded(value)
+            return self._encode(value)
         except (TypeError, ValueError, RecursionError) as error:
             raise permanent(error)  # noqa: B904 - the same error
 
-    def _encoded(self, value: object) -> bytes:
+    def _encode(self, value: object) -> bytes:
         if isinstance(value, str):
             kind = TEXT
         elif isinstance(value, BYTES_LIKE):
@@ -148,14 +148,14 @@ class _ChunkEncoder:
             guessed = text_type(value) if isinstance(value, str) else kind
             declared_type = media_type(self._head.setdefault("content_type", guessed))
             if kind == JSON:
-                self._is_lined = declared_type in JSON_LINES_TYPES
-                if not self._is_lined:
+                self._is_json_lines = declared_type in JSON_LINES_TYPES
+                if not self._is_json_lines:
                     self._head["items"] = True
                     if not is_json(declared_type):
                         raise TypeError(f"chunks of type {declared_type} must be str or bytes")
         if self._kind == JSON:
             encoded = fast_json.dumps(value)
-            return encoded + b"\n" if self._is_lined else encoded
+            return encoded + b"\n" if self._is_json_lines else encoded
         if kind != self._kind:
             raise TypeError(
                 f"the result began with {self._kind.partition(';')[0]}, but continues with "
@@ -168,14 +168,14 @@ class _ChunkEncoder:
             self._head["items"] = True
 
 
-def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> EncodedResult:
+def stream(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]) -> EncodedResult:
     """Send a result's chunks as the handler produces them. Raises the handler's exceptions."""
     encoder = _ChunkEncoder(call, head, chunks)
-    writer = encoder.delivery
+    writer = encoder.writer
     try:
         for chunk in chunks:
             try:
-                if not writer.write(encoder.encoded(chunk)):
+                if not writer.write(encoder.encode(chunk)):
                     break
             except ConnectionError:
                 await_stop()
@@ -187,23 +187,23 @@ def deliver(chunks: Iterator[Any], head: dict[str, Any], call: Mapping[str, Any]
     return writer.end()
 
 
-async def deliver_async(
+async def stream_async(
     chunks: Iterator[Any] | AsyncIterator[Any], head: dict[str, Any], call: Mapping[str, Any]
 ) -> EncodedResult:
     """Like `stream`, but for an event loop."""
     encoder = _ChunkEncoder(call, head, chunks)
-    writer = encoder.delivery
+    writer = encoder.writer
     try:
-        async for chunk in chunks if isinstance(chunks, AsyncIterator) else _each(chunks):
-            if not await writer.send(encoder.encoded(chunk)):
+        async for chunk in chunks if isinstance(chunks, AsyncIterator) else _as_async(chunks):
+            if not await writer.write_async(encoder.encode(chunk)):
                 break
     except Exception:
-        await writer.ended()
+        await writer.end_async()
         raise
     encoder.end_empty()
-    return await writer.ended()
+    return await writer.end_async()
 
 
-async def _each(chunks: Iterator[Any]) -> AsyncIterator[Any]:
+async def _as_async(chunks: Iterator[Any]) -> AsyncIterator[Any]:
     for chunk in chunks:
         yield chunk

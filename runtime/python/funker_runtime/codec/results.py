@@ -52,7 +52,7 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
             return result.encoded()  # type: ignore[no-any-return]
         from funker_runtime.codec import iterators
 
-        if (chunks := iterators.iterated(result)) is not None:
+        if (chunks := iterators.as_chunks(result)) is not None:
             return {}, chunks
         message = (
             f"the result can't be sent ({error}): return JSON values, str or bytes, or yield them"
@@ -71,7 +71,7 @@ def text_type(text: str) -> str:
     )
 
 
-def type_of_beginning(output: bytes) -> str:
+def guess_stream_type(output: bytes) -> str:
     """Guess the content type from the first chunk of a stream: text if it is valid UTF-8."""
     try:
         return text_type(codecs.getincrementaldecoder("utf-8")().decode(output))

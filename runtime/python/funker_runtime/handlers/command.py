@@ -90,7 +90,7 @@ def _check_interpreter(path: str) -> None:
         )
 
 
-def located(word: str) -> str:
+def absolute_if_path(word: str) -> str:
     """Return a command's argument as an absolute path if it names an existing file.
 
     Needed for programs that start in another directory. A word without a dot or a slash is never

@@ -38,31 +38,33 @@ class SharedJavaScript(JavaScript):
     is_async = True
     is_server = True
 
-    async def join(self) -> None:
+    async def attach_to_loop(self) -> None:
         loop = asyncio.get_running_loop()
-        self._numbers = itertools.count(1)
-        self._waiting: dict[int, tuple[_Replies, output_by_call.CallContext | None]] = {}
+        self._call_numbers = itertools.count(1)
+        self._pending: dict[int, tuple[_Replies, output_by_call.CallContext | None]] = {}
         reader, self._writer = await asyncio.open_connection(
             sock=self._link, limit=_MAX_MESSAGE_BYTES
         )
-        self._reading = loop.create_task(self._read(reader))
-        loop.add_reader(self._death_watch, self._on_death)
+        self._reader_task = loop.create_task(self._read(reader))
+        loop.add_reader(self._exit_fd, self._on_death)
 
     def _on_death(self) -> None:
         loop = asyncio.get_running_loop()
-        loop.remove_reader(self._death_watch)
-        self._reading.add_done_callback(lambda _: loop.call_later(_FLUSH_DELAY_S, self.mirror_end))
-        loop.call_later(_DRAIN_TIMEOUT_S, self.mirror_end)
+        loop.remove_reader(self._exit_fd)
+        self._reader_task.add_done_callback(
+            lambda _: loop.call_later(_FLUSH_DELAY_S, self.mirror_exit)
+        )
+        loop.call_later(_DRAIN_TIMEOUT_S, self.mirror_exit)
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+    async def handle_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ForeignError` for the handler's error."""
-        call_number = next(self._numbers)
+        call_number = next(self._call_numbers)
         replies = _Replies()
-        self._waiting[call_number] = replies, output_by_call.current.get()
+        self._pending[call_number] = replies, output_by_call.current.get()
         try:
             return await self._run_call(call, body, call_number, replies)
         finally:
-            del self._waiting[call_number]
+            del self._pending[call_number]
 
     async def _run_call(
         self, call: Mapping[str, Any], body: bytes, call_number: int, replies: _Replies
@@ -71,17 +73,17 @@ class SharedJavaScript(JavaScript):
         message, data = await self._next(call_number, replies)
         if "part" not in message:
             return result_or_error(message, data)
-        from funker_runtime.codec.result_stream import Delivery
+        from funker_runtime.codec.result_stream import ResultWriter
 
-        writer = Delivery(call, message["part"])
+        writer = ResultWriter(call, message["part"])
         while "part" in message:
             try:
-                self._write({"more": await writer.send(data), "id": call_number})
+                self._write({"more": await writer.write_async(data), "id": call_number})
             except BaseException:
                 await self._stop(call_number, replies)
                 raise
             message, data = await self._next(call_number, replies)
-        result = await writer.ended()
+        result = await writer.end_async()
         return result if "ended" in message else result_or_error(message, data)
 
     async def _next(self, call_number: int, replies: _Replies) -> tuple[dict[str, Any], bytes]:
@@ -108,12 +110,12 @@ class SharedJavaScript(JavaScript):
         while line := await reader.readline():
             message = fast_json.loads(line)
             body = await reader.readexactly(message["size"])
-            replies, context = self._waiting.get(message["id"], (None, None))
+            replies, context = self._pending.get(message["id"], (None, None))
             if replies is None:
                 continue  # the call was stopped, but its handler is still running
             if "printed" not in message:
                 replies.put_nowait((message, body))
             elif context is not None and context.streams is not None:
-                context.streams.printed(context, message["printed"], body)
+                context.streams.write(context, message["printed"], body)
             else:
                 os.write(message["printed"], body)

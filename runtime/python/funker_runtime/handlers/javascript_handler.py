@@ -32,24 +32,24 @@ from typing import Any
 from funker.protocol.messages import media_type
 from funker.util import fast_json
 from funker_runtime.codec import forms
-from funker_runtime.codec.arguments import FORM, MULTIPART, argument
+from funker_runtime.codec.arguments import FORM, MULTIPART, decode_arguments
 from funker_runtime.codec.errors import ForeignError
 from funker_runtime.codec.json_body import is_json
 from funker_runtime.codec.parameters import Parameters
 from funker_runtime.codec.results import EncodedResult
-from funker_runtime.handlers.child_process import CompanionProcess
+from funker_runtime.handlers.child_process import SubprocessHandler
 from funker_runtime.handlers.command import executable
 from funker_runtime.sdk.http import Headers, request_of
-from funker_runtime.settings import time_limit_ms
+from funker_runtime.settings import call_timeout_ms
 
 SCRIPT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "node", "worker.mjs")  # noqa: PTH118, PTH120
 
 #: A JavaScript function's signature is unknown, and its numbers are doubles.
 _JAVASCRIPT_PARAMETERS = Parameters(None)
-_JAVASCRIPT_PARAMETERS.largest = 2**53 - 1
+_JAVASCRIPT_PARAMETERS.max_safe_integer = 2**53 - 1
 
 
-class JavaScript(CompanionProcess):
+class JavaScript(SubprocessHandler):
     """The handler `name` (`module:export`) in this directory, run by the executable `program`.
 
     Raises `HandlerError` for a missing program.
@@ -66,8 +66,8 @@ class JavaScript(CompanionProcess):
         command = [self._program, SCRIPT, str(child_end.fileno())]
         self.launch(command, self._directory, link=child_end)
         child_end.close()
-        self._words = self._link.makefile("rb")
-        atexit.register(self._end)
+        self._reader = self._link.makefile("rb")
+        atexit.register(self._shut_down)
 
     def load(self) -> None:
         """Raises `ForeignError` if the handler can't be loaded."""
@@ -85,9 +85,9 @@ class JavaScript(CompanionProcess):
         message, data = self._receive()
         if "part" not in message:
             return result_or_error(message, data)
-        from funker_runtime.codec.result_stream import Delivery
+        from funker_runtime.codec.result_stream import ResultWriter
 
-        writer = Delivery(call, message["part"])
+        writer = ResultWriter(call, message["part"])
         while "part" in message:
             self._send({"more": writer.write(data)})
             message, data = self._receive()
@@ -99,10 +99,10 @@ class JavaScript(CompanionProcess):
         body_type = media_type(call["content_type"])
         if not (body and is_json(body_type)):
             try:
-                value = argument(call, body, _JAVASCRIPT_PARAMETERS)
+                value = decode_arguments(call, body, _JAVASCRIPT_PARAMETERS)
                 argument_spec = {"json": None, "files": []}
                 if body_type == MULTIPART and isinstance(value, dict):
-                    argument_spec = {"files": _files(value), "form": "multipart"}
+                    argument_spec = {"files": _extract_files(value), "form": "multipart"}
                 elif value is body and body_type == FORM:
                     value = forms.flags(body) or body
                     argument_spec["form"] = "flags"
@@ -114,7 +114,7 @@ class JavaScript(CompanionProcess):
         return {
             "directory": os.getcwd(),  # noqa: PTH109 - pathlib costs 5 ms of the start
             "given": {**argument_spec, "isRequest": bool(call.get("http"))},
-            "timeoutMs": time_limit_ms(call),
+            "timeoutMs": call_timeout_ms(call),
             "request": {
                 **http,
                 "headers": {**Headers(http["headers"])},
@@ -134,14 +134,14 @@ class JavaScript(CompanionProcess):
         """Return the next message and its body. Exits this worker if Node.js has exited."""
         # EOF isn't enough: children of Node.js may keep the socket open after it has exited.
         if self._link.fileno() not in self.wait_for(self._link.fileno()):
-            self.mirror_end()
-        line = self._words.readline()
+            self.mirror_exit()
+        line = self._reader.readline()
         if not line.endswith(b"\n"):
-            self.mirror_end()
+            self.mirror_exit()
         message = fast_json.loads(line)
-        return message, self._words.read(message["size"])
+        return message, self._reader.read(message["size"])
 
-    def _end(self) -> None:
+    def _shut_down(self) -> None:
         """Shut Node.js down gracefully, so that the handler's exit hooks run."""
         with contextlib.suppress(OSError):
             self._link.shutdown(socket.SHUT_RDWR)
@@ -155,7 +155,7 @@ def result_or_error(message: dict[str, Any], body: bytes) -> EncodedResult:
     return message["answer"], body
 
 
-def _files(fields: dict[str, Any]) -> list[dict[str, Any]]:
+def _extract_files(fields: dict[str, Any]) -> list[dict[str, Any]]:
     """Remove the files from a form's fields. Return their positions in the fields and the body."""
     from funker_runtime.codec.multipart import File
 

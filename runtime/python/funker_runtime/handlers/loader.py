@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 from funker_runtime.invocation.handler import Handler
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.sdk.wrapping import prepare_handler
 from funker_runtime.settings import DEFAULT_HANDLER
 
 
@@ -47,5 +47,5 @@ def load(name: str) -> Handler:
         target = getattr(target, attribute)
     if not callable(target):
         raise HandlerError(f"handler {name!r} is a {type(target).__name__}, not callable")
-    handler = prepared(target)
+    handler = prepare_handler(target)
     return subscribers.EventHandler(handler) if has_subscribers else handler  # type: ignore[union-attr]

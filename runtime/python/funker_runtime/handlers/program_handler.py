@@ -47,14 +47,14 @@ from funker.protocol.messages import BYTES, JSON
 from funker_runtime import linux
 from funker_runtime.codec import cgi
 from funker_runtime.codec.errors import permanent
-from funker_runtime.codec.results import EncodedResult, guess_type, type_of_beginning
-from funker_runtime.handlers.command import executable, located
+from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
+from funker_runtime.handlers.command import absolute_if_path, executable
 from funker_runtime.handlers.loader import HandlerError
 from funker_runtime.invocation.handler import RawHandler
 from funker_runtime.sdk.http import as_text, request_of
 
 if TYPE_CHECKING:
-    from funker_runtime.codec.result_stream import Delivery
+    from funker_runtime.codec.result_stream import ResultWriter
     from funker_runtime.settings import Settings
 
 #: If this variable is 1, the program's output is also streamed to HTTP clients.
@@ -96,26 +96,26 @@ class Program(RawHandler):
         self._content_type = os.environ.get("FUNKER_CONTENT_TYPE", "")
         self._takes_json = _is_set_to("FUNKER_STDIN", "json")
         self._has_headers = _is_set_to("FUNKER_STDOUT", "cgi")
-        self._is_ahead = _is_set_to("FUNKER_START", "ahead")
+        self._starts_ahead = _is_set_to("FUNKER_START", "ahead")
         self._directory = _directory(os.environ.get("FUNKER_WORKDIR", ""))
         runs_elsewhere = settings.isolation == "process" and not self._directory
         self._command = [
             command[0],
-            *(map(located, command[1:]) if runs_elsewhere else command[1:]),
+            *(map(absolute_if_path, command[1:]) if runs_elsewhere else command[1:]),
         ]
-        self._waiting: Running | None = None
+        self._prestarted: Running | None = None
 
     def start(self) -> None:
-        if self._is_ahead:
+        if self._starts_ahead:
             child_stdin, stdin = os.pipe()
-            self._waiting = self._spawn(child_stdin, {}, stdin)
+            self._prestarted = self._spawn(child_stdin, {}, stdin)
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ExitStatus` or `NotStarted`. A program's fatal signal also kills this worker."""
         if self._takes_json and "source" not in call:
             call, body = _as_json(call, body)
         pid, out = self._begin(call, body)
-        writer: Delivery | None = None
+        writer: ResultWriter | None = None
         chunks: list[bytes] = []
         size = 0
         head: dict[str, Any] | None = None
@@ -132,10 +132,10 @@ class Program(RawHandler):
                     "http" not in call or os.environ.get(STREAM_VARIABLE) == "1"
                 ):
                     if writer is None:
-                        from funker_runtime.codec.result_stream import Delivery
+                        from funker_runtime.codec.result_stream import ResultWriter
 
-                        content_type = self._content_type or type_of_beginning(chunk)
-                        writer = Delivery(call, head or {"content_type": content_type})
+                        content_type = self._content_type or guess_stream_type(chunk)
+                        writer = ResultWriter(call, head or {"content_type": content_type})
                     writer.write(chunk)
                     continue
                 chunks.append(chunk)
@@ -151,7 +151,7 @@ class Program(RawHandler):
         if status:  # include stdout in the error's output
             os.write(2, output[-REPORTED_STDOUT_BYTES:])  # after the program's own stderr
         if os.WIFSIGNALED(status):
-            end_like(status)
+            exit_like(status)
         streamed_result = writer.end() if writer is not None else None
         if code := os.WEXITSTATUS(status):
             raise ExitStatus(f"{self._command[0]} exited with status {code}")
@@ -168,8 +168,8 @@ class Program(RawHandler):
 
     def _begin(self, call: Mapping[str, Any], body: bytes) -> tuple[int, int]:
         """Pass the call to a new or prestarted program. Return its pid and its stdout pipe."""
-        running = self._waiting
-        self._waiting = None
+        running = self._prestarted
+        self._prestarted = None
         if running is None and "source" not in call:
             child_stdin = linux.anonymous_file(body)
             os.lseek(child_stdin, 0, os.SEEK_SET)
@@ -225,7 +225,7 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, pidfd: int) -> 
     from funker_runtime.codec import request_stream
 
     try:
-        with request_stream.opened(call, body) as file:
+        with request_stream.open_body(call, body) as file:
             while data := file.read1(READ_SIZE):  # type: ignore[attr-defined]
                 view = memoryview(data)
                 while view:
@@ -243,7 +243,7 @@ def _write_body(call: Mapping[str, Any], body: bytes, pipe: int, pidfd: int) -> 
 
 def _output_of(out: int, pid: int) -> Iterator[bytes]:
     """Yield a program's output until it exits, even if its children keep the pipe open."""
-    exit_fd = linux.death_watch(pid)
+    exit_fd = linux.open_exit_fd(pid)
     poller = select.poll()
     for fd in (out, exit_fd):
         poller.register(fd, select.POLLIN)
@@ -290,10 +290,10 @@ def _as_json(call: Mapping[str, Any], body: bytes) -> tuple[Mapping[str, Any], b
 
     A file in a form becomes an object with `name`, `contentType` and `base64`.
     """
-    from funker_runtime.codec.arguments import argument
+    from funker_runtime.codec.arguments import decode_arguments
     from funker_runtime.codec.parameters import Parameters
 
-    value = argument(call, body, Parameters(None))
+    value = decode_arguments(call, body, Parameters(None))
     if isinstance(value, bytes | str):
         return call, body
     return {**call, "content_type": JSON}, json.dumps(value, default=_file).encode()
@@ -331,7 +331,7 @@ def _unquoted(path: str) -> str:
     return os.fsdecode(unquote_to_bytes(path))  # the bytes may be invalid UTF-8
 
 
-def end_like(status: int) -> NoReturn:
+def exit_like(status: int) -> NoReturn:
     """Exit this worker with the exit code or signal in a child's `waitpid` status."""
     if not os.WIFSIGNALED(status):
         os._exit(os.WEXITSTATUS(status))

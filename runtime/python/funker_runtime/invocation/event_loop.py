@@ -11,22 +11,22 @@ from typing import Any, TypeVar
 
 Returned = TypeVar("Returned")
 
-_left: asyncio.Runner | None = None
+_open_runner: asyncio.Runner | None = None
 
 
-def begin(awaitable: Awaitable[object]) -> None:
+def run_and_keep(awaitable: Awaitable[object]) -> None:
     """Run an awaitable, and keep the loop open for `run_and_close`."""
-    global _left
-    if _left is None:
-        _left = asyncio.Runner()
-    _left.run(_awaited(awaitable))
+    global _open_runner
+    if _open_runner is None:
+        _open_runner = asyncio.Runner()
+    _open_runner.run(_awaited(awaitable))
 
 
-def finish(coroutine: Coroutine[Any, Any, Returned]) -> Returned:
+def run_and_close(coroutine: Coroutine[Any, Any, Returned]) -> Returned:
     """Like `asyncio.run`, but reuse the loop that `run_and_keep` left open, if any."""
-    global _left
-    runner = _left or asyncio.Runner()
-    _left = None
+    global _open_runner
+    runner = _open_runner or asyncio.Runner()
+    _open_runner = None
     with runner:
         return runner.run(coroutine)
 

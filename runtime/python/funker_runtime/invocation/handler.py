@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from funker.client import call_context
 from funker.protocol.messages import JSON, PAUSE
-from funker_runtime.codec.arguments import argument, is_form
+from funker_runtime.codec.arguments import decode_arguments, is_multipart
 from funker_runtime.codec.json_body import from_json
 from funker_runtime.codec.parameters import Parameters, parameters_of
 from funker_runtime.codec.results import EncodedResult, encode
@@ -23,7 +23,7 @@ class RawHandler:
     """
 
     #: Whether each worker has to run `load`.
-    loads_anew = False
+    loads_per_worker = False
     #: Whether the handler implements `handle_async`, for concurrent calls in one event loop.
     is_async = False
     #: Whether the handler is a subprocess that serves concurrent calls.
@@ -48,14 +48,14 @@ class RawHandler:
     def recover(self) -> None:
         """Block until the handler has recovered from a stopped call."""
 
-    async def join(self) -> None:
+    async def attach_to_loop(self) -> None:
         """Attach to the running event loop, before the first `handle_async`."""
 
-    def computed(self) -> float:
+    def cpu_seconds(self) -> float:
         """Return the CPU seconds of the handler's subprocess, while it is running."""
         return 0.0
 
-    def memory(self) -> int:
+    def peak_memory(self) -> int:
         """Return the peak memory of the handler's subprocess, in bytes."""
         return 0
 
@@ -63,7 +63,7 @@ class RawHandler:
         """Run a call and return its result. Raises the function's error."""
         raise NotImplementedError
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+    async def handle_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Like `handle`, but concurrently with other calls."""
         raise NotImplementedError
 
@@ -74,7 +74,7 @@ class CallableHandler(RawHandler):
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         return to_result(self.run(call, body), call)
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+    async def handle_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         return await to_result_async(self.run(call, body), call)
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
@@ -87,14 +87,14 @@ class FileHandler(CallableHandler):
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
-        self._takes = Parameters(function)
+        self._parameters = Parameters(function)
         self.is_async = is_async(function)
 
     def reads_stream(self, content_type: str) -> bool:
-        return not is_form(content_type)
+        return not is_multipart(content_type)
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
-        value = argument(call, body, self._takes)
+        value = decode_arguments(call, body, self._parameters)
         return self._function(**value) if isinstance(value, dict) else self._function(value)
 
 
@@ -131,7 +131,7 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
     return result if job is None else pause_result(job) or result
 
 
-async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
     """Like `invoke`, for a handler that `is_async`."""
     if "source" in call and not _reads_stream(handler, call):
         import asyncio
@@ -142,7 +142,7 @@ async def respond(handler: Handler, call: Mapping[str, Any], body: bytes) -> Enc
     job = call_context.begin(call)
     try:
         if isinstance(handler, RawHandler):
-            result = await handler.respond(call, body)
+            result = await handler.handle_async(call, body)
         else:
             result = await to_result_async(_call_function(handler, call, body), call)
     except BaseException:
@@ -179,9 +179,11 @@ def _call_function(handler: Callable[..., Any], call: Mapping[str, Any], body: b
         try:
             value = from_json(body)
         except ValueError:
-            value = argument(call, body, parameters_of(handler))  # raises the appropriate error
+            value = decode_arguments(
+                call, body, parameters_of(handler)
+            )  # raises the appropriate error
     else:
-        value = argument(call, body, parameters_of(handler))
+        value = decode_arguments(call, body, parameters_of(handler))
     return handler(**value) if isinstance(value, dict) else handler(value)
 
 
@@ -194,10 +196,10 @@ def to_result(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
         from funker_runtime.codec import result_stream
 
         if not hasattr(body, "__anext__"):
-            return result_stream.deliver(body, head, call)
+            return result_stream.stream(body, head, call)
     from funker_runtime.invocation import event_loop
 
-    return event_loop.finish(to_result_async(returned, call))
+    return event_loop.run_and_close(to_result_async(returned, call))
 
 
 async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
@@ -207,4 +209,4 @@ async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResu
         return head, body
     from funker_runtime.codec import result_stream
 
-    return await result_stream.deliver_async(body, head, call)
+    return await result_stream.stream_async(body, head, call)

@@ -22,7 +22,7 @@ _MAX_PARTIAL_LINE_BYTES = 8192
 class CallContext:
     """A running call, with its buffered unterminated lines."""
 
-    __slots__ = ("id", "is_over", "rests", "slot", "streams")
+    __slots__ = ("id", "is_finished", "partial_lines", "slot", "streams")
 
     def __init__(self, slot: int, id: str, streams: Streams | None) -> None:
         self.slot = slot
@@ -30,8 +30,8 @@ class CallContext:
         #: None if all of the process's output belongs to this call.
         self.streams = streams
         #: Once set, further output is attributed to no call.
-        self.is_over = False
-        self.rests = {1: b"", 2: b""}
+        self.is_finished = False
+        self.partial_lines = {1: b"", 2: b""}
 
 
 current: ContextVar[CallContext | None] = ContextVar("funker_call", default=None)
@@ -44,23 +44,25 @@ class Streams:
         self._link = link
         # Keep references. If a module replaced the streams, garbage collection would otherwise
         # close them along with their descriptors.
-        self._opened = sys.stdout, sys.stderr = [_opened(_Stream(self, fd)) for fd in (1, 2)]
+        self._text_streams = sys.stdout, sys.stderr = [
+            _text_stream(_Stream(self, fd)) for fd in (1, 2)
+        ]
         os.register_at_fork(after_in_child=lambda: current.set(None))
 
-    def printed(self, context: CallContext, fd: int, data: bytes) -> None:
-        lines, line_break, partial_line = (context.rests[fd] + data).rpartition(b"\n")
+    def write(self, context: CallContext, fd: int, data: bytes) -> None:
+        lines, line_break, partial_line = (context.partial_lines[fd] + data).rpartition(b"\n")
         if len(partial_line) > _MAX_PARTIAL_LINE_BYTES:
             lines = lines + line_break + partial_line
             line_break = b""
             partial_line = b""
-        context.rests[fd] = partial_line
+        context.partial_lines[fd] = partial_line
         if lines or line_break:
             self._send(context, fd, lines + line_break)
 
     def end(self, context: CallContext) -> None:
         """Flush the call's unterminated lines, and stop attributing output to it."""
-        context.is_over = True
-        for fd, partial_line in context.rests.items():
+        context.is_finished = True
+        for fd, partial_line in context.partial_lines.items():
             if partial_line:
                 self._send(context, fd, partial_line)
 
@@ -75,9 +77,9 @@ class _Stream(io.RawIOBase):
 
     def write(self, data: Any) -> int:
         context = current.get()
-        if context is None or context.streams is None or context.is_over:
+        if context is None or context.streams is None or context.is_finished:
             return os.write(self._fd, data)
-        self._streams.printed(context, self._fd, bytes(data))
+        self._streams.write(context, self._fd, bytes(data))
         return len(data)
 
     def fileno(self) -> int:
@@ -87,6 +89,6 @@ class _Stream(io.RawIOBase):
         return True
 
 
-def _opened(stream: _Stream) -> TextIO:
+def _text_stream(stream: _Stream) -> TextIO:
     errors = "backslashreplace" if stream.fileno() == 2 else "replace"
     return io.TextIOWrapper(cast(Any, stream), "utf-8", errors, write_through=True)

@@ -33,7 +33,7 @@ from funker.client import call_context
 from funker.protocol.defaults import DEFAULT_SHARED_SLOTS
 from funker_runtime.codec import error_report
 from funker_runtime.invocation import event_loop, worker_link
-from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
+from funker_runtime.invocation.handler import Handler, RawHandler, invoke, invoke_async, is_async
 from funker_runtime.invocation.output_by_call import CallContext, Streams, current
 from funker_runtime.isolation import worker
 
@@ -49,7 +49,7 @@ class Stopped(BaseException):
     """Raised in a call to stop it."""
 
 
-def main(link: socket.socket, loader: worker.Finder, settings: Settings) -> NoReturn:
+def main(link: socket.socket, loader: worker.Loader, settings: Settings) -> NoReturn:
     worker.prepare_streams()
     original_streams = sys.stdout, sys.stderr
     streams = None if settings.slots == 1 else Streams(link)
@@ -59,9 +59,9 @@ def main(link: socket.socket, loader: worker.Finder, settings: Settings) -> NoRe
     if slots == 1:
         sys.stdout, sys.stderr = original_streams
         streams = None
-    runner_class: type[_Calls] = Loop if is_async(function) else Threads
+    runner_class: type[_Runner] = AsyncRunner if is_async(function) else ThreadRunner
     if slots == 1 and not is_concurrent:
-        runner_class = OneByOne
+        runner_class = SequentialRunner
     runner_class(link, function, slots=slots, max_body=settings.max_body, streams=streams).serve()
 
 
@@ -69,8 +69,8 @@ def is_server(function: Handler) -> bool:
     return isinstance(function, RawHandler) and function.is_server
 
 
-class _Calls:
-    has_signal = False
+class _Runner:
+    stops_by_signal = False
 
     def __init__(
         self,
@@ -91,10 +91,10 @@ class _Calls:
         """Run calls until the main process stops this process."""
         raise NotImplementedError
 
-    def _say_loaded(self) -> None:
+    def _send_loaded(self) -> None:
         # Two HTTP servers can't share a port.
         alone = is_server(self._function) and not is_async(self._function)
-        loaded = {"slots": self._slots, "alone": alone, "signal": self.has_signal}
+        loaded = {"slots": self._slots, "alone": alone, "signal": self.stops_by_signal}
         worker_link.send(self._link, {"loaded": loaded})
 
     def _begin(self, message: dict[str, Any]) -> CallContext:
@@ -103,7 +103,7 @@ class _Calls:
         message["call"]["outlet"] = self._link, context.slot, self._max_body
         current.set(context)
         trace = message["call"].get("traceparent") or ""
-        call_context.of_context.set(call_context.RunningCall(context.id, trace))
+        call_context.current_call.set(call_context.RunningCall(context.id, trace))
         return context
 
     def _send_outcome(
@@ -113,7 +113,7 @@ class _Calls:
             self._streams.end(context)
         worker_link.send_outcome(self._link, {"slot": context.slot, **outcome}, result_body)
 
-    def _confirm_stop(self, message: dict[str, Any]) -> None:
+    def _acknowledge_stop(self, message: dict[str, Any]) -> None:
         """Acknowledge a stop. Without this, the main process considers this process hung."""
         worker_link.send(self._link, {"slot": message["slot"], "heard": message["stop"]})
 
@@ -125,15 +125,15 @@ class _Calls:
             return {"error": error_report.describe(error)}, None
 
 
-class OneByOne(_Calls):
+class SequentialRunner(_Runner):
     """Runs one call at a time, in the main thread."""
 
-    has_signal = True
+    stops_by_signal = True
     _running = ""
 
     def serve(self) -> NoReturn:
         signal.signal(STOP_SIGNAL, self._stop)
-        self._say_loaded()
+        self._send_loaded()
         while (received := worker_link.receive(self._link)) is not None:
             message, body = received
             if "call" in message:
@@ -151,7 +151,7 @@ class OneByOne(_Calls):
         else:
             os.environ.pop("TRACEPARENT", None)
         os.environ["FUNKER_CALL_ID"] = call["id"]
-        cpu_start = worker.computed()
+        cpu_start = worker.cpu_seconds()
         try:
             self._running = call["id"]
             outcome, result_body = self._invoke(call, body)
@@ -159,7 +159,7 @@ class OneByOne(_Calls):
         except Stopped:
             outcome = {"stopped": True}
             result_body = None
-        usage = {"cpu_us": int((worker.computed() - cpu_start) * 1e6)}
+        usage = {"cpu_us": int((worker.cpu_seconds() - cpu_start) * 1e6)}
         worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": usage}, result_body)
 
     def _stop(self, *_: object) -> None:
@@ -175,7 +175,7 @@ class OneByOne(_Calls):
                 raise Stopped
 
 
-class Threads(_Calls):
+class ThreadRunner(_Runner):
     """Runs each call in a thread, while a spare thread waits for the next message."""
 
     def serve(self) -> NoReturn:
@@ -183,38 +183,38 @@ class Threads(_Calls):
         self._running: dict[int, tuple[CallContext, int]] = {}
         # By slot, the id of a call that was stopped before it started or after it finished.
         self._stopped: dict[int, str] = {}
-        self._changing = threading.Lock()
-        self._threads = 0
-        self._listening = 0
-        shutdown_reader, self._over = socket.socketpair()
-        self._listen()
-        self._say_loaded()
+        self._lock = threading.Lock()
+        self._thread_count = 0
+        self._idle_threads = 0
+        shutdown_reader, self._shutdown_writer = socket.socketpair()
+        self._ensure_idle_thread()
+        self._send_loaded()
         if isinstance(self._function, RawHandler):
             self._function.wait(shutdown_reader)
         shutdown_reader.recv(1)
         worker.exit_process(0)
 
-    def _listen(self) -> None:
-        with self._changing:
-            if self._listening or self._threads > self._slots:
+    def _ensure_idle_thread(self) -> None:
+        with self._lock:
+            if self._idle_threads or self._thread_count > self._slots:
                 return
-            self._threads += 1
-            self._listening += 1
+            self._thread_count += 1
+            self._idle_threads += 1
         threading.Thread(target=self._serve_thread, name="call", daemon=True).start()
 
     def _serve_thread(self) -> None:
         while (received := worker_link.receive(self._link)) is not None:
             message, body = received
             if "call" in message:
-                with self._changing:
-                    self._listening -= 1
-                self._listen()
+                with self._lock:
+                    self._idle_threads -= 1
+                self._ensure_idle_thread()
                 contextvars.copy_context().run(self._run, message, body)
             elif "stop" in message:
-                self._confirm_stop(message)
+                self._acknowledge_stop(message)
                 self._stop(message["slot"], message["stop"])
             elif "end" in message:
-                self._over.send(b"x")
+                self._shutdown_writer.send(b"x")
         os._exit(0)
 
     def _run(self, message: dict[str, Any], body: bytes | None) -> None:
@@ -223,7 +223,7 @@ class Threads(_Calls):
         result_body: bytes | None = None
         try:
             cpu_start = time.thread_time()
-            with self._changing:
+            with self._lock:
                 if self._stopped.pop(context.slot, "") == context.id:
                     raise Stopped
                 self._running[context.slot] = context, thread_id
@@ -237,8 +237,8 @@ class Threads(_Calls):
             if isinstance(self._function, RawHandler):
                 self._function.recover()
             outcome = {"stopped": True}
-        with self._changing:
-            self._listening += 1  # before sending the outcome, which triggers the next call
+        with self._lock:
+            self._idle_threads += 1  # before sending the outcome, which triggers the next call
         self._send_outcome(context, outcome, result_body)
 
     def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
@@ -250,13 +250,13 @@ class Threads(_Calls):
             return {"error": error_report.describe(error)}, None
 
     def _unregister(self, context: CallContext, thread_id: int) -> None:
-        with self._changing:
+        with self._lock:
             # If `_stop` has removed the call, its asynchronous exception may still be pending.
             if self._running.pop(context.slot, None) is None:
-                _raise_in(thread_id, None)
+                _raise_in_thread(thread_id, None)
 
     def _stop(self, slot: int, id: str) -> None:
-        with self._changing:
+        with self._lock:
             context, thread = self._running.get(slot, (None, 0))
             if context is None or context.id != id:
                 self._stopped[slot] = id
@@ -264,10 +264,10 @@ class Threads(_Calls):
             del self._running[slot]
             if isinstance(self._function, RawHandler):
                 self._function.stop(thread)
-            _raise_in(thread, Stopped)
+            _raise_in_thread(thread, Stopped)
 
 
-def _raise_in(thread: int, error: type[BaseException] | None) -> None:
+def _raise_in_thread(thread: int, error: type[BaseException] | None) -> None:
     """Raise an exception in a thread when it next runs Python code. None cancels a pending one."""
     import ctypes
 
@@ -275,22 +275,22 @@ def _raise_in(thread: int, error: type[BaseException] | None) -> None:
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), exception)
 
 
-class Loop(_Calls):
+class AsyncRunner(_Runner):
     """Runs each call as a task in one event loop."""
 
     def serve(self) -> NoReturn:
-        event_loop.finish(self._serve())
+        event_loop.run_and_close(self._serve())
         worker.exit_process(0)
 
     async def _serve(self) -> None:
         loop = asyncio.get_running_loop()
         self._tasks: dict[int, tuple[str, asyncio.Task[Any]]] = {}
-        self._over = asyncio.Event()
+        self._shutdown = asyncio.Event()
         if isinstance(self._function, RawHandler):
-            await self._function.join()
+            await self._function.attach_to_loop()
         loop.add_reader(self._link, self._receive)
-        self._say_loaded()
-        await self._over.wait()
+        self._send_loaded()
+        await self._shutdown.wait()
 
     def _receive(self) -> None:
         with contextlib.suppress(BlockingIOError):
@@ -303,12 +303,12 @@ class Loop(_Calls):
             contextvars.copy_context().run(self._start, message, body)
         elif "stop" in message:
             if not is_server(self._function):  # for Node.js, the "stopped" outcome acknowledges it
-                self._confirm_stop(message)
+                self._acknowledge_stop(message)
             id, task = self._tasks.get(message["slot"], ("", None))
             if task is not None and id == message["stop"]:
                 task.cancel()
         elif "end" in message:
-            self._over.set()
+            self._shutdown.set()
 
     def _start(self, message: dict[str, Any], body: bytes | None) -> None:
         context = self._begin(message)
@@ -316,26 +316,26 @@ class Loop(_Calls):
         task = asyncio.get_running_loop().create_task(self._outcome(call, body))
         self._tasks[context.slot] = context.id, task
         # Not inside the task: a task cancelled before its first step would never send an outcome.
-        task.add_done_callback(lambda task: self._done(context, task))
+        task.add_done_callback(lambda task: self._on_task_done(context, task))
 
     async def _outcome(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         try:
-            result = await respond(self._function, call, worker_link.require_body(body))
+            result = await invoke_async(self._function, call, worker_link.require_body(body))
             return worker_link.result_message(result, self._max_body)
         except asyncio.CancelledError as error:
-            if _is_stopped():
+            if _is_task_cancelled():
                 raise
             return {"error": error_report.describe(error)}, None  # cancelled by the handler
         except BaseException as error:  # noqa: BLE001 - sys.exit() ends only this call
             return {"error": error_report.describe(error)}, None
 
-    def _done(self, context: CallContext, task: asyncio.Task[Outcome]) -> None:
+    def _on_task_done(self, context: CallContext, task: asyncio.Task[Outcome]) -> None:
         del self._tasks[context.slot]
         outcome, result_body = ({"stopped": True}, None) if task.cancelled() else task.result()
         self._send_outcome(context, outcome, result_body)
 
 
-def _is_stopped() -> bool:
+def _is_task_cancelled() -> bool:
     """Return whether the current task was cancelled.
 
     This is a separate function to avoid a reference cycle. The task's exception references the

@@ -18,9 +18,9 @@ from funker_runtime.isolation import worker
 from funker_runtime.isolation.worker_events import (
     OUTPUT_TIMEOUT_S,
     WARM_UP_ROUNDS,
+    describe_exit,
     event_from,
     exit_status,
-    how_it_died,
     load_failure,
     was_killed,
 )
@@ -38,44 +38,44 @@ class ContainerIsolation:
         self._link = link
         self._log = log
         self._output = Output(out, err, log)
-        self._death_watch = linux.death_watch(pid)
-        self._how: str | None = None
+        self._exit_fd = linux.open_exit_fd(pid)
+        self._exit_reason: str | None = None
         self._killed = False
         # The worker's CPU seconds before its call.
-        self._begun = 0.0
+        self._cpu_start = 0.0
         # The worker's resource usage and exit status, once it has exited.
-        self._process: dict[str, int] = {}
-        self._output_by = float("inf")
+        self._usage: dict[str, int] = {}
+        self._output_deadline = float("inf")
         self._warm_rounds = 0
         self._poller: zmq.Poller | None = None
 
     def watch(self, poller: zmq.Poller) -> None:
         self._poller = poller
-        for fd in (self._link.fileno(), self._death_watch, self._log.ended):
+        for fd in (self._link.fileno(), self._exit_fd, self._log.drained_fd):
             poller.register(fd, zmq.POLLIN)
 
     def wakeup(self) -> float:
-        return self._output_by
+        return self._output_deadline
 
     def events(self, ready: dict[Any, int]) -> list[Event]:
         events: list[Event] = []
         # Deliver the worker's last message before reporting its exit.
         if self._link.fileno() in ready:
             events += self._receive()
-        if self._death_watch in ready:
-            events += self._bury()
-        if self._log.ended in ready and self._log.endings():
-            self._output_by = min(self._output_by, time.monotonic())
-        if time.monotonic() >= self._output_by:
-            self._output_by = float("inf")
-            how = self._how or "died"
+        if self._exit_fd in ready:
+            events += self._reap()
+        if self._log.drained_fd in ready and self._log.take_drained():
+            self._output_deadline = min(self._output_deadline, time.monotonic())
+        if time.monotonic() >= self._output_deadline:
+            self._output_deadline = float("inf")
+            how = self._exit_reason or "died"
             tail = self._output.tail()
-            events.append(Died(how, tail, killed=self._killed, process=self._process))
+            events.append(Died(how, tail, killed=self._killed, process=self._usage))
         return events
 
     def start(self, call: Call, _: int, body: bytes | socket.socket) -> None:
         self._output.begin(call.id)
-        self._begun = linux.computed(self._pid)
+        self._cpu_start = linux.cpu_seconds(self._pid)
         self._send({"call": worker_link.call_header(call)}, body)
 
     def release(self, _: int) -> None:
@@ -84,7 +84,7 @@ class ContainerIsolation:
     def kill(self, _: int = 0) -> None:
         # The group id can't be reused until the worker is reaped. The group doesn't exist until the
         # worker has called setsid().
-        if self._how is None:
+        if self._exit_reason is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._pid, signal.SIGKILL)
 
@@ -117,21 +117,21 @@ class ContainerIsolation:
                 return [event_from(message, body, 0, self._output.log_message)]
         return []
 
-    def _bury(self) -> list[Event]:
+    def _reap(self) -> list[Event]:
         assert self._poller is not None
-        self._poller.unregister(self._death_watch)
+        self._poller.unregister(self._exit_fd)
         events: list[Event] = []
         while self._link.fileno() in dict(self._poller.poll(0)):
             events += self._receive()
         self.kill()  # any processes that the worker left behind
         _, status, usage = os.wait4(self._pid, 0)
-        self._how = how_it_died(status)
+        self._exit_reason = describe_exit(status)
         self._killed = was_killed(status)
-        self._process = {
-            "cpu_us": max(0, int((usage.ru_utime + usage.ru_stime - self._begun) * 1e6)),
+        self._usage = {
+            "cpu_us": max(0, int((usage.ru_utime + usage.ru_stime - self._cpu_start) * 1e6)),
             "memory": usage.ru_maxrss * worker.MAXRSS_UNIT_BYTES,
             "exit": exit_status(status),
         }
         self._output.finish()
-        self._output_by = time.monotonic() + OUTPUT_TIMEOUT_S
+        self._output_deadline = time.monotonic() + OUTPUT_TIMEOUT_S
         return events

@@ -36,9 +36,9 @@ class CrashAttribution:
         self._call_ended_at = -_NEVER
         self._longest_call_s = 0.0
         # The uptimes of the most recent ambiguous crashes.
-        self._ambiguous: list[float] = []
+        self._ambiguous_uptimes: list[float] = []
         # The uptime of the last crash that counted.
-        self._confirmed_s = _NEVER
+        self._confirmed_uptime_s = _NEVER
         self._cooldown_until = -_NEVER
 
     def on_loaded(self, now: float) -> None:
@@ -46,12 +46,12 @@ class CrashAttribution:
         self._loaded_at = now
         self._call_ended_at = -_NEVER
         self.pause_from = self.pause_until = _NEVER
-        if len(self._ambiguous) >= 2 and now >= self._cooldown_until:
+        if len(self._ambiguous_uptimes) >= 2 and now >= self._cooldown_until:
             lead_s = (
                 min(self._longest_call_s, MAX_DRAIN_S) + ATTRIBUTION_WINDOW_S + UPTIME_TOLERANCE_S
             )
-            self.pause_from = now + min(self._ambiguous) - lead_s
-            self.pause_until = now + max(self._ambiguous) + UPTIME_TOLERANCE_S
+            self.pause_from = now + min(self._ambiguous_uptimes) - lead_s
+            self.pause_until = now + max(self._ambiguous_uptimes) + UPTIME_TOLERANCE_S
 
     def on_call_ended(self, started_at: float, now: float) -> None:
         self._call_ended_at = now
@@ -60,7 +60,7 @@ class CrashAttribution:
     def on_survived(self, now: float) -> None:
         """Record that the process has survived its pause."""
         self.pause_from = self.pause_until = _NEVER
-        self._ambiguous = []
+        self._ambiguous_uptimes = []
         self._cooldown_until = now + COOLDOWN_S
 
     def on_crash(self, now: float, *, has_calls: bool) -> int:
@@ -68,13 +68,15 @@ class CrashAttribution:
         self.pause_from = self.pause_until = _NEVER
         uptime_s = now - self._loaded_at
         similar_uptimes = [
-            other for other in self._ambiguous if abs(other - uptime_s) <= UPTIME_TOLERANCE_S
+            other
+            for other in self._ambiguous_uptimes
+            if abs(other - uptime_s) <= UPTIME_TOLERANCE_S
         ]
         is_ambiguous = has_calls or now < self._call_ended_at + ATTRIBUTION_WINDOW_S
-        if is_ambiguous and abs(uptime_s - self._confirmed_s) > UPTIME_TOLERANCE_S:
-            self._ambiguous = [*similar_uptimes[-1:], uptime_s]
-            self._confirmed_s = _NEVER
+        if is_ambiguous and abs(uptime_s - self._confirmed_uptime_s) > UPTIME_TOLERANCE_S:
+            self._ambiguous_uptimes = [*similar_uptimes[-1:], uptime_s]
+            self._confirmed_uptime_s = _NEVER
             return 0
-        self._ambiguous = []
-        self._confirmed_s = uptime_s
+        self._ambiguous_uptimes = []
+        self._confirmed_uptime_s = uptime_s
         return 1 + len(similar_uptimes)

@@ -73,7 +73,7 @@ class SlotSupervisor:
         number: int,
         *,
         zygote: int,
-        tree: socket.socket,
+        control: socket.socket,
         function: Handler,
         setup: CallSetup,
         max_body: int,
@@ -82,12 +82,12 @@ class SlotSupervisor:
         self._zygote = zygote
         self._pid = os.getpid()
         # If the PID namespace ends with the main process, workers need no parent-death signal.
-        self._all_end = linux.all_end_with(linux.parent(zygote))
-        self._end_with_parent = linux.death_signal(signal.SIGKILL)
-        self._tree = tree
+        self._namespace_ends_with_main = linux.namespace_ends_with(linux.parent(zygote))
+        self._set_death_signal = linux.prepare_death_signal(signal.SIGKILL)
+        self._control = control
         self._function = function
         self._setup = setup
-        setup.serve(number)
+        setup.bind_slot(number)
         self._max_body = max_body
         # The slot's workers share these pipes. Only the running call writes to them.
         out, self._out = os.pipe()
@@ -115,7 +115,7 @@ class SlotSupervisor:
             sys.excepthook(*sys.exc_info())
         finally:
             deadline = time.monotonic() + CLEANUP_TIMEOUT_S
-            cleanup.end((), deadline)
+            cleanup.kill_children((), deadline)
             self._setup.close(deadline)
             os._exit(0)
 
@@ -127,7 +127,7 @@ class SlotSupervisor:
             status = self._wait(current)
             fields = f',"died":{status}'
             if status:  # report a failure without waiting for the cleanup
-                cpu_us = int(linux.computed(current.pid) * 1e6)
+                cpu_us = int(linux.cpu_seconds(current.pid) * 1e6)
                 self._report(f'{fields[1:]},"cpu_us":{cpu_us}')
                 fields = ""
             deadline = time.monotonic() + CLEANUP_TIMEOUT_S
@@ -151,7 +151,7 @@ class SlotSupervisor:
         for _ in range(MAX_EARLY_DEATHS):
             if os.waitpid(next_worker.pid, os.WNOHANG) == (0, 0):
                 return next_worker
-            self._setup.give_back(next_worker.directory, time.monotonic() + CLEANUP_TIMEOUT_S)
+            self._setup.release(next_worker.directory, time.monotonic() + CLEANUP_TIMEOUT_S)
             next_worker.link.close()
             os.close(next_worker.pidfd)
             next_worker = self._fork_worker()
@@ -170,7 +170,7 @@ class SlotSupervisor:
         # Avoids json and socket.send_fds, each of which touches a hundred pages of memory.
         ancillary = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds))
         text = f'{{"slot":{self._number},{fields}}}'
-        self._tree.sendmsg([text.encode()], [ancillary] if fds else ())
+        self._control.sendmsg([text.encode()], [ancillary] if fds else ())
 
     def _fork_worker(self) -> Worker:
         while True:
@@ -199,19 +199,19 @@ class SlotSupervisor:
             os.close(worker_end.detach())
             return Worker(pid, directory, link, os.pidfd_open(pid))
         except BaseException:
-            self._setup.give_back(directory, time.monotonic() + CLEANUP_TIMEOUT_S)
+            self._setup.release(directory, time.monotonic() + CLEANUP_TIMEOUT_S)
             raise
 
     def _run_worker(self, link: socket.socket, worker_end: socket.socket) -> NoReturn:
         try:
             # `_signal`, because the enums of the `signal` module would touch many pages.
             _signal.signal(_signal.SIGTERM, _signal.SIG_DFL)
-            if not self._all_end:
-                self._end_with_parent()
+            if not self._namespace_ends_with_main:
+                self._set_death_signal()
                 if os.getppid() != self._pid:
                     os._exit(1)
             os.setsid()
-            os.close(self._tree.fileno())
+            os.close(self._control.fileno())
             os.close(link.fileno())
             os.close(self._out)
             os.close(self._err)
@@ -225,7 +225,9 @@ class SlotSupervisor:
             sys.excepthook(*sys.exc_info())
             os._exit(1)
         worker.run(
-            lambda: worker.serve(worker_end, self._function, max_body=self._max_body, waits=False)
+            lambda: worker.serve(
+                worker_end, self._function, max_body=self._max_body, wait_for_release=False
+            )
         )
 
 

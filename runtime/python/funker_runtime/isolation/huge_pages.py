@@ -19,7 +19,7 @@ MIN_RESIDENT_FRACTION = 0.9
 _MADV_COLLAPSE = 25
 
 #: Matches a private, writable, anonymous mapping. Captures its start, end and RSS in kB.
-_range = re.compile(
+_MAPPING = re.compile(
     r"^([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[heap\])?\n(?:.*\n)*?Rss: +([0-9]+) kB",
     re.MULTILINE,
 )
@@ -29,17 +29,17 @@ def collapse_pages() -> None:
     """Collapse this process's densely used mappings. Does nothing before Linux 6.1."""
     try:
         with open("/proc/self/smaps") as file:
-            ranges = joinable(file.read())
+            ranges = collapsible_ranges(file.read())
     except OSError:
         return
     for start, length in ranges:
-        linux.prepared("madvise", start, length, _MADV_COLLAPSE)()
+        linux.prepare_c_call("madvise", start, length, _MADV_COLLAPSE)()
 
 
-def joinable(smaps: str) -> list[tuple[int, int]]:
+def collapsible_ranges(smaps: str) -> list[tuple[int, int]]:
     """Return the start and length of each range worth collapsing, given /proc/PID/smaps."""
     ranges = []
-    for start_hex, end_hex, rss_kb in _range.findall(smaps):
+    for start_hex, end_hex, rss_kb in _MAPPING.findall(smaps):
         start = int(start_hex, 16)
         end = int(end_hex, 16)
         aligned_start = -(-start // HUGE_PAGE_SIZE) * HUGE_PAGE_SIZE

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
-from funker.protocol.messages import text_of_end
+from funker.protocol.messages import decode_tail
 from funker_runtime import linux
 from funker_runtime.events import (
     Died,
@@ -45,14 +45,14 @@ from funker_runtime.events import (
 from funker_runtime.invocation import worker_link
 from funker_runtime.isolation.concurrent_calls import STOP_SIGNAL
 from funker_runtime.isolation.crash_attribution import CrashAttribution
-from funker_runtime.isolation.recycling import Replacement
+from funker_runtime.isolation.recycling import RecyclingPolicy
 from funker_runtime.isolation.shared_process import NEVER, RunningCall, SharedProcess
 from funker_runtime.isolation.shared_process_starter import SHUTDOWN_TIMEOUT_S
 from funker_runtime.isolation.worker_events import (
     OUTPUT_TIMEOUT_S,
+    describe_exit,
     event_from,
     exit_status,
-    how_it_died,
     load_failure,
     was_killed,
 )
@@ -86,7 +86,7 @@ class NoIsolation:
         self, pid: int, control: socket.socket, out: int, err: int, log: Log, settings: Settings
     ) -> None:
         self.leader = pid
-        self._tree = control
+        self._control = control
         self._log = log
         self._starter_output = Output(out, err, log)
         self._settings = settings
@@ -98,28 +98,28 @@ class NoIsolation:
         self._is_starting = True
         #: Whether the current process must exit before its successor starts.
         self._is_draining = False
-        self._drain_by = NEVER
+        self._drain_deadline = NEVER
         self._replaced_at = -NEVER
         self._crashes = CrashAttribution()
         self._is_paused = False
         #: The slots that the state machine sees as having an idle worker.
-        self._waiting: set[int] = set()
+        self._idle_slots: set[int] = set()
         #: The slots that the state machine sees as having no worker.
-        self._empty: set[int] = set()
+        self._empty_slots: set[int] = set()
         #: The most recent call of each slot.
-        self._last: dict[int, RunningCall] = {}
-        self._slots = 0
-        self._replacement = self._new_replacement()
+        self._last_calls: dict[int, RunningCall] = {}
+        self._slot_count = 0
+        self._recycling = self._new_recycling_policy()
         self._due = NEVER
         self._epoll = select.epoll()
-        for fd in (control.fileno(), log.ended):
+        for fd in (control.fileno(), log.drained_fd):
             self._epoll.register(fd, select.EPOLLIN)
 
-    def _new_replacement(self) -> Replacement:
-        return Replacement(
+    def _new_recycling_policy(self) -> RecyclingPolicy:
+        return RecyclingPolicy(
             max_calls=self._settings.max_calls,
             max_memory=self._settings.max_memory,
-            chance=random.random(),  # noqa: S311 - only for jitter
+            jitter=random.random(),  # noqa: S311 - only for jitter
             since=self._replaced_at,
         )
 
@@ -137,27 +137,29 @@ class NoIsolation:
                     self._receive(process, events)
                     if event_mask & select.EPOLLOUT:
                         process.flush()
-                elif fd == self._tree.fileno():
+                elif fd == self._control.fileno():
                     self._receive_from_starter(events)
-                elif fd == self._log.ended:
-                    for output in self._log.endings():
+                elif fd == self._log.drained_fd:
+                    for output in self._log.take_drained():
                         self._on_output(output, events)
         if time.monotonic() >= self._due:
-            self._on_time(events)
+            self._on_tick(events)
         return events
 
     def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
         process = self._current
         assert process is not None
-        self._waiting.discard(slot)
-        if self._slots == 1:
+        self._idle_slots.discard(slot)
+        if self._slot_count == 1:
             process.output.begin(call.id)  # all output belongs to this call
-        if slot in self._last:
-            self._last[slot].is_abandoned = True  # ignore late messages from the previous call
-        self._last[slot] = process.calls[slot] = RunningCall(call.id, time.monotonic())
-        process.count += 1
+        if slot in self._last_calls:
+            self._last_calls[
+                slot
+            ].is_abandoned = True  # ignore late messages from the previous call
+        self._last_calls[slot] = process.calls[slot] = RunningCall(call.id, time.monotonic())
+        process.call_count += 1
         process.send({"slot": slot, "call": worker_link.call_header(call)}, body)
-        if process.count == self._replacement.max_calls:
+        if process.call_count == self._recycling.max_calls:
             self._due = 0.0
 
     def release(self, _: int) -> None:
@@ -168,23 +170,25 @@ class NoIsolation:
         now = time.monotonic()
         for process in self._processes.values():
             running = process.calls.get(slot)
-            if not self._slots:
+            if not self._slot_count:
                 process.signal(signal.SIGKILL)
             elif running is not None and not running.is_abandoned:
                 running.stopped_at = now
-                running.stop_by = now + STOP_TIMEOUT_S
-                self._due = min(self._due, running.stop_by)
+                running.stop_deadline = now + STOP_TIMEOUT_S
+                self._due = min(self._due, running.stop_deadline)
                 process.send({"slot": slot, "stop": running.id})
-                if process.has_signal:
+                if process.stops_by_signal:
                     process.signal(STOP_SIGNAL)
 
     def close(self) -> None:
         for process in self._processes.values():
             process.send({"end": True})
-        self._tree.shutdown(socket.SHUT_WR)
+        self._control.shutdown(socket.SHUT_WR)
         deadline = time.monotonic() + 2 * SHUTDOWN_TIMEOUT_S
         while (remaining_s := deadline - time.monotonic()) > 0:
-            if select.select([self._tree], [], [], remaining_s)[0] and not self._tree.recv(4096):
+            if select.select([self._control], [], [], remaining_s)[0] and not self._control.recv(
+                4096
+            ):
                 return
 
     def _receive(self, process: SharedProcess, events: list[Event]) -> bool:
@@ -197,7 +201,7 @@ class NoIsolation:
                     with contextlib.suppress(FileNotFoundError):  # unregistered already
                         self._epoll.unregister(process.link)
                     process.signal(signal.SIGKILL)  # it may have closed the link without exiting
-                    self._lose(process, events)
+                    self._mark_gone(process, events)
                     return False
                 self._on_message(process, *received, events)
         except BlockingIOError:
@@ -239,19 +243,19 @@ class NoIsolation:
                 events.append(started)
             return
         if not running.is_abandoned and "stopped" not in message:
-            after = process.output if self._slots == 1 else None
+            after = process.output if self._slot_count == 1 else None
             log_message = functools.partial(self._log.message, call=running.id, after=after)
             event = event_from(message, body, slot, log_message)
             events.append(event)
             running.has_result = isinstance(event, Returned)
         if running.output is not None:
             self._log.run_in_thread(running.output.end)
-        elif self._slots == 1 and not process.output.is_quiet():
+        elif self._slot_count == 1 and not process.output.is_quiet():
             process.output.end_call()
-            process.output_by = time.monotonic() + OUTPUT_TIMEOUT_S
-            self._due = min(self._due, process.output_by)
+            process.output_deadline = time.monotonic() + OUTPUT_TIMEOUT_S
+            self._due = min(self._due, process.output_deadline)
             return
-        self._on_end(process, slot, events)
+        self._on_call_ended(process, slot, events)
 
     def _on_print(self, running: RunningCall | None, message: Any, data: bytes) -> None:
         if running is None or running.id != message["id"]:
@@ -266,18 +270,18 @@ class NoIsolation:
     def _on_output(self, output: Source, events: list[Event]) -> None:
         """Handle a drained output: that of a dead process, or of the call in the only slot."""
         for process in list(self._processes.values()):
-            if process.output is output and process.output_by < NEVER:
-                process.output_by = NEVER
+            if process.output is output and process.output_deadline < NEVER:
+                process.output_deadline = NEVER
                 if process.status is not None:
-                    self._bury(process, process.status, events)
+                    self._on_exit(process, process.status, events)
                 elif process.calls:
-                    self._on_end(process, 0, events)
+                    self._on_call_ended(process, 0, events)
 
-    def _on_end(self, process: SharedProcess, slot: int, events: list[Event]) -> None:
+    def _on_call_ended(self, process: SharedProcess, slot: int, events: list[Event]) -> None:
         running = process.calls.pop(slot)
         self._crashes.on_call_ended(running.started_at, time.monotonic())
         tail = self._tail(process, running)
-        if self._slots == 1:
+        if self._slot_count == 1:
             process.output.clear()
         if not running.is_abandoned:
             if tail or not running.has_result or running.stopped_at < NEVER:
@@ -286,48 +290,50 @@ class NoIsolation:
         else:
             self._fill_all(events)
         if self._is_drained(process):
-            self._end(process)
+            self._shut_down(process)
 
     def _tail(self, process: SharedProcess, running: RunningCall) -> str:
-        if self._slots == 1:
+        if self._slot_count == 1:
             return process.output.tail()
-        return text_of_end(running.tail)
+        return decode_tail(running.tail)
 
     def _fill(self, slot: int, events: list[Event]) -> None:
         """Report the slot's worker as idle if the current process accepts calls."""
         current = self._current
         is_held_back = self._is_draining or self._is_paused
-        if current is None or not current.takes_calls or is_held_back or slot in current.calls:
-            self._empty.add(slot)
+        if current is None or not current.accepts_calls or is_held_back or slot in current.calls:
+            self._empty_slots.add(slot)
             return
-        self._empty.discard(slot)
-        self._waiting.add(slot)
-        events.append(Loaded(slot, "", self._slots))
+        self._empty_slots.discard(slot)
+        self._idle_slots.add(slot)
+        events.append(Loaded(slot, "", self._slot_count))
 
     def _fill_all(self, events: list[Event]) -> None:
-        for slot in sorted(self._empty):
+        for slot in sorted(self._empty_slots):
             self._fill(slot, events)
 
     def _vacate_idle_slots(self, how: str, events: list[Event]) -> None:
         """Report all idle workers as dead, so that their slots get no calls."""
         # Withdraw `Loaded` events from this batch, or the replica would dispatch calls to them.
         events[:] = [
-            event for event in events if not (type(event) is Loaded and event.slot in self._waiting)
+            event
+            for event in events
+            if not (type(event) is Loaded and event.slot in self._idle_slots)
         ]
-        events += [Died(how, "", slot) for slot in sorted(self._waiting)]
-        self._empty |= self._waiting
-        self._waiting.clear()
+        events += [Died(how, "", slot) for slot in sorted(self._idle_slots)]
+        self._empty_slots |= self._idle_slots
+        self._idle_slots.clear()
 
-    def _lose(self, process: SharedProcess, events: list[Event]) -> None:
+    def _mark_gone(self, process: SharedProcess, events: list[Event]) -> None:
         """Stop using a process that is dead or dying."""
         process.is_gone = True
         if process is self._current:
             self._vacate_idle_slots("has ended", events)
 
     def _receive_from_starter(self, events: list[Event]) -> None:
-        data, fds = linux.receive(self._tree, worker_link.MAX_MESSAGE_BYTES, fds=4)
+        data, fds = linux.receive(self._control, worker_link.MAX_MESSAGE_BYTES, fds=4)
         if not data:
-            self._epoll.unregister(self._tree)
+            self._epoll.unregister(self._control)
             for process in self._processes.values():
                 process.signal(signal.SIGKILL)
                 for slot, running in process.calls.items():
@@ -341,28 +347,28 @@ class NoIsolation:
             case {"started": int(pid)}:
                 process = SharedProcess(pid, fds, self._log, self._epoll)
                 self._processes[process.link.fileno()] = process
-                if self._slots:  # the state machine enforces the first process's load timeout
-                    process.end_by = time.monotonic() + self._settings.load_timeout
-                    self._due = min(self._due, process.end_by)
+                if self._slot_count:  # the state machine enforces the first process's load timeout
+                    process.kill_at = time.monotonic() + self._settings.load_timeout
+                    self._due = min(self._due, process.kill_at)
             case {"died": int(pid), "status": int(status)}:
                 (process,) = (
                     candidate for candidate in self._processes.values() if candidate.pid == pid
                 )
                 while self._receive(process, events):
                     pass
-                self._lose(process, events)
+                self._mark_gone(process, events)
                 process.status = status
-                process.end_by = NEVER
+                process.kill_at = NEVER
                 process.output.finish()
-                process.output_by = time.monotonic() + OUTPUT_TIMEOUT_S
-                self._due = min(self._due, process.output_by)
+                process.output_deadline = time.monotonic() + OUTPUT_TIMEOUT_S
+                self._due = min(self._due, process.output_deadline)
 
     def _start_next(self) -> None:
         self._is_starting = True
         self._is_draining = False
-        self._drain_by = NEVER
+        self._drain_deadline = NEVER
         with contextlib.suppress(BrokenPipeError):
-            self._tree.send(b"s")
+            self._control.send(b"s")
 
     def _on_loaded(
         self,
@@ -373,27 +379,27 @@ class NoIsolation:
         signal: bool,
         alone: bool,
     ) -> None:
-        process.has_signal = signal
-        process.is_alone = alone
+        process.stops_by_signal = signal
+        process.is_exclusive = alone
         process.loaded_at = time.monotonic()
-        process.end_by = NEVER
+        process.kill_at = NEVER
         previous = self._current
         self._current = process
         self._is_starting = False
-        self._replacement = self._new_replacement()
-        if not self._slots:
-            self._slots = slots
-            self._empty = {*range(slots)}
+        self._recycling = self._new_recycling_policy()
+        if not self._slot_count:
+            self._slot_count = slots
+            self._empty_slots = {*range(slots)}
         self._crashes.on_loaded(process.loaded_at)
         self._is_paused = False
-        self._follow_pause(process.loaded_at, events)
+        self._update_pause(process.loaded_at, events)
         self._fill_all(events)
         if previous is not None and (previous.is_done or previous.is_hung):
-            self._end(previous)
-        if self._replacement.checks_memory:
+            self._shut_down(previous)
+        if self._recycling.checks_memory:
             self._due = min(self._due, process.loaded_at + RECYCLE_CHECK_INTERVAL_S)
 
-    def _follow_pause(self, now: float, events: list[Event]) -> None:
+    def _update_pause(self, now: float, events: list[Event]) -> None:
         """Begin or end the dispatch pause that `crash_attribution` has planned."""
         crashes = self._crashes
         if now >= crashes.pause_until:
@@ -417,22 +423,22 @@ class NoIsolation:
         if self._current is None:
             events.append(failed)
         else:
-            self._replacement.failed(time.monotonic())
+            self._recycling.on_failure(time.monotonic())
 
     def _is_drained(self, process: SharedProcess) -> bool:
         is_replaced = process.loaded_at < NEVER and process is not self._current
         return (is_replaced or self._is_draining) and process.is_done
 
-    def _end(self, process: SharedProcess) -> None:
+    def _shut_down(self, process: SharedProcess) -> None:
         """Shut a process down gracefully, or kill it at once if abandoned calls still run."""
-        if process.end_by == NEVER and process.status is None:
-            process.is_dismissed = True
+        if process.kill_at == NEVER and process.status is None:
+            process.is_shutting_down = True
             process.send({"end": True})
-            process.end_by = time.monotonic() + (0 if process.calls else SHUTDOWN_TIMEOUT_S)
-            self._due = min(self._due, process.end_by)
+            process.kill_at = time.monotonic() + (0 if process.calls else SHUTDOWN_TIMEOUT_S)
+            self._due = min(self._due, process.kill_at)
 
-    def _bury(self, process: SharedProcess, status: int, events: list[Event]) -> None:
-        how = "hung and was killed" if process.is_hung else how_it_died(status)
+    def _on_exit(self, process: SharedProcess, status: int, events: list[Event]) -> None:
+        how = "hung and was killed" if process.is_hung else describe_exit(status)
         tail = process.output.tail()
         now = time.monotonic()
         del self._processes[process.link.fileno()]
@@ -441,14 +447,14 @@ class NoIsolation:
         if was_current := process is self._current:
             self._current = None
             self._vacate_idle_slots(how, events)
-            if not (process.is_dismissed or process.is_hung):
+            if not (process.is_shutting_down or process.is_hung):
                 # Some servers exit normally after a number of requests.
-                is_finished = status == 0 and process.count > 0 and not self._is_paused
+                is_finished = status == 0 and process.call_count > 0 and not self._is_paused
                 count = self._crashes.on_crash(now, has_calls=bool(process.calls) or is_finished)
                 events.append(SharedProcessCrashed(how, now - process.loaded_at, count))
         for slot, running in process.calls.items():
             if not running.is_abandoned:
-                output_tail = text_of_end(running.tail) + tail
+                output_tail = decode_tail(running.tail) + tail
                 exit_fields = {"exit": exit_status(status)}
                 events.append(Died(how, output_tail, slot, was_killed(status), exit_fields))
                 self._fill(slot, events)
@@ -457,74 +463,74 @@ class NoIsolation:
             if self._current is None:
                 events.append(PoolDied(how, tail, was_killed(status)))
             else:
-                self._replacement.failed(now)
+                self._recycling.on_failure(now)
         elif was_current and not self._is_starting:
-            if process.count or now >= process.loaded_at + MIN_STABLE_UPTIME_S:
+            if process.call_count or now >= process.loaded_at + MIN_STABLE_UPTIME_S:
                 self._start_next()
             else:  # a successor would exit just as quickly
                 events.append(PoolDied(how, tail, was_killed(status)))
 
-    def _on_time(self, events: list[Event]) -> None:
+    def _on_tick(self, events: list[Event]) -> None:
         now = time.monotonic()
         for process in list(self._processes.values()):
             for slot, running in process.calls.items():
-                if now >= running.stop_by:
-                    running.stop_by = NEVER
+                if now >= running.stop_deadline:
+                    running.stop_deadline = NEVER
                     running.is_abandoned = True
                     if not running.is_stop_acknowledged:
                         process.is_hung = True
-                    if process is self._current and not process.takes_calls:
+                    if process is self._current and not process.accepts_calls:
                         self._vacate_idle_slots("hangs", events)
                     events.append(Died("goes on", self._tail(process, running), slot))
                     self._fill(slot, events)
             if self._is_drained(process):
-                self._end(process)
-            if now >= process.end_by:
+                self._shut_down(process)
+            if now >= process.kill_at:
                 if process.loaded_at == NEVER:
                     limit = self._settings.load_timeout
                     self._log.message(f"funker: loading the handler took longer than {limit:g} s\n")
-                process.end_by = NEVER
+                process.kill_at = NEVER
                 process.signal(signal.SIGKILL)
-            if now >= process.output_by:
+            if now >= process.output_deadline:
                 self._on_output(process.output, events)
-        if now >= self._drain_by and (old := self._current) is not None:
-            self._drain_by = NEVER
-            if old.takes_calls and not old.is_done:
+        if now >= self._drain_deadline and (old := self._current) is not None:
+            self._drain_deadline = NEVER
+            if old.accepts_calls and not old.is_done:
                 self._is_draining = False
-                self._replacement.failed(now)
+                self._recycling.on_failure(now)
                 self._fill_all(events)
         due_times = (process.due() for process in self._processes.values())
-        self._due = min(self._drain_by, *due_times, NEVER)
+        self._due = min(self._drain_deadline, *due_times, NEVER)
         if self._current is not None and not self._current.is_gone:
-            self._follow_pause(now, events)
+            self._update_pause(now, events)
         if (current := self._current) is not None and not (self._is_starting or self._is_draining):
-            self._replace(current, now, events)
+            self._recycle_if_due(current, now, events)
 
-    def _replace(self, current: SharedProcess, now: float, events: list[Event]) -> None:
-        checks_memory = self._replacement.checks_memory
-        reason = self._replacement.why(
-            calls=current.count,
-            memory=linux.memory(current.pid) if checks_memory else 0,
+    def _recycle_if_due(self, current: SharedProcess, now: float, events: list[Event]) -> None:
+        checks_memory = self._recycling.checks_memory
+        reason = self._recycling.reason(
+            calls=current.call_count,
+            memory=linux.total_rss(current.pid) if checks_memory else 0,
             stopped_at=current.stopped_at,
             now=now,
-            is_server=current.is_alone,
+            is_server=current.is_exclusive,
         )
         if not reason:
             if (
                 checks_memory
                 or current.stopped_at < NEVER
-                or current.count >= self._replacement.max_calls > 0
+                or current.call_count >= self._recycling.max_calls > 0
             ):
                 self._due = min(self._due, now + RECYCLE_CHECK_INTERVAL_S)
             return
         self._replaced_at = now
         self._log.message(f"funker: recycling the process: {reason}\n")
-        if not current.is_alone:
+        if not current.is_exclusive:
             self._start_next()
             return
         self._is_draining = True
-        self._drain_by = now + DRAIN_TIMEOUT_S
-        self._due = min(self._due, self._drain_by)
+        self._drain_deadline = now + DRAIN_TIMEOUT_S
+        self._due = min(self._due, self._drain_deadline)
         self._vacate_idle_slots("is replaced", events)
         if current.is_done:
-            self._end(current)
+            self._shut_down(current)

@@ -24,7 +24,7 @@ RECYCLE_COOLDOWN_S = 10.0
 MAX_JITTER = 0.1
 
 
-class Replacement:
+class RecyclingPolicy:
     """The recycling policy for one process.
 
     `max_calls` and `max_memory` (bytes) are its limits, with 0 for none. `jitter`, a random number
@@ -32,9 +32,9 @@ class Replacement:
     """
 
     def __init__(
-        self, *, max_calls: int, max_memory: int, chance: float, since: float = -RECYCLE_COOLDOWN_S
+        self, *, max_calls: int, max_memory: int, jitter: float, since: float = -RECYCLE_COOLDOWN_S
     ) -> None:
-        factor = 1 - MAX_JITTER * chance
+        factor = 1 - MAX_JITTER * jitter
         #: The limit with jitter applied, or 0 for none.
         self.max_calls = max(1, round(max_calls * factor)) if max_calls else 0
         self._max_memory = max_memory * factor
@@ -45,10 +45,10 @@ class Replacement:
     def checks_memory(self) -> bool:
         return self._max_memory > 0
 
-    def failed(self, now: float) -> None:
+    def on_failure(self, now: float) -> None:
         self._not_before = now + RECYCLE_COOLDOWN_S
 
-    def why(
+    def reason(
         self, *, calls: int, memory: int, stopped_at: float, now: float, is_server: bool = False
     ) -> str:
         """Return the reason to recycle the process now, for the log, or "" if there is none.

@@ -26,7 +26,7 @@ class RunningCall:
         "is_stop_acknowledged",
         "output",
         "started_at",
-        "stop_by",
+        "stop_deadline",
         "stopped_at",
         "tail",
     )  # fmt: skip
@@ -40,7 +40,7 @@ class RunningCall:
         #: When the main process stopped the call.
         self.stopped_at = NEVER
         #: When to abandon the call if it still hasn't stopped.
-        self.stop_by = NEVER
+        self.stop_deadline = NEVER
         self.is_stop_acknowledged = False
         #: Whether the call has ended for its caller, although the handler may still be running.
         self.is_abandoned = False
@@ -61,14 +61,14 @@ class SharedProcess:
         epoll.register(self.link, self._watched)
         self.output = Output(out, err, log)
         #: Whether stopping a call requires a signal.
-        self.has_signal = False
+        self.stops_by_signal = False
         #: Whether the process holds a port, so that its successor can't run alongside it.
-        self.is_alone = False
+        self.is_exclusive = False
         self.loaded_at = NEVER
         #: The running calls, by slot.
         self.calls: dict[int, RunningCall] = {}
         #: The number of calls dispatched so far.
-        self.count = 0
+        self.call_count = 0
         #: The `waitpid` status, once the process has exited.
         self.status: int | None = None
         #: Whether the process has failed to acknowledge a stop.
@@ -76,11 +76,11 @@ class SharedProcess:
         #: Whether the process has died or closed its link.
         self.is_gone = False
         #: Whether the main process has requested a shutdown.
-        self.is_dismissed = False
+        self.is_shutting_down = False
         #: The deadline for loading the handler or for a graceful shutdown. SIGKILL follows.
-        self.end_by = NEVER
+        self.kill_at = NEVER
         #: The deadline for the last output of the dead process, or of the call in the only slot.
-        self.output_by = NEVER
+        self.output_deadline = NEVER
 
     def send(self, message: dict[str, Any], body: bytes | socket.socket | None = None) -> None:
         self._unsent.append((message, body))
@@ -103,11 +103,11 @@ class SharedProcess:
             signal.pidfd_send_signal(self.pidfd, signum)
 
     @property
-    def takes_calls(self) -> bool:
+    def accepts_calls(self) -> bool:
         if self.is_hung or self.is_gone:
             return False
         # An HTTP server with a stopped call counts as blocked until it responds to another request.
-        return not (self.is_alone and any(run.is_abandoned for run in self.calls.values()))
+        return not (self.is_exclusive and any(run.is_abandoned for run in self.calls.values()))
 
     @property
     def is_done(self) -> bool:
@@ -121,5 +121,5 @@ class SharedProcess:
         return min(stopped, default=NEVER)
 
     def due(self) -> float:
-        stops = (running.stop_by for running in self.calls.values())
-        return min(self.end_by, self.output_by, *stops)
+        stops = (running.stop_deadline for running in self.calls.values())
+        return min(self.kill_at, self.output_deadline, *stops)

@@ -55,7 +55,7 @@ def main(main_link: socket.socket, target: Callable[[socket.socket], NoReturn]) 
     except BaseException:  # noqa: BLE001 - logged
         sys.excepthook(*sys.exc_info())
     finally:
-        starter.end()
+        starter.shut_down()
         os._exit(0)
 
 
@@ -64,9 +64,9 @@ class _Starter:
         self, main_link: socket.socket, target: Callable[[socket.socket], NoReturn]
     ) -> None:
         self._main_link = main_link
-        self._life = target
+        self._target = target
         # The pids of running processes, by pidfd.
-        self._living: dict[int, int] = {}
+        self._running: dict[int, int] = {}
         self._poller = select.poll()
         self._poller.register(main_link, select.POLLIN)
 
@@ -75,26 +75,26 @@ class _Starter:
         self._start()
         while True:
             for fd, _ in self._poller.poll():
-                if fd in self._living:
-                    self._bury(fd)
+                if fd in self._running:
+                    self._reap(fd)
                 elif self._main_link.recv(1):
                     self._start()
                 else:
                     return
 
-    def end(self) -> None:
+    def shut_down(self) -> None:
         deadline = time.monotonic() + SHUTDOWN_TIMEOUT_S
         self._poller.unregister(self._main_link)
-        while self._living and (remaining_s := deadline - time.monotonic()) > 0:
+        while self._running and (remaining_s := deadline - time.monotonic()) > 0:
             for fd, _ in self._poller.poll(remaining_s * 1000):
                 self._poller.unregister(fd)
-                del self._living[fd]
-        cleanup.end((), time.monotonic() + CLEANUP_TIMEOUT_S)
+                del self._running[fd]
+        cleanup.kill_children((), time.monotonic() + CLEANUP_TIMEOUT_S)
 
     def _start(self) -> None:
-        pid, link, out, err = worker.fork(self._live)
-        pidfd = linux.death_watch(pid)
-        self._living[pidfd] = pid
+        pid, link, out, err = worker.fork(self._run_child)
+        pidfd = linux.open_exit_fd(pid)
+        self._running[pidfd] = pid
         self._poller.register(pidfd, select.POLLIN)
         message = json.dumps({"started": pid}).encode()
         socket.send_fds(self._main_link, [message], [link.fileno(), out, err, pidfd])
@@ -102,19 +102,19 @@ class _Starter:
         os.close(out)
         os.close(err)
 
-    def _live(self, link: socket.socket) -> NoReturn:
+    def _run_child(self, link: socket.socket) -> NoReturn:
         self._main_link.close()
-        for fd in self._living:
+        for fd in self._running:
             os.close(fd)
-        self._life(link)
+        self._target(link)
 
-    def _bury(self, pidfd: int) -> None:
-        pid = self._living.pop(pidfd)
+    def _reap(self, pidfd: int) -> None:
+        pid = self._running.pop(pidfd)
         self._poller.unregister(pidfd)
         os.close(pidfd)
         with contextlib.suppress(ProcessLookupError):
             os.killpg(pid, signal.SIGKILL)  # the group id can't be reused before the `waitpid`
         _, status = os.waitpid(pid, 0)
-        if not self._living:  # otherwise orphans may belong to the other process
-            cleanup.end((), time.monotonic() + CLEANUP_TIMEOUT_S)
+        if not self._running:  # otherwise orphans may belong to the other process
+            cleanup.kill_children((), time.monotonic() + CLEANUP_TIMEOUT_S)
         self._main_link.send(json.dumps({"died": pid, "status": status}).encode())

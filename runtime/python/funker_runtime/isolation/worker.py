@@ -43,13 +43,13 @@ if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
 #: A function that loads the handler.
-Finder = Callable[["Settings"], Handler]
+Loader = Callable[["Settings"], Handler]
 
 #: Bytes per unit of `ru_maxrss`.
 MAXRSS_UNIT_BYTES = 1 if sys.platform == "darwin" else 1024
 
 
-def main(link: socket.socket, loader: Finder, settings: Settings) -> NoReturn:
+def main(link: socket.socket, loader: Loader, settings: Settings) -> NoReturn:
     """Load the handler and serve one call."""
     prepare_streams()
     if "FUNKER_LIFELINE" in os.environ and os.geteuid() == 0 and not os.getenv("FUNKER_COPY_OF"):
@@ -58,17 +58,17 @@ def main(link: socket.socket, loader: Finder, settings: Settings) -> NoReturn:
         private_mounts.read_only(os.getcwd())  # noqa: PTH109 - pathlib costs 5 ms of the start
     function = load(link, loader, settings)
     send(link, {"loaded": True})
-    serve(link, function, max_body=settings.max_body, waits=True)
+    serve(link, function, max_body=settings.max_body, wait_for_release=True)
 
 
-def load(link: socket.socket, loader: Finder, settings: Settings) -> Handler:
+def load(link: socket.socket, loader: Loader, settings: Settings) -> Handler:
     """Load and return the handler. On an error, report it to the main process and exit."""
     try:
         function = loader(settings)
         if settings.ulimits:
             from funker_runtime import rlimits
 
-            rlimits.impose(settings.ulimits)
+            rlimits.apply(settings.ulimits)
         if isinstance(function, RawHandler):
             function.start()
             function.load()
@@ -81,13 +81,15 @@ def load(link: socket.socket, loader: Finder, settings: Settings) -> Handler:
     return function
 
 
-def serve(link: socket.socket, function: Handler, *, max_body: int, waits: bool) -> NoReturn:
+def serve(
+    link: socket.socket, function: Handler, *, max_body: int, wait_for_release: bool
+) -> NoReturn:
     """Wait for a call, run it, and exit. With `wait_for_release`, exit only when released."""
     raw_handler = function if isinstance(function, RawHandler) else None
     while True:
         if raw_handler is not None:
             raw_handler.wait(link)
-        cpu_start = computed(raw_handler)  # don't charge loading and warm-up to the call
+        cpu_start = cpu_seconds(raw_handler)  # don't charge loading and warm-up to the call
         if (received := receive(link)) is None:
             os._exit(0)  # the main process exited without sending a call
         message, body = received
@@ -96,7 +98,10 @@ def serve(link: socket.socket, function: Handler, *, max_body: int, waits: bool)
                 _load(link, raw_handler)
             send(link, message, invoke(dict, {"content_type": JSON}, body or b"")[1])
             continue
-        if run_call(link, function, message, body, max_body=max_body, begun=cpu_start) and waits:
+        if (
+            run_call(link, function, message, body, max_body=max_body, cpu_start=cpu_start)
+            and wait_for_release
+        ):
             receive(link)  # process teardown takes CPU time, so let the result go out first
         exit_process(0)
 
@@ -116,8 +121,8 @@ def run_call(
     body: bytes | None,
     *,
     max_body: int,
-    begun: float = 0.0,
-    rehearsal: bool = False,
+    cpu_start: float = 0.0,
+    warm_up: bool = False,
 ) -> bool:
     """Run a call and send its outcome. Return whether the handler returned a result.
 
@@ -130,7 +135,7 @@ def run_call(
     if id := message["call"].get("id"):
         os.environ["FUNKER_CALL_ID"] = id
     try:
-        if not rehearsal and "funker_runtime.sdk.hooks" in sys.modules:
+        if not warm_up and "funker_runtime.sdk.hooks" in sys.modules:
             sys.modules["funker_runtime.sdk.hooks"].run()
         outcome, result_body = result_message(
             invoke(function, message["call"], require_body(body)), max_body
@@ -138,20 +143,20 @@ def run_call(
     except Exception as error:  # noqa: BLE001 - a handler can raise anything
         outcome = {"error": error_report.describe(error)}
         result_body = None
-    send_outcome(link, {**outcome, "process": _used(function, begun)}, result_body)
+    send_outcome(link, {**outcome, "process": _resource_usage(function, cpu_start)}, result_body)
     return "error" not in outcome
 
 
-def computed(raw_handler: RawHandler | None = None) -> float:
+def cpu_seconds(raw_handler: RawHandler | None = None) -> float:
     """Return the CPU seconds of this process, its reaped children and the handler's subprocess."""
     self_usage = getrusage(RUSAGE_SELF)
     child_usage = getrusage(RUSAGE_CHILDREN)
     # ru_utime and ru_stime by index, because attribute lookups touch more pages of memory.
     seconds = self_usage[0] + self_usage[1] + child_usage[0] + child_usage[1]
-    return seconds if raw_handler is None else seconds + raw_handler.computed()
+    return seconds if raw_handler is None else seconds + raw_handler.cpu_seconds()
 
 
-def _used(function: Handler, cpu_start: float) -> dict[str, int]:
+def _resource_usage(function: Handler, cpu_start: float) -> dict[str, int]:
     self_usage = getrusage(RUSAGE_SELF)
     child_usage = getrusage(RUSAGE_CHILDREN)
     seconds = self_usage[0] + self_usage[1] + child_usage[0] + child_usage[1] - cpu_start
@@ -159,19 +164,19 @@ def _used(function: Handler, cpu_start: float) -> dict[str, int]:
         self_usage[2] if self_usage[2] > child_usage[2] else child_usage[2]
     ) * MAXRSS_UNIT_BYTES
     if isinstance(function, RawHandler):
-        seconds = seconds + function.computed()
-        memory = max(memory, function.memory())
+        seconds = seconds + function.cpu_seconds()
+        memory = max(memory, function.peak_memory())
     return {"cpu_us": int(seconds * 1e6), "memory": memory}
 
 
-def rehearse(rounds: int) -> None:
+def run_dummy_calls(rounds: int) -> None:
     """Run dummy calls, so that processes forked later inherit warm code and memory."""
     main_link, link = linux.message_pair()
     with main_link, link:
         for _ in range(rounds):
             send(main_link, {"call": {"content_type": JSON}}, b'{"x":1}')
             message, body = receive(link) or ({}, b"")
-            run_call(link, dict, message, body, max_body=len(body or b"") + 1, rehearsal=True)
+            run_call(link, dict, message, body, max_body=len(body or b"") + 1, warm_up=True)
             receive(main_link)
 
 

@@ -95,7 +95,7 @@ def was_killed(status: int) -> bool:
     return os.WIFSIGNALED(status) and os.WTERMSIG(status) == signal.SIGKILL
 
 
-def how_it_died(status: int) -> str:
+def describe_exit(status: int) -> str:
     """Describe a `waitpid` status, as in "exited with status 3"."""
     if os.WIFSIGNALED(status):
         name = signal.Signals(os.WTERMSIG(status)).name

@@ -54,14 +54,14 @@ DEATH_WINDOW_S = 10.0
 
 def main(
     control: socket.socket,
-    loader: worker.Finder,
+    loader: worker.Loader,
     settings: Settings,
-    start_times: shared_memory.Beginnings,
+    start_times: shared_memory.CallStartTimes,
 ) -> NoReturn:
     worker.prepare_streams()
     with contextlib.suppress(KeyError, ValueError, OSError):
         os.close(int(os.environ.pop("FUNKER_LIFELINE")))  # belongs to the main process
-    has_private_shm = shared_memory.separate()
+    has_private_shm = shared_memory.make_private()
     try:
         function = loader(settings)
         memory = shared_memory.SharedMemory(start_times) if has_private_shm else None
@@ -75,12 +75,12 @@ def main(
             "process, calls don't have them. Start them in a function with @funker.after_fork.",
             file=sys.stderr,
         )
-    worker.rehearse(WARM_UP_CALLS)
+    worker.run_dummy_calls(WARM_UP_CALLS)
     linux.adopt_orphans()
     gc.collect()
     collapse_pages()
     gc.freeze()  # loaded objects live as long as the process
-    loads_per_worker = isinstance(function, RawHandler) and function.loads_anew
+    loads_per_worker = isinstance(function, RawHandler) and function.loads_per_worker
     loaded = json.dumps({"loaded": setup.residue, "anew": loads_per_worker}).encode()
     if (listener := setup.listener) >= 0:
         socket.send_fds(control, [loaded], [listener])
@@ -99,12 +99,12 @@ class Zygote:
         settings: Settings,
     ) -> None:
         self._pid = os.getpid()
-        self._tree = control
+        self._control = control
         self._function = function
         self._setup = setup
         self._settings = settings
         self._slots: dict[int, int] = {}  # slot numbers by supervisor pid
-        self._deaths: list[float] = []
+        self._death_times: list[float] = []
 
     def run(self) -> NoReturn:
         for number in range(self._settings.slots):
@@ -115,15 +115,15 @@ class Zygote:
                 continue  # an orphan of a dead supervisor
             number = self._slots.pop(pid)
             now = time.monotonic()
-            self._deaths = [
-                died_at for died_at in self._deaths if now - died_at < DEATH_WINDOW_S
+            self._death_times = [
+                died_at for died_at in self._death_times if now - died_at < DEATH_WINDOW_S
             ] + [now]
-            if len(self._deaths) > MAX_SUPERVISOR_DEATHS:
+            if len(self._death_times) > MAX_SUPERVISOR_DEATHS:
                 print("funker: the processes that start workers keep dying", file=sys.stderr)
                 sys.exit(1)
-            cleanup.end(self._slots, now + CLEANUP_TIMEOUT_S)
+            cleanup.kill_children(self._slots, now + CLEANUP_TIMEOUT_S)
             message = {"slot": number, "supervisor": status}
-            self._tree.send(json.dumps(message).encode())
+            self._control.send(json.dumps(message).encode())
             self._fork(number)
 
     def _fork(self, number: int) -> None:
@@ -139,7 +139,7 @@ class Zygote:
                 supervisor = SlotSupervisor(
                     number,
                     zygote=self._pid,
-                    tree=self._tree,
+                    control=self._control,
                     function=self._function,
                     setup=self._setup,
                     max_body=self._settings.max_body,

@@ -42,7 +42,7 @@ class Directories:
     def __init__(self, base: str) -> None:
         self._base = base
         #: Each directory's state when it was created. None if a call may have changed it.
-        self._new: dict[str, _State | None] = {}
+        self._initial_states: dict[str, _State | None] = {}
         self._untouched: list[str] = []
 
     def take(self) -> str:
@@ -50,28 +50,28 @@ class Directories:
         if self._untouched:
             return self._untouched.pop()
         path = make(self._base)
-        self._new[path] = _state(path)
+        self._initial_states[path] = _state(path)
         return path
 
-    def give_back(self, path: str, deadline: float) -> bool:
+    def release(self, path: str, deadline: float) -> bool:
         """Recycle or remove a directory after its call. Return False on failure. See `remove`."""
-        if self._is_new(path):
+        if self._is_untouched(path):
             self._untouched.append(path)
             return True
         if not remove(path, deadline):
             return False
-        self._new.pop(path, None)
+        self._initial_states.pop(path, None)
         return True
 
-    def renew(self, path: str) -> bool:
+    def reset(self, path: str) -> bool:
         """Reset the mode and timestamps of the next call's directory. Return False on failure.
 
         Another call may have changed them, since Landlock doesn't cover modes and timestamps.
         """
         try:
-            if self._new[path] == _state(path):
+            if self._initial_states[path] == _state(path):
                 return True
-            self._new[path] = None
+            self._initial_states[path] = None
             os.chmod(path, _MODE)
             os.utime(path)
         except OSError:
@@ -79,19 +79,19 @@ class Directories:
         return True
 
     def close(self, deadline: float) -> None:
-        for path in self._new:
+        for path in self._initial_states:
             remove(path, deadline)
-        self._new.clear()
+        self._initial_states.clear()
 
     def __contains__(self, path: str) -> bool:
-        return path in self._new
+        return path in self._initial_states
 
-    def _is_new(self, path: str) -> bool:
+    def _is_untouched(self, path: str) -> bool:
         # Programs can't set the ctime, so an unchanged ctime proves that nothing has changed. It
         # advances in steps of milliseconds, and a change undone within the first step left no
         # trace.
         try:
-            return self._new[path] == _state(path) and _is_empty(path)
+            return self._initial_states[path] == _state(path) and _is_empty(path)
         except OSError:
             return False
 

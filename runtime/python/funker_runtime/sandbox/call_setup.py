@@ -39,11 +39,11 @@ class CallSetup:
         self._rules: dict[str, int] = {}
         # The directory that `take` returned last.
         self._directory = ""
-        self._seeding = random_numbers.seeding()
+        self._reseed_functions = random_numbers.reseed_functions()
 
-    def serve(self, slot: int) -> None:
+    def bind_slot(self, slot: int) -> None:
         if self._memory is not None:
-            self._memory.serve(slot)
+            self._memory.bind_slot(slot)
             self._memory.clear(time.monotonic() + _SHM_CLEANUP_TIMEOUT_S)
 
     def take(self) -> str:
@@ -73,33 +73,33 @@ class CallSetup:
         The process must be single-threaded. Raises `OSError`.
         """
         if self._limits:
-            rlimits.impose(self._limits)
+            rlimits.apply(self._limits)
         if self._rules:
             landlock.restrict(self._rules[self._directory])
             for rules in self._rules.values():
                 os.close(rules)
         if no_internet := sys.modules.get("funker_runtime.sandbox.no_internet"):
             no_internet.hide_key()
-        for seed in self._seeding:
+        for seed in self._reseed_functions:
             seed()
 
-    def clear_memory(self, deadline: float) -> bool:
+    def clear_shared_memory(self, deadline: float) -> bool:
         """Remove the last call's files from /dev/shm. Return False on failure."""
         return self._memory is None or self._memory.clear(deadline)
 
-    def give_back(self, directory: str, deadline: float) -> bool:
+    def release(self, directory: str, deadline: float) -> bool:
         """Recycle or remove a directory after its call. Return False on failure.
 
         Stops at `deadline` (time.monotonic()).
         """
-        is_clean = self._directories.give_back(directory, deadline)
+        is_clean = self._directories.release(directory, deadline)
         if directory not in self._directories and directory in self._rules:
             os.close(self._rules.pop(directory))
         return is_clean
 
-    def renew(self, directory: str) -> bool:
+    def reset_directory(self, directory: str) -> bool:
         """Undo the last call's changes to the next call's directory. Return False on failure."""
-        return self._directories.renew(directory)
+        return self._directories.reset(directory)
 
     def close(self, deadline: float) -> None:
         self._directories.close(deadline)

@@ -19,7 +19,7 @@ RETAINED = (0, 1, 2, 3, 4, 5, 6, 7, 10, 13)
 _VERSION_3 = 0x20080522
 
 
-def keep(numbers: Iterable[int]) -> None:
+def drop_all_except(numbers: Iterable[int]) -> None:
     """Drop all capabilities except `numbers`. Raises `OSError`.
 
     With no_new_privs, child processes can't regain them.

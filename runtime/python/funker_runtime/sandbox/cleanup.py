@@ -35,17 +35,19 @@ def clean(
     # Kill the group atomically: between separate kills, a process could fork another.
     _kill_group(worker)
     leftovers = []
-    if alive := end({worker, *keep}, deadline):
+    if alive := kill_children({worker, *keep}, deadline):
         leftovers.append(f"{alive} processes" if alive > 1 else f"{alive} process")
-    if not setup.give_back(directory, deadline):
+    if not setup.release(directory, deadline):
         leftovers.append(directory)
-    if not setup.clear_memory(deadline):
+    if not setup.clear_shared_memory(deadline):
         leftovers.append("/dev/shm")  # noqa: S108 - only a name
-    leftovers += [f"the mode of {path}" for path in keep.values() if not setup.renew(path)]
+    leftovers += [
+        f"the mode of {path}" for path in keep.values() if not setup.reset_directory(path)
+    ]
     return " and ".join(leftovers)
 
 
-def end(keep: Collection[int], deadline: float) -> int:
+def kill_children(keep: Collection[int], deadline: float) -> int:
     """Kill and reap all children except `keep`, along with their descendants.
 
     Return the number of children that are still alive at `deadline`.
@@ -72,7 +74,7 @@ def end(keep: Collection[int], deadline: float) -> int:
         if living:
             if time.monotonic() > deadline:
                 return len(living)
-            _await(living[-1])
+            _wait_briefly(living[-1])
     return 0
 
 
@@ -101,9 +103,9 @@ def _is_dead(pid: int) -> bool:
         return True
 
 
-def _await(pid: int) -> None:
+def _wait_briefly(pid: int) -> None:
     """Wait briefly for a child to exit."""
-    fd = linux.death_watch(pid)
+    fd = linux.open_exit_fd(pid)
     try:
         select.select([fd], [], [], _RESCAN_INTERVAL_S)
     finally:

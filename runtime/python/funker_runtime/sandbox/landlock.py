@@ -61,7 +61,7 @@ def abi() -> int:
     return _call(_CREATE_RULESET, 0, 0, _CREATE_RULESET_VERSION)
 
 
-def lacking(abi: int) -> str:
+def describe_gaps(abi: int) -> str:
     """Describe what this ABI version can't enforce, or return "" if it enforces everything."""
     gaps = []
     if abi < 3:
@@ -104,7 +104,7 @@ class Sandbox:
         return ruleset
 
 
-def hiding(hidden: str) -> int:
+def ruleset_hiding(hidden: str) -> int:
     """Return a ruleset that allows reading every file except those under `hidden`.
 
     Landlock has only allow rules, so each sibling of the path and of its ancestors gets one. Raises

@@ -30,7 +30,7 @@ def load(loader: Callable[[Settings], Handler], settings: Settings) -> Handler:
         _default_to_fork()
     if key := find_client_file(os.environ):
         with contextlib.suppress(OSError):
-            _rules.append(landlock.hiding(os.path.realpath(key.path)))
+            _rules.append(landlock.ruleset_hiding(os.path.realpath(key.path)))
     os.environ.pop("FUNKER_KEY_FILE", None)
     if settings.isolation == "container":
         hide_key()

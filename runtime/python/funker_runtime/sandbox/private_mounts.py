@@ -25,7 +25,7 @@ _REC = 0x4000
 _SLAVE = 0x80000
 
 
-def memory(directory: str) -> bool:
+def mount_tmpfs(directory: str) -> bool:
     """Mount an empty tmpfs on `directory`. Return False on failure."""
     with _namespace() as libc:
         flags = _NOSUID | _NODEV | _NOEXEC
@@ -72,4 +72,4 @@ def _namespace() -> Iterator[ctypes.CDLL | None]:
     finally:
         if user:
             with contextlib.suppress(OSError):
-                capabilities.keep(())
+                capabilities.drop_all_except(())

@@ -26,7 +26,7 @@ _IOCTL_NOTIF_SEND = 0xC0182101
 _CONTINUE = 1
 
 
-def judge(listener: int) -> None:
+def handle_notification(listener: int) -> None:
     """Allow or deny one system call that is pending on the descriptor from `seccomp.install`."""
     notification = bytearray(_NOTIFICATION.size)
     try:

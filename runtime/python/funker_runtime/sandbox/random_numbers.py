@@ -12,7 +12,7 @@ from collections.abc import Callable
 _SEED_FUNCTIONS = {"numpy.random": "seed", "torch": "seed"}
 
 
-def seeding() -> list[Callable[[], object]]:
+def reseed_functions() -> list[Callable[[], object]]:
     """Return the functions that a fork must call, for the modules that are currently imported."""
     return [
         getattr(sys.modules[name], seed)

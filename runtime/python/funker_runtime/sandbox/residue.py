@@ -58,13 +58,13 @@ def restrict(
     if not linux.LINUX:
         return CallSetup(f"off: {sys.platform} has no Landlock", None, ulimits, memory)
     shared = writable_paths.shared(writable)
-    _no_core_dumps()
-    _more_likely_out_of_memory()
+    _disable_core_dumps()
+    _raise_oom_score()
     ctypes.CDLL(None).prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     gaps = []
     if os.geteuid() == 0:
         try:
-            capabilities.keep(capabilities.RETAINED)
+            capabilities.drop_all_except(capabilities.RETAINED)
         except OSError as error:
             gaps.append(f"root's capabilities can't be dropped ({error.strerror})")
     reason, listener = _filter_system_calls()
@@ -75,7 +75,7 @@ def restrict(
     except OSError as error:
         reason = _WITHOUT_LANDLOCK.get(error.errno or 0, str(error))
         return CallSetup(f"off: {reason}", None, ulimits, memory, listener)
-    if landlock_gaps := landlock.lacking(abi):
+    if landlock_gaps := landlock.describe_gaps(abi):
         gaps.insert(0, f"with this kernel (Landlock {abi}) {landlock_gaps}")
     always_writable = [path for path in writable_paths.DEVICES if os.path.exists(path)]
     if memory is not None:
@@ -152,7 +152,7 @@ def _try_to_write(sandbox: landlock.Sandbox, inside: str, outside: str) -> NoRet
         os._exit(outcome)
 
 
-def _more_likely_out_of_memory() -> None:
+def _raise_oom_score() -> None:
     # The kernel refuses to lower the score, and some containers have a read-only /proc.
     with contextlib.suppress(OSError):
         fd = os.open("/proc/self/oom_score_adj", os.O_WRONLY)
@@ -162,7 +162,7 @@ def _more_likely_out_of_memory() -> None:
             os.close(fd)
 
 
-def _no_core_dumps() -> None:
+def _disable_core_dumps() -> None:
     # A limit of 1 rather than 0: for core dumps piped to a program, the kernel ignores a limit of 0
     # but treats 1 as disabled.
     _, hard = resource.getrlimit(resource.RLIMIT_CORE)

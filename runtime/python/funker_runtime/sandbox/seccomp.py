@@ -125,9 +125,9 @@ def program(machine: str, *, notify: bool) -> bytes:
     """Assemble the filter, 8 bytes per instruction. With `notify`, the main process checks pids."""
     # Without notifications, scheduling calls are allowed. If they failed, the C library would abort
     # the thread's creation, and ZeroMQ the whole process.
-    scheduling = _step(_RET, _USER_NOTIF if notify else _ALLOW)
-    on_other_process = _step(_RET, _USER_NOTIF) if notify else _refuse(errno.EPERM)
-    code = _beginning(machine)
+    scheduling = _instruction(_RET, _USER_NOTIF if notify else _ALLOW)
+    on_other_process = _instruction(_RET, _USER_NOTIF) if notify else _refuse(errno.EPERM)
+    code = _prologue(machine)
     for error, numbers in _REFUSED[machine].items():
         for number in numbers:
             code += _when(number, [_refuse(error)])
@@ -135,16 +135,16 @@ def program(machine: str, *, notify: bool) -> bytes:
     for number in _SCHEDULING[machine]:
         code += _when(number, [*_allow_own(0), scheduling])
     for number, process in _PRIORITIES[machine]:
-        code += _when(number, [*_only(0, process), *_allow_own(1), on_other_process])
+        code += _when(number, [*_require(0, process), *_allow_own(1), on_other_process])
     # If the pointer to the new limits (two words) is null, prlimit only reads.
-    if_high_word_null = [_load(_ARGUMENTS + 2 * 8 + 4), *_when(0, [_step(_RET, _ALLOW)])]
+    if_high_word_null = [_load(_ARGUMENTS + 2 * 8 + 4), *_when(0, [_instruction(_RET, _ALLOW)])]
     if_read_only = [_load(_ARGUMENTS + 2 * 8), *_when(0, if_high_word_null)]
     code += _when(_PRLIMIT[machine], [*_allow_own(0), *if_read_only, on_other_process])
     requests = [_load(_ARGUMENTS + 8)]
     for request in _BLOCKED_IOCTLS:
         requests += _when(request, [_refuse(errno.ENOTTY)])
-    code += _when(_IOCTL[machine], [*requests, _step(_RET, _ALLOW)])
-    return b"".join([*code, _step(_RET, _ALLOW)])
+    code += _when(_IOCTL[machine], [*requests, _instruction(_RET, _ALLOW)])
+    return b"".join([*code, _instruction(_RET, _ALLOW)])
 
 
 def forbid_sockets() -> None:
@@ -156,51 +156,53 @@ def forbid_sockets() -> None:
     machine = platform.machine()
     unreachable = _refuse(errno.ENETUNREACH)
     (pair, denied) = _SOCKETS[machine]
-    code = _beginning(machine)
+    code = _prologue(machine)
     for number in denied:
         code += _when(number, [unreachable])
     types = [step for kind in _UNCONNECTED for step in _when(kind, [unreachable])]
-    code += _when(pair, [_load(_ARGUMENTS + 8), _step(_AND, 0xF), *types])
+    code += _when(pair, [_load(_ARGUMENTS + 8), _instruction(_AND, 0xF), *types])
     libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    _set_filter(libc, b"".join([*code, _step(_RET, _ALLOW)]))
+    _set_filter(libc, b"".join([*code, _instruction(_RET, _ALLOW)]))
 
 
-def _beginning(machine: str) -> list[bytes]:
+def _prologue(machine: str) -> list[bytes]:
     """Return the prologue, which rejects other architectures and loads the system call number."""
     code = [_load(_ARCHITECTURE), *_unless(_ARCHITECTURES[machine], _refuse(errno.ENOSYS))]
     x32 = (
-        [_step(_JGE, _X32_SYSCALL_BIT, 0, 1), _refuse(errno.ENOSYS)] if machine == "x86_64" else []
+        [_instruction(_JGE, _X32_SYSCALL_BIT, 0, 1), _refuse(errno.ENOSYS)]
+        if machine == "x86_64"
+        else []
     )
     return [*code, _load(_NUMBER), *x32]
 
 
-def _step(operation: int, value: int, then: int = 0, otherwise: int = 0) -> bytes:
+def _instruction(operation: int, value: int, then: int = 0, otherwise: int = 0) -> bytes:
     """Return one instruction. `then` and `otherwise` are the numbers of instructions to skip."""
     return struct.pack("=HBBI", operation, then, otherwise, value)
 
 
 def _load(offset: int) -> bytes:
-    return _step(_LD, offset)
+    return _instruction(_LD, offset)
 
 
 def _refuse(error: int) -> bytes:
-    return _step(_RET, _ERRNO | error)
+    return _instruction(_RET, _ERRNO | error)
 
 
 def _when(value: int, block: list[bytes]) -> list[bytes]:
-    return [_step(_JEQ, value, 0, len(block)), *block]
+    return [_instruction(_JEQ, value, 0, len(block)), *block]
 
 
 def _unless(value: int, refusal: bytes) -> list[bytes]:
-    return [_step(_JEQ, value, 1, 0), refusal]
+    return [_instruction(_JEQ, value, 1, 0), refusal]
 
 
 def _allow_own(argument: int) -> list[bytes]:
     """Allow the system call if the pid in this argument is 0, which means the calling thread."""
-    return [_load(_ARGUMENTS + argument * 8), *_when(0, [_step(_RET, _ALLOW)])]
+    return [_load(_ARGUMENTS + argument * 8), *_when(0, [_instruction(_RET, _ALLOW)])]
 
 
-def _only(argument: int, value: int) -> list[bytes]:
+def _require(argument: int, value: int) -> list[bytes]:
     """Refuse the system call unless the lower word of this argument is `value`."""
     return [_load(_ARGUMENTS + argument * 8), *_unless(value, _refuse(errno.EPERM))]

@@ -28,7 +28,7 @@ _CLOCK_REALTIME_COARSE = 5
 _TIMESTAMP_BYTES = 8
 
 
-class Beginnings:
+class CallStartTimes:
     """The start time of each slot's call, in memory shared by the main process and the supervisors.
 
     The main process records the start of a call, and the supervisor clears it during the cleanup.
@@ -43,12 +43,12 @@ class Beginnings:
             _TIMESTAMP_BYTES, "little"
         )
 
-    def forget(self, slot: int) -> None:
+    def clear(self, slot: int) -> None:
         self._times[slot * _TIMESTAMP_BYTES : (slot + 1) * _TIMESTAMP_BYTES] = bytes(
             _TIMESTAMP_BYTES
         )
 
-    def first(self) -> float:
+    def earliest(self) -> float:
         """Return the earliest start time in nanoseconds, or infinity if no call is running."""
         snapshot = self._times[:]
         times = (
@@ -59,7 +59,7 @@ class Beginnings:
             filter(None, (int.from_bytes(packed, "little") for packed in times)), default=math.inf
         )
 
-    def hide(self) -> None:
+    def hide_from_forks(self) -> None:
         """Keep future children from inheriting the mapping, since a call could write to it."""
         self._times.madvise(mmap.MADV_DONTFORK)
 
@@ -67,8 +67,8 @@ class Beginnings:
 class SharedMemory:
     """Cleans up the calls' files in /dev/shm. Each supervisor inherits its own instance."""
 
-    def __init__(self, start_times: Beginnings) -> None:
-        self._begun = start_times
+    def __init__(self, start_times: CallStartTimes) -> None:
+        self._start_times = start_times
         self._slot = 0
         # Files created while the handler was imported. They are shared by all calls, and kept.
         self._imported = frozenset(os.listdir(DIRECTORY))
@@ -76,13 +76,13 @@ class SharedMemory:
         #: The directory's ctime when it was last seen without files of calls.
         self._empty_since = 0
 
-    def serve(self, slot: int) -> None:
+    def bind_slot(self, slot: int) -> None:
         self._slot = slot
-        self._begun.hide()
+        self._start_times.hide_from_forks()
 
     def clear(self, deadline: float) -> bool:
         """Remove the files that no running call can own. Return False on failure."""
-        self._begun.forget(self._slot)
+        self._start_times.clear(self._slot)
         try:
             state = os.stat(DIRECTORY)
             if (changed := state.st_ctime_ns) == self._empty_since:
@@ -94,7 +94,7 @@ class SharedMemory:
             if not new_names and changed < now:  # a second change in the same tick would be missed
                 self._empty_since = changed
             # Read this after the listing, so that calls that start later can't own these files.
-            earliest_start = self._begun.first()
+            earliest_start = self._start_times.earliest()
             paths = [os.path.join(DIRECTORY, name) for name in new_names]
             return not [path for path in paths if not _remove(path, earliest_start, deadline)]
         except OSError:
@@ -117,15 +117,15 @@ def _remove(path: str, before: float, deadline: float) -> bool:
     return True
 
 
-def separate() -> bool:
+def make_private() -> bool:
     """Give this process and its children a private /dev/shm. Return False on failure.
 
     A container already has one. Elsewhere this mounts a tmpfs. Call this in the zygote while it is
     single-threaded.
     """
-    if linux.all_end_with(os.getppid()):
+    if linux.namespace_ends_with(os.getppid()):
         return os.path.isdir(DIRECTORY)
     # A partial failure couldn't be undone, so try it in a child process first.
     if (pid := os.fork()) == 0:
-        os._exit(0 if private_mounts.memory(DIRECTORY) else 1)
-    return os.waitpid(pid, 0)[1] == 0 and private_mounts.memory(DIRECTORY)
+        os._exit(0 if private_mounts.mount_tmpfs(DIRECTORY) else 1)
+    return os.waitpid(pid, 0)[1] == 0 and private_mounts.mount_tmpfs(DIRECTORY)

@@ -25,7 +25,7 @@ def shared(writable: Sequence[str]) -> list[str]:
         if not os.path.exists(path):  # noqa: PTH110 - pathlib costs 5 ms of the start
             raise SettingError(f"FUNKER_WRITABLE: there is no {path}; make it, or mount it there")
     mount_points = []
-    if linux.all_end_with(os.getppid()):
+    if linux.namespace_ends_with(os.getppid()):
         with open("/proc/self/mountinfo", errors="surrogateescape") as file:
             mount_points = mounts(file.read(), call_directories.base(os.environ))
     # A mount that this user can't access isn't meant for calls.
@@ -51,12 +51,12 @@ def mounts(mountinfo: str, scratch: str) -> list[str]:
         target
         for target, is_writable in writable_by_target.items()
         if is_writable
-        and not _holds(target, scratch)
-        and not any(_holds(engine_mount, target) for engine_mount in _ENGINE_MOUNTS)
+        and not _contains(target, scratch)
+        and not any(_contains(engine_mount, target) for engine_mount in _ENGINE_MOUNTS)
     )
 
 
-def _holds(directory: str, path: str) -> bool:
+def _contains(directory: str, path: str) -> bool:
     return directory == "/" or f"{path}/".startswith(f"{directory}/")
 
 

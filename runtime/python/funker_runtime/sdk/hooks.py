@@ -38,4 +38,4 @@ def run() -> None:
         if hasattr(returned, "__await__"):
             from funker_runtime.invocation import event_loop
 
-            event_loop.begin(returned)
+            event_loop.run_and_keep(returned)

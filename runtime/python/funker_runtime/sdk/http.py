@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType
 from typing import Any
 
-from funker_runtime.codec.arguments import argument, is_form
+from funker_runtime.codec.arguments import decode_arguments, is_multipart
 from funker_runtime.codec.errors import permanent
 from funker_runtime.codec.parameters import VARARGS, Parameters
 from funker_runtime.codec.results import encode
@@ -110,26 +110,28 @@ class RequestHandler(CallableHandler):
     def __init__(self, function: Callable[..., Any], code: CodeType, *, is_bound: bool) -> None:
         self._function = function
         self.is_async = is_async(function)
-        self._takes = Parameters(function, given="request")
+        self._parameters = Parameters(function, injected="request")
         first = 1 if is_bound else 0  # skip `self`
         names = code.co_varnames[first : code.co_argcount + code.co_kwonlyargcount]
         self._names = {*names}
         self._positional = names[: code.co_argcount - first]
-        self._takes_values = bool(code.co_flags & VARARGS)
-        self._takes_more = self._takes_values or self._takes.takes_names or len(names) > 1
+        self._takes_varargs = bool(code.co_flags & VARARGS)
+        self._takes_other_arguments = (
+            self._takes_varargs or self._parameters.takes_kwargs or len(names) > 1
+        )
 
     def reads_stream(self, content_type: str) -> bool:
-        return bool(self._takes.file) and not is_form(content_type)
+        return bool(self._parameters.file) and not is_multipart(content_type)
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
         value: Any = {}
-        if self._takes_more or "http" not in call:
+        if self._takes_other_arguments or "http" not in call:
             try:
-                value = argument(call, body, self._takes)
+                value = decode_arguments(call, body, self._parameters)
             except ValueError:
-                if is_form(call["content_type"]) and not self._takes.file:
+                if is_multipart(call["content_type"]) and not self._parameters.file:
                     value = body  # the handler has the request, and can parse the form itself
-                elif self._takes.required:
+                elif self._parameters.required:
                     raise  # a handler without required parameters doesn't need a valid body
         if isinstance(value, dict):
             args: tuple[Any, ...] = ()
@@ -137,13 +139,13 @@ class RequestHandler(CallableHandler):
         else:
             args = (value,)
             kwargs = {}
-        if not self._takes.takes_names:
+        if not self._parameters.takes_kwargs:
             kwargs = {name: value for name, value in kwargs.items() if name in self._names}
         if "http" in call or "request" not in kwargs:
             kwargs["request"] = Request(call, body)
         if self._positional[:1] == ("request",):
             args = (kwargs.pop("request"), *args)
-        if not self._takes_values:
+        if not self._takes_varargs:
             args = args[: len(self._positional)]
         return self._function(*args, **kwargs)
 

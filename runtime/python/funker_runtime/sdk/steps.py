@@ -29,7 +29,7 @@ from funker_runtime.codec import error_report
 from funker_runtime.codec.errors import permanent
 from funker_runtime.invocation import handler, worker_link
 from funker_runtime.invocation.handler import Paused
-from funker_runtime.settings import time_limit_ms
+from funker_runtime.settings import call_timeout_ms
 
 if TYPE_CHECKING:
     from datetime import datetime, timedelta
@@ -54,9 +54,9 @@ PROGRESS_INTERVAL_S = 0.2
 _THREAD_MODULES = ("threading", "concurrent.futures.thread")
 
 #: The name of the step that is running in this context.
-_inside: ContextVar[str] = ContextVar("funker_step", default="")
+_current_step: ContextVar[str] = ContextVar("funker_step", default="")
 #: The run token and name of the previous step in this context, used to name anonymous sleeps.
-_before: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
+_previous_step: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
 _lock = threading.Lock()
 #: Per thread: `task` is the `_task_frame` in which `Paused` was last raised, and `run` is its run.
 _unwound = threading.local()
@@ -77,17 +77,17 @@ class _Run:
         self.call = job.call
         self.token = os.urandom(8).hex()
         #: Half of the timeout. After this, the next step starts in a new call with a fresh timeout.
-        self.full_at = job.began + time_limit_ms(job.call) / 2000
+        self.handoff_at = job.started_at + call_timeout_ms(job.call) / 2000
         #: The finished steps of earlier runs, by name. None until loaded.
         self.finished_steps: dict[str, Fields] | None = None
-        self.used: set[str] = set()
+        self.used_names: set[str] = set()
         self.waiting: list[str] = []
         #: The highest position of a finished step that this run has reached.
         self.passed = 0
         #: The number of steps in progress.
         self.running = 0
         #: The number of step functions that this run has executed.
-        self.taken = 0
+        self.executed = 0
         self.quiet_since = 0.0
         self.progress_sent_at = 0.0
 
@@ -108,7 +108,7 @@ def step(name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwar
     failed step is retried as often as the job would be, and then `step` raises `StepFailed`.
     Outside of a job, or inside another step, the function simply runs.
     """
-    return cast("T", _follow(_step(name), lambda: function(*args, **kwargs)))
+    return cast("T", _drive(_step(name), lambda: function(*args, **kwargs)))
 
 
 def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
@@ -116,7 +116,7 @@ def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> No
 
     `until` is a duration like `60` or `"2d"`, a time, or a schedule as for `--schedule`.
     """
-    _follow(_wait("sleep", name, until))
+    _drive(_wait("sleep", name, until))
 
 
 def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
@@ -125,31 +125,31 @@ def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any
     `Job.signal` sends one. A signal sent before the wait counts, too. Raises `TimeoutError` if none
     arrives `within` the time.
     """
-    return _follow(_wait("wait", name, within))
+    return _drive(_wait("wait", name, within))
 
 
 async def step_async(
     name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
 ) -> T:
     """Await a coroutine once in a job. See `funker.step`."""
-    return cast("T", await _follow_async(_step(name), lambda: function(*args, **kwargs)))
+    return cast("T", await _drive_async(_step(name), lambda: function(*args, **kwargs)))
 
 
 async def sleep_async(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
     """See `funker.sleep`."""
-    await _follow_async(_wait("sleep", name, until))
+    await _drive_async(_wait("sleep", name, until))
 
 
 async def wait_for_async(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
     """See `funker.wait_for`."""
-    return await _follow_async(_wait("wait", name, within))
+    return await _drive_async(_wait("wait", name, within))
 
 
 def idempotency_key() -> str:
     """Return an idempotency key for other services, the same for every run of this step."""
-    run = _run()
+    run = _current_run()
     scope = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
-    return f"{scope}:{_inside.get()}"
+    return f"{scope}:{_current_step.get()}"
 
 
 def progress(fraction: float, text: str = "") -> None:
@@ -157,7 +157,7 @@ def progress(fraction: float, text: str = "") -> None:
 
     Updates are limited to five per second, and have no effect outside of a job.
     """
-    if (run := _run()) and (
+    if (run := _current_run()) and (
         time.monotonic() > run.progress_sent_at + PROGRESS_INTERVAL_S or fraction >= 1
     ):
         run.progress_sent_at = time.monotonic()
@@ -171,7 +171,7 @@ def progress(fraction: float, text: str = "") -> None:
 send_request = jobs.send_jobs_request
 
 
-def _run() -> _Run | None:
+def _current_run() -> _Run | None:
     # A thread that outlives its suspended call must not join the process's next call.
     if (task := getattr(_unwound, "task", None)) is not None:
         if task is _task_frame():
@@ -188,14 +188,14 @@ def _run() -> _Run | None:
 
 
 def _step(name: str) -> Flow:
-    run = _run()
-    if _inside.get():
+    run = _current_run()
+    if _current_step.get():
         if run and run.is_suspended:  # in a task that has outlived its step
-            yield from _unwind_again(run)
+            yield from _refuse_step(run)
         return (yield None)
     if run:
-        _before.set((run.token, name))
-        return _value((yield from _take(run, name, {})), name)
+        _previous_step.set((run.token, name))
+        return _value((yield from _replay_or_run(run, name, {})), name)
     outcome = yield from _outcome(name)
     if "failure" in outcome:
         return _value({**outcome, "state": "dead"}, name)
@@ -203,7 +203,7 @@ def _step(name: str) -> Flow:
 
 
 def _wait(kind: str, name: str, until: Any) -> Flow:
-    if _inside.get() or not (run := _run()):
+    if _current_step.get() or not (run := _current_run()):
         hint = "Submit a job with `funker.submit`. In a test, use `funker.testing.job`."
         raise FunkerError(f"only a job can {kind}, and not within a step. {hint}")
     if hasattr(until, "astimezone"):
@@ -211,30 +211,30 @@ def _wait(kind: str, name: str, until: Any) -> Flow:
     elif hasattr(until, "total_seconds"):
         until = until.total_seconds()
     if name:
-        _before.set((run.token, name))
+        _previous_step.set((run.token, name))
     else:  # unlike a counter, this name doesn't depend on the order in which branches run
-        token, previous_step = _before.get()
+        token, previous_step = _previous_step.get()
         name = base_name = f"sleep after {previous_step}"[:240] if token == run.token else "sleep"
-        for number in range(2, len(run.used) + 2):
-            name = f"{base_name} ({number})" if name in run.used else name
-    record = yield from _take(run, name, {"kind": kind, "until": until})
+        for number in range(2, len(run.used_names) + 2):
+            name = f"{base_name} ({number})" if name in run.used_names else name
+    record = yield from _replay_or_run(run, name, {"kind": kind, "until": until})
     if record["state"] == "dead":
         raise TimeoutError(record["failure"]["message"])
     return _value(record, name)
 
 
-def _take(run: _Run, name: str, fields: Fields) -> Flow:
+def _replay_or_run(run: _Run, name: str, fields: Fields) -> Flow:
     """Return a finished step's record, running the step first if needed, or suspend the job."""
     if run.is_suspended:
-        yield from _unwind_again(run)
-    is_main = _is_main_line()
+        yield from _refuse_step(run)
+    is_main = _is_main_branch()
     with _lock:
-        if name in run.used:
+        if name in run.used_names:
             hint = "Add what differs: f'charge {order}'"
             raise permanent(FunkerError(f"the job has two steps with the name {name!r}. {hint}"))
-        run.used.add(name)
+        run.used_names.add(name)
     if (record := (run.finished_steps or {}).get(name)) is None:
-        if is_main and run.taken and time.monotonic() >= run.full_at:
+        if is_main and run.executed and time.monotonic() >= run.handoff_at:
             yield from _pause(run, "", is_main)
         with _lock:
             may_begin = not run.is_suspended  # another thread may have suspended it since
@@ -243,7 +243,7 @@ def _take(run: _Run, name: str, fields: Fields) -> Flow:
         if not may_begin:
             _unwind(run)
         try:
-            record = yield from _anew(
+            record = yield from _run_step(
                 run, name, fields | ({"passed": run.passed} if is_main else {})
             )
         finally:
@@ -256,7 +256,7 @@ def _take(run: _Run, name: str, fields: Fields) -> Flow:
     return record
 
 
-def _anew(run: _Run, name: str, fields: Fields) -> Flow:
+def _run_step(run: _Run, name: str, fields: Fields) -> Flow:
     job_id = run.call["job"]
     record = yield from _request_with_retries(
         jobs_api.begin_step(
@@ -269,7 +269,7 @@ def _anew(run: _Run, name: str, fields: Fields) -> Flow:
     if record["state"] != "running":
         return record
     outcome = yield from _outcome(name)
-    run.taken += 1
+    run.executed += 1
     if "failure" in outcome:
         return (
             yield from _request_with_retries(
@@ -281,7 +281,7 @@ def _anew(run: _Run, name: str, fields: Fields) -> Flow:
 
 def _outcome(name: str) -> Flow:
     """Run a step's function, and return the fields of its result or its failure."""
-    token = _inside.set(name)
+    token = _current_step.set(name)
     has_run = False
     try:
         returned = yield None
@@ -290,7 +290,7 @@ def _outcome(name: str) -> Flow:
     except Exception as error:  # noqa: BLE001 - a step can raise anything
         return {"failure": error_report.describe(permanent(error) if has_run else error)}
     finally:
-        _inside.reset(token)
+        _current_step.reset(token)
     return {"content_type": content_type, "body": body}
 
 
@@ -345,13 +345,13 @@ def _exit_if_isolated(run: _Run) -> None:
 def _unwind(run: _Run) -> NoReturn:
     """Raise `Paused` in a branch of a suspended run."""
     # With concurrent calls, each thread's context already identifies its call.
-    if call_context.of_context.get() is None:
+    if call_context.current_call.get() is None:
         _unwound.task = _task_frame()
         _unwound.run = run
     raise Paused(run.job.suspended_on)
 
 
-def _unwind_again(run: _Run) -> Flow:
+def _refuse_step(run: _Run) -> Flow:
     """Refuse a step. The delay keeps a handler's retry loop from starving other calls."""
     yield QUIET_PERIOD_S / 10
     _unwind(run)
@@ -371,7 +371,7 @@ def _task_frame() -> FrameType | None:
     return outermost
 
 
-def _is_main_line() -> bool:
+def _is_main_branch() -> bool:
     """Return whether this is the handler's main branch, not a thread or task that it started."""
     frame: FrameType | None = sys._getframe()
     while frame and frame.f_globals.get("__name__") not in (handler.__name__, "asyncio.events"):
@@ -379,7 +379,7 @@ def _is_main_line() -> bool:
     return frame is not None and frame.f_globals is vars(handler)
 
 
-def _follow(flow: Flow, function: Callable[[], Any] = dict) -> Any:
+def _drive(flow: Flow, function: Callable[[], Any] = dict) -> Any:
     with contextlib.closing(flow):
         try:
             effect = next(flow)
@@ -400,7 +400,7 @@ def _follow(flow: Flow, function: Callable[[], Any] = dict) -> Any:
             return end.value
 
 
-async def _follow_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
+async def _drive_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
     import asyncio  # takes 25 ms
 
     with contextlib.closing(flow):

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from funker_runtime.codec.results import EncodedResult
-from funker_runtime.invocation.handler import Handler, RawHandler, invoke, is_async, respond
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.invocation.handler import Handler, RawHandler, invoke, invoke_async, is_async
+from funker_runtime.sdk.wrapping import prepare_handler
 
 Subscriber = TypeVar("Subscriber", bound=Callable[..., Any])
 
@@ -27,7 +27,7 @@ def subscriber(pattern: str) -> Callable[[Subscriber], Subscriber]:
     """
 
     def add(function: Subscriber) -> Subscriber:
-        registered.append((pattern, prepared(function)))
+        registered.append((pattern, prepare_handler(function)))
         return function
 
     return add
@@ -44,12 +44,12 @@ class EventHandler(RawHandler):
         )
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
-        return invoke(self._chosen(call), call, body)
+        return invoke(self._select_handler(call), call, body)
 
-    async def respond(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
-        return await respond(self._chosen(call), call, body)
+    async def handle_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
+        return await invoke_async(self._select_handler(call), call, body)
 
-    def _chosen(self, call: Mapping[str, Any]) -> Handler:
+    def _select_handler(self, call: Mapping[str, Any]) -> Handler:
         headers = dict((call.get("http") or {}).get("headers", ()))
         # Publishing requires a key, so an anonymous HTTP request must not pose as an event. The
         # gateway adds `x-start-time` to every request, and real events lack it.

@@ -11,7 +11,7 @@ from funker_runtime.invocation.handler import FileHandler, Handler
 _GENERATOR_FLAGS = 0x20 | 0x200
 
 
-def prepared(handler: Any) -> Handler:
+def prepare_handler(handler: Any) -> Handler:
     """Return the handler for `invoke`, wrapped if a parameter is a request or a file."""
     function, is_bound = unwrapped(handler)
     code = getattr(function, "__code__", None)

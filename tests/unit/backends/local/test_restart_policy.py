@@ -39,7 +39,7 @@ class Machine:
         return done
 
     def up(self, revision: str, replicas: int) -> None:
-        self.pool.want(revision, replicas)
+        self.pool.set_target(revision, replicas)
         self.work()
         self.ready()
 
@@ -65,7 +65,7 @@ def machine() -> Machine:
 
 
 def test_every_slot_gets_one_replica(machine: Machine) -> None:
-    machine.pool.want("a", 3)
+    machine.pool.set_target("a", 3)
     assert machine.work() == [Start(1, "a"), Start(2, "a"), Start(3, "a")]
 
 
@@ -76,20 +76,20 @@ def test_a_replica_that_has_answered_is_replaced_at_once(machine: Machine) -> No
 
 def test_scaling_down_stops_the_highest_slots(machine: Machine) -> None:
     machine.up("a", 3)
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     assert machine.work() == [Stop("2"), Stop("3")]
     assert machine.exit("2") == []
 
 
 def test_a_removed_function_has_no_replicas(machine: Machine) -> None:
     machine.up("a", 2)
-    machine.pool.want("", 0)
+    machine.pool.set_target("", 0)
     assert machine.work() == [Stop("1"), Stop("2")]
 
 
 def test_an_old_replica_is_stopped_when_the_new_one_in_its_slot_is_ready(machine: Machine) -> None:
     machine.up("a", 2)
-    machine.pool.want("b", 2)
+    machine.pool.set_target("b", 2)
     assert machine.work() == [Start(1, "b"), Start(2, "b")]
     machine.pool.ready("4", machine.now)
     assert machine.work() == [Stop("2")]
@@ -98,26 +98,26 @@ def test_an_old_replica_is_stopped_when_the_new_one_in_its_slot_is_ready(machine
 
 def test_the_old_revision_keeps_serving_during_a_broken_update(machine: Machine) -> None:
     machine.up("a", 1)
-    machine.pool.want("b", 1)
+    machine.pool.set_target("b", 1)
     machine.work()
     machine.pool.failed("2", "ImportError", "")
     assert machine.exit("1") == [Start(1, "a")]
     assert machine.pool.failure is not None
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     assert machine.work() == [Stop("2")]
     assert machine.pool.failure is None
 
 
 def test_an_update_doesnt_restart_a_revision_that_was_never_ready(machine: Machine) -> None:
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     machine.work()
     machine.pool.failed("1", "ImportError", "")
-    machine.pool.want("b", 1)
+    machine.pool.set_target("b", 1)
     assert machine.work() == [Stop("1"), Start(1, "b")]
 
 
 def test_failed_starts_are_retried_with_growing_delays(machine: Machine) -> None:
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     machine.work()
     waits = []
     for number in range(1, 12):
@@ -130,7 +130,7 @@ def test_failed_starts_are_retried_with_growing_delays(machine: Machine) -> None
 
 
 def test_a_ready_replica_resets_the_delay(machine: Machine) -> None:
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     machine.work()
     for number in range(1, 4):
         machine.exit(str(number), "exited with status 1")
@@ -142,7 +142,7 @@ def test_a_ready_replica_resets_the_delay(machine: Machine) -> None:
 
 
 def test_several_early_crashes_are_a_failure(machine: Machine) -> None:
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     machine.work()
     for number in range(1, MAX_FAILED_STARTS + 1):
         assert machine.pool.failure is None
@@ -156,7 +156,7 @@ def test_several_early_crashes_are_a_failure(machine: Machine) -> None:
 def test_several_kills_during_loading_are_a_failure_but_one_is_not(
     machine: Machine,
 ) -> None:
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     machine.work()
     for number in range(1, MAX_FAILED_STARTS + 1):
         machine.pool.failed(str(number), "it was killed", "", killed=True)
@@ -179,7 +179,7 @@ def test_a_crash_right_after_the_start_counts_as_a_failed_start(machine: Machine
 
 
 def test_a_retry_starts_failed_replicas_without_delay(machine: Machine) -> None:
-    machine.pool.want("a", 1)
+    machine.pool.set_target("a", 1)
     machine.work()
     machine.pool.failed("1", "ImportError", "")
     assert machine.work() == []
@@ -196,7 +196,7 @@ def test_after_any_events_the_pool_reaches_the_desired_state() -> None:
             alive = list(machine.pool.replicas.values())
             match chance.randrange(5):
                 case 0:
-                    machine.pool.want(chance.choice("abc"), chance.randrange(4))
+                    machine.pool.set_target(chance.choice("abc"), chance.randrange(4))
                 case 1 if alive:
                     machine.pool.exited(
                         chance.choice(alive).id, chance.choice(["", "died"]), machine.now
@@ -217,7 +217,7 @@ def test_after_any_events_the_pool_reaches_the_desired_state() -> None:
                     machine.pool.exited(replica.id, "", machine.now)
             machine.work()
             machine.ready()
-        target, wanted = machine.pool.target, machine.pool.wanted
+        target, wanted = machine.pool.target, machine.pool.desired
         assert machine.alive() == dict.fromkeys(range(1, wanted + 1), target)
         assert machine.pool.settled == set(range(1, wanted + 1))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.backends.labelled_store import item_name
-from funker.backends.swarm.services.function_keys import in_service
+from funker.backends.swarm.services.function_keys import valid_keys
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.spec import FunctionSpec
@@ -17,7 +17,7 @@ from funker.spec import FunctionSpec
 )
 def test_a_functions_key_is_read_from_its_labels(may_call: str, covered: list[str]) -> None:
     spec = FunctionSpec(name="add", image="sha256:0", may_call=may_call)
-    (key,) = in_service(service_spec(spec, SwarmContext(networks={}, key="p" * 40)))
+    (key,) = valid_keys(service_spec(spec, SwarmContext(networks={}, key="p" * 40)))
     assert (key.name, key.public, key.serve) == ("add", "p" * 40, ("add",))
     names = ("add", "shop_x", "mail", "funker.fleet")
     assert [name for name in names if key.may_call(name)] == covered
@@ -25,13 +25,13 @@ def test_a_functions_key_is_read_from_its_labels(may_call: str, covered: list[st
 
 def test_a_function_with_a_shared_key_has_no_key_of_its_own() -> None:
     spec = FunctionSpec(name="add", image="sha256:0")
-    assert in_service(service_spec(spec, SwarmContext(networks={}))) == []
+    assert valid_keys(service_spec(spec, SwarmContext(networks={}))) == []
 
 
 def test_both_keys_are_valid_while_one_replaces_the_other() -> None:
     spec = FunctionSpec(name="add", image="sha256:0")
     swarm = SwarmContext(networks={}, key=f"{'n' * 40},{'o' * 40}")
-    assert [key.public[0] for key in in_service(service_spec(spec, swarm))] == ["n", "o"]
+    assert [key.public[0] for key in valid_keys(service_spec(spec, swarm))] == ["n", "o"]
 
 
 def test_long_names_are_shortened_and_stay_unique() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.cli.views.function_status import Live, of
+from funker.cli.views.function_status import LiveStatus, live_statuses
 from funker.images import runtime
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.status import ReplicaStatus, RouterStatus
@@ -47,7 +47,7 @@ def test_who_is_silent_is_told_of(typed, tell, about, words):
 
 def test_the_column_status_says_more_than_one_thing():
     def words(*functions, status=None):
-        return [live.words() for live in of(functions, status)]
+        return [live.status_text() for live in live_statuses(functions, status)]
 
     assert words(ADD) == ["ok"]
     assert words(deployed(ADD, running=0)) == ["Starting"]
@@ -59,7 +59,7 @@ def test_the_column_status_says_more_than_one_thing():
     pinned = deployed(ADD, pinned=True, needs_router=True)
     assert words(pinned) == ["unreachable: no router; pinned at 3"]
     assert words(pinned, status=RouterStatus()) == ["pinned at 3"]
-    assert Live(pinned, outdated=True).words() == "pinned at 3; outdated"
+    assert LiveStatus(pinned, outdated=True).status_text() == "pinned at 3; outdated"
     direct = RouterStatus.from_json({"functions": {"add": {"routed": False, "replicas": []}}})
     assert words(ADD, status=direct) == ["called directly"]
     direct.functions["add"].replicas = [ReplicaStatus()]

@@ -18,7 +18,7 @@ def test_what_begins_as_text_may_go_on_as_bytes(capfdbinary: pytest.CaptureFixtu
     call = request("pdf", b"{}", "application/json", deadline=5)
     reader = StreamReader(Part(id=call.id, content_type=TEXT), lambda _: None)
     for part in (b"%PDF-1.7\n", b"\xe2\xff\x00"):
-        reader.end(Part(id=call.id, body=framed(part)))
-    reader.end(Result(id=call.id))
+        reader.put(Part(id=call.id, body=framed(part)))
+    reader.put(Result(id=call.id))
     print_stream(SimpleNamespace(begin=lambda *_, **__: reader), call, Format.TABLE)  # type: ignore[arg-type]
     assert capfdbinary.readouterr().out == b"%PDF-1.7\n\xe2\xff\x00"

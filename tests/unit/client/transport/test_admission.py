@@ -6,7 +6,11 @@ import asyncio
 
 import pytest
 
-from funker.client.transport.admission import MAX_CALLS_PER_ITERATION, take_turn, without_wait
+from funker.client.transport.admission import (
+    MAX_CALLS_PER_ITERATION,
+    deduct_wait,
+    wait_for_admission,
+)
 from funker.protocol.errors import DeadlineExceeded
 from funker.protocol.messages import Call
 
@@ -17,7 +21,7 @@ async def test_many_concurrent_calls_leave_time_for_other_tasks() -> None:
 
     async def begin() -> None:
         nonlocal begun
-        await take_turn()
+        await wait_for_admission()
         begun += 1
 
     tasks = [asyncio.create_task(begin()) for _ in range(100 * MAX_CALLS_PER_ITERATION)]
@@ -35,14 +39,14 @@ async def test_sequential_calls_don_t_wait() -> None:
     for _ in range(10 * MAX_CALLS_PER_ITERATION):
         next_pass = asyncio.Event()
         loop.call_soon(next_pass.set)
-        await take_turn()
+        await wait_for_admission()
         assert not next_pass.is_set()
         await asyncio.sleep(0)
 
 
 def test_each_event_loop_has_its_own_queue() -> None:
     async def many() -> None:
-        await asyncio.gather(*(take_turn() for _ in range(3 * MAX_CALLS_PER_ITERATION)))
+        await asyncio.gather(*(wait_for_admission() for _ in range(3 * MAX_CALLS_PER_ITERATION)))
 
     for _ in range(2):
         asyncio.run(many())
@@ -50,7 +54,7 @@ def test_each_event_loop_has_its_own_queue() -> None:
 
 def test_the_deadline_includes_the_wait():
     call = Call(id="1", function="add", deadline_ms=6000)
-    assert without_wait(call, 1.5).deadline_ms == 4500
+    assert deduct_wait(call, 1.5).deadline_ms == 4500
     with pytest.raises(DeadlineExceeded, match="behind other calls") as caught:
-        without_wait(call, 6.0)
+        deduct_wait(call, 6.0)
     assert caught.value.retry_safe

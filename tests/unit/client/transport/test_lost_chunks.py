@@ -25,7 +25,7 @@ from funker.protocol.messages import (
     decode,
     encode,
 )
-from funker_runtime.events import GiveBody
+from funker_runtime.events import FeedBody
 from tests.unit.client.transport.test_router_session import Caller, sent
 from tests.unit.router.core.desk import (
     ANN,
@@ -193,5 +193,5 @@ def test_a_replica_accepts_no_more_of_a_body_than_it_has_room_for() -> None:
     taken = 0
     for n in range(64):
         said = life.hears(Part(id=ID, at=n * 65536, body=bytes(65536)))
-        taken += sum(len(a.data) for a in said if isinstance(a, GiveBody))
+        taken += sum(len(a.data) for a in said if isinstance(a, FeedBody))
     assert taken <= WINDOW_BYTES + 65536

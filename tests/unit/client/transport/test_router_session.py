@@ -38,7 +38,7 @@ from funker.client.transport.router_session import (
     Tick,
 )
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
-from funker.protocol.heartbeat import Connected, Disconnected, HungUp, Refused
+from funker.protocol.heartbeat import Connected, Disconnected, HandshakeAborted, Refused
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -709,7 +709,14 @@ def test_a_router_that_starts_in_time_gets_the_call() -> None:
 
 def test_a_call_that_a_router_may_have_is_never_safe_to_retry() -> None:
     caller = running()
-    for event in (Disconnected(), Connected(), Disconnected(), HungUp(), HungUp(), HungUp()):
+    for event in (
+        Disconnected(),
+        Connected(),
+        Disconnected(),
+        HandshakeAborted(),
+        HandshakeAborted(),
+        HandshakeAborted(),
+    ):
         caller.sees(event)
         caller.waits(1)
     caller.sees(Refused("it doesn't know the key"))
@@ -780,7 +787,7 @@ def test_repeated_broken_handshakes_mean_another_key() -> None:
     caller.submits()
     for _ in range(MAX_ABORTED_HANDSHAKES):
         assert not outcomes(caller.waits(ROUTER_WAIT_S / (MAX_ABORTED_HANDSHAKES + 1)))
-        caller.sees(HungUp())
+        caller.sees(HandshakeAborted())
     assert failure(caller.waits(ROUTER_WAIT_S)) == ("unauthorized", True)
     caller.connects()
     caller.sees(Disconnected())
@@ -793,7 +800,7 @@ def test_broken_handshakes_followed_by_silence_mean_a_dead_router(times: int) ->
     caller = Caller(attached=False)
     caller.submits()
     for _ in range(times):
-        caller.sees(HungUp())
+        caller.sees(HandshakeAborted())
     assert failure(caller.waits(ROUTER_WAIT_S)) == ("router_unavailable", True)
 
 

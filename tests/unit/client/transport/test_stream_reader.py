@@ -49,7 +49,7 @@ def test_parts_arrive_in_order_before_the_result(kind: Any, read: Any) -> None:
     reader, told = made(kind)
     result = Result(id=ID, end=6)
     for came in (FIRST, Part(id=ID, at=3, body=b"two"), result):
-        reader.end(came)
+        reader.put(came)
     assert read(reader) == [b"one", b"two"]
     assert reader.result == result
     assert told == [], "there is room for much more, and nothing to cancel"
@@ -58,8 +58,8 @@ def test_parts_arrive_in_order_before_the_result(kind: Any, read: Any) -> None:
 @BOTH
 def test_an_error_follows_the_parts_before_it(kind: Any, read: Any) -> None:
     reader, told = made(kind)
-    reader.end(FIRST)
-    reader.end(FAILED)
+    reader.put(FIRST)
+    reader.put(FAILED)
     with pytest.raises(FunctionError, match="ValueError: no"):
         read(reader)
     assert told == []
@@ -67,7 +67,7 @@ def test_an_error_follows_the_parts_before_it(kind: Any, read: Any) -> None:
 
 def test_closing_the_reader_cancels_the_call_once() -> None:
     reader, told = made(StreamReader)
-    reader.end(FIRST)
+    reader.put(FIRST)
     for _ in reader:
         break
     reader.close()
@@ -78,8 +78,8 @@ def test_reading_makes_room_for_more() -> None:
     reader, told = made(StreamReader)
     size = WINDOW_BYTES // 4
     for number in range(4):
-        reader.end(Part(id=ID, at=number * size, body=b"x" * size))
-    reader.end(Result(id=ID, end=WINDOW_BYTES))
+        reader.put(Part(id=ID, at=number * size, body=b"x" * size))
+    reader.put(Result(id=ID, end=WINDOW_BYTES))
     taken = iter(reader)
     next(taken)
     next(taken)
@@ -91,7 +91,7 @@ def test_reading_makes_room_for_more() -> None:
 
 def test_a_reader_waits_for_parts_from_another_thread() -> None:
     reader, _ = made(StreamReader)
-    thread = threading.Thread(target=lambda: [reader.end(FIRST), reader.end(Result(id=ID, end=3))])
+    thread = threading.Thread(target=lambda: [reader.put(FIRST), reader.put(Result(id=ID, end=3))])
     taken = iter(reader)
     thread.start()
     assert list(taken) == [b"one"]
@@ -128,7 +128,7 @@ def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
     decoder = ChunkDecoder(FIRST)
     assert decoder.feed(framed("grü".encode()[:-1])) == ["gr"]
     with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
-        decoder.end()
+        decoder.put()
 
 
 def test_a_value_may_be_larger_than_a_message() -> None:

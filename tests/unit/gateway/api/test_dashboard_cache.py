@@ -1,7 +1,7 @@
 from __future__ import annotations
 
 from funker.gateway.api.dashboard_cache import DashboardCache
-from funker.jobs.api.responses import accepts_gzip, as_result
+from funker.jobs.api.responses import accepts_gzip, dashboard_response
 from funker.protocol.key_permissions import DASHBOARD_FUNCTION
 from funker.protocol.messages import Call
 
@@ -21,25 +21,25 @@ def asked(
 def test_an_answer_serves_those_who_ask_the_same_with_the_same_key() -> None:
     now = 0.0
     answers = DashboardCache(lambda: now)
-    answer = as_result([1], compress=False, good_for_s=2)
-    answers.keep(asked(), answer)
-    assert answers.find(asked()) is answer
+    answer = dashboard_response([1], compress=False, max_age_s=2)
+    answers.put(asked(), answer)
+    assert answers.get(asked()) is answer
     others = [asked(b"{ }"), asked(credential="joe"), asked(encoding="gzip"), asked(of="add")]
-    assert [answers.find(each) for each in others] == [None] * 4
+    assert [answers.get(each) for each in others] == [None] * 4
     now = 2.0
-    assert answers.find(asked()) is None
+    assert answers.get(asked()) is None
 
 
 def test_answers_are_kept_only_if_they_say_so() -> None:
     answers = DashboardCache()
-    answers.keep(asked(), as_result([1], compress=False))
-    answers.keep(asked(of="add"), as_result([1], compress=False, good_for_s=2))
-    assert answers.find(asked()) is answers.find(asked(of="add")) is None
+    answers.put(asked(), dashboard_response([1], compress=False))
+    answers.put(asked(of="add"), dashboard_response([1], compress=False, max_age_s=2))
+    assert answers.get(asked()) is answers.get(asked(of="add")) is None
 
 
 def test_only_browsers_get_compressed_answers() -> None:
     assert [accepts_gzip(asked(encoding=each)) for each in ("gzip, br", "br", "")] == [1, 0, 0]
     assert not accepts_gzip(Call(id="0" * 32, function=DASHBOARD_FUNCTION, body=b""))
-    long = as_result(["word"] * 1000, compress=True)
+    long = dashboard_response(["word"] * 1000, compress=True)
     assert dict(long.http["headers"])["content-encoding"] == "gzip"
     assert len(long.body) < 200

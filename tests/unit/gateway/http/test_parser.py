@@ -10,7 +10,7 @@ from funker.gateway.http.parser import (
     READ_TIMEOUT_S,
     Head,
     Refusal,
-    RequestReader,
+    RequestParser,
 )
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n"
@@ -40,7 +40,7 @@ class Notes:
 
 def read(data: bytes, size: int) -> Notes:
     notes = Notes()
-    reader = RequestReader(notes, "", 0)
+    reader = RequestParser(notes, "", 0)
     try:
         for at in range(0, len(data), size):
             reader.feed(data[at : at + size], 0)
@@ -140,7 +140,7 @@ def test_the_host_in_a_url_counts():
 
 
 def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
-    reader = RequestReader(Notes(), "", 0)
+    reader = RequestParser(Notes(), "", 0)
     reader.feed(POST + b"Content-Length: 999999\r\n\r\n", 0)
     reader.feed(bytes(MIN_BODY_PROGRESS_BYTES), READ_TIMEOUT_S)
     reader.check_timeout(2 * READ_TIMEOUT_S, is_reading=True)
@@ -169,7 +169,7 @@ def test_a_body_may_take_any_time_while_it_makes_progress_or_nobody_reads():
     ids=["silence", "first head", "later head", "no body", "body in small pieces"],
 )
 def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
-    reader = RequestReader(Notes(), "", 0)
+    reader = RequestParser(Notes(), "", 0)
     for at, data in arrivals:
         reader.feed(data, at)
     reader.check_timeout(due, is_reading=True)

@@ -60,7 +60,7 @@ def response(framing: ResponseSerializer, status: int, headers: list, **options:
 def test_a_client_can_tell_where_a_response_ends(case, head, status, headers, lines, body):
     framing = ResponseSerializer(head)
     assert response(framing, status, headers) == b"\r\n".join([*lines, b"", body])
-    assert framing.ends_with_connection is (case == "HTTP/1.0 without a length")
+    assert framing.is_close_delimited is (case == "HTTP/1.0 without a length")
 
 
 def test_the_reason_phrase_of_the_server_is_kept():
@@ -74,7 +74,7 @@ def test_the_reason_phrase_of_the_server_is_kept():
 def test_only_http_1_1_gets_interim_responses(head, expected):
     framing = ResponseSerializer(head)
     assert framing.interim(103, b"Hints", [(b"link", b"</a>")]) == expected
-    assert not framing.is_begun
+    assert not framing.is_started
     assert response(framing, 200, []) == response(ResponseSerializer(head), 200, [])
 
 

@@ -76,7 +76,7 @@ def test_the_call_s_id_replaces_a_missing_name() -> None:
     for headers in ({}, {"x_call_id": "a\x01b"}, {"x_call_id": "x" * 200}):
         request = a_request(**headers)
         call = request.call(b"")
-        assert request.label == call.id
+        assert request.request_id == call.id
         assert call.http is not None
         assert ["x-call-id", call.id] in call.http["headers"]
 

@@ -7,15 +7,15 @@ from base64 import b64encode
 import pytest
 
 from funker.gateway.request.forwarded import ClientAddresses
-from funker.gateway.request.headers import PassedHeaders, passed_headers
+from funker.gateway.request.headers import FilteredHeaders, filter_request_headers
 from funker.protocol.http_tokens import credential
 
 TOKEN = "funker_abc"
 
 
-def passed(sent: dict[bytes, bytes], **options: object) -> PassedHeaders:
+def passed(sent: dict[bytes, bytes], **options: object) -> FilteredHeaders:
     clients = ClientAddresses((), b"")
-    return passed_headers([*sent.items()], sent, clients, peer="192.0.2.1", **options)
+    return filter_request_headers([*sent.items()], sent, clients, peer="192.0.2.1", **options)
 
 
 def basic(user_and_password: str) -> str:

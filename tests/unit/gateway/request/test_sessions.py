@@ -28,7 +28,7 @@ def signed_in(
 ) -> str:
     """Return the credential that a gateway finds in a request."""
     sent = {b"host": host.encode(), b"cookie": cookie, **(headers or {})}
-    return Sessions(secret).taken_out([*sent.items()], now)[1]
+    return Sessions(secret).extract([*sent.items()], now)[1]
 
 
 def test_the_cookie_is_for_https_only_and_hidden_from_scripts():
@@ -91,7 +91,7 @@ def test_a_gateway_without_a_secret_accepts_only_its_own_cookies():
     issuer, other = Sessions(), Sessions()
     cookie = issuer.cookie(CREDENTIAL, HOST, NOW)[1].partition(b";")[0]
     headers = [(b"host", HOST.encode()), (b"cookie", cookie)]
-    assert [gateway.taken_out(headers, NOW)[1] for gateway in (issuer, other)] == [CREDENTIAL, ""]
+    assert [gateway.extract(headers, NOW)[1] for gateway in (issuer, other)] == [CREDENTIAL, ""]
 
 
 @pytest.mark.parametrize(
@@ -134,4 +134,4 @@ def test_the_app_gets_all_cookies_but_this_one(sent, passed, credential):
     def headers(cookies):
         return [(b"host", HOST.encode()), *((b"cookie", cookie) for cookie in cookies)]
 
-    assert Sessions(SECRET).taken_out(headers(sent), NOW) == (headers(passed), credential)
+    assert Sessions(SECRET).extract(headers(sent), NOW) == (headers(passed), credential)

@@ -22,7 +22,7 @@ def asked(line: str, status: FunctionStatus, **headers: str) -> Request:
     method, url = line.split()
     path, _, query = url.partition("?")
     directory = FunctionCache()
-    directory.learn({"shop": status})
+    directory.update({"shop": status})
     pairs = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
     head, target = Head(method, path.encode(), query.encode(), pairs), target_of(path)
     return Request(head, target, 0, function=directory.function_for(target))

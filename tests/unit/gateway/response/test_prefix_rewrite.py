@@ -9,7 +9,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import Target, target_of
-from funker.gateway.response.prefix_rewrite import kept_below_prefix, scope_cookies
+from funker.gateway.response.prefix_rewrite import rewrite_for_prefix, scope_cookies
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
 
@@ -98,10 +98,12 @@ def test_a_redirect_that_would_lead_nowhere_leads_back_to_the_app(url, location,
         "cart": {"host": "alone", "path": "/cart"},
     }
     directory = FunctionCache()
-    directory.learn({name: FunctionStatus(http={"port": 1, **http}) for name, http in apps.items()})
+    directory.update(
+        {name: FunctionStatus(http={"port": 1, **http}) for name, http in apps.items()}
+    )
     host, path = url[: url.index("/")], url[url.index("/") :]
     head = Head("GET", path.encode(), headers=[(b"host", host.encode())])
     target = directory.target(head.headers, path)
     request = Request(head, target, 0, function=directory.function_for(target))
-    headers = kept_below_prefix([(b"location", location.encode())], request)
+    headers = rewrite_for_prefix([(b"location", location.encode())], request)
     assert headers == [(b"location", (expected or location).encode())]

@@ -27,7 +27,7 @@ def test_a_gateway_that_shuts_down_reports_an_error() -> None:
         conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_over=False)
         head = Head("GET", headers=[(b"accept", b"text/event-stream")])
         reader = AsyncStreamReader(FIRST, lambda _: None)
-        reader.end(FIRST)
+        reader.put(FIRST)
         request = Request(head, target_of("/function/chat"), 0)
         task = asyncio.create_task(streaming.send_stream(reader, request, conversation))
         await asyncio.sleep(0.01)

@@ -51,7 +51,7 @@ def test_the_lock_file_decides_which_tool_installs(
     source = read_source(tmp_path, name="f")
     assert source.build is not None
     assert command in source.build.command
-    assert source.build.reads == {*files, "package.json"}
+    assert source.build.inputs == {*files, "package.json"}
     assert source.warnings == ()
 
 
@@ -114,7 +114,7 @@ def test_parts_for_developers_are_not_installed(tmp_path: Path) -> None:
     def installed() -> object:
         source = read_source(tmp_path, name="f")
         assert source.build is not None
-        (manifest,) = source.build.instead
+        (manifest,) = source.build.overrides
         return json.loads(manifest.read())
 
     assert installed() == {**WANTS, "scripts": {"test": "node --test"}}
@@ -242,7 +242,7 @@ def test_local_packages_belong_to_a_function_within_its_repository(
         },
     )
     source = read_source(tmp_path / "shop" / "api")
-    assert source.inside == "api"
+    assert source.function_dir == "api"
     assert source.handler_file == "api/handler.py"
     files = [file.path for file in source.files if file.kind == "file"]
     assert files == [
@@ -253,7 +253,7 @@ def test_local_packages_belong_to_a_function_within_its_repository(
         "more/setup.py",
     ]
     alone = read_source(tmp_path / "shop" / "api", within=tmp_path / "shop" / "api")
-    assert (alone.inside, len(alone.files)) == ("", 2)
+    assert (alone.function_dir, len(alone.files)) == ("", 2)
 
 
 @pytest.mark.parametrize("inside", ["cmd/server", "../work/server"])
@@ -309,15 +309,15 @@ def test_the_top_of_a_workspace_may_be_a_package_itself(
     write(tmp_path, {**top, "target/CACHEDIR.TAG": "Signature: 8a477f597d28d172789f06886806bc55"})
     source = read_source(tmp_path / "api")
     assert {file.path for file in source.files if file.kind == "file"} == {*top}
-    assert source.inside == "api"
-    assert read_source(tmp_path, name="top", command="./top").inside == ""
+    assert source.function_dir == "api"
+    assert read_source(tmp_path, name="top", command="./top").function_dir == ""
 
 
 def test_a_package_around_the_function_may_be_its_library(tmp_path: Path) -> None:
     files = {"setup.py": "", "shop.py": "", "f/handler.py": "", "f/requirements.txt": "-e ..\n"}
     source = read_source(write(tmp_path, files) / "f")
     assert {file.path for file in source.files if file.kind == "file"} == {*files}
-    assert source.inside == "f"
+    assert source.function_dir == "f"
 
 
 @pytest.mark.parametrize(

@@ -128,7 +128,7 @@ def test_text_files_are_read_as_windows_saves_them(tmp_path: Path, encoding: str
 
     source = read_source(tmp_path, name="add")
 
-    assert (source.packages, source.python.reads) == (("ffmpeg",), None)
+    assert (source.packages, source.python.inputs) == (("ffmpeg",), None)
     assert "x" not in paths(source.files)
 
 
@@ -338,7 +338,7 @@ def test_requirements_that_point_at_other_files_are_noticed(
     write(tmp_path, {"handler.py": HANDLER, "requirements.txt": requirements})
 
     python = read_source(tmp_path, name="add").python
-    assert (python.reads is None) is more
+    assert (python.inputs is None) is more
 
 
 def test_packages_are_words_with_comments() -> None:

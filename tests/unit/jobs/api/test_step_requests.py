@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from funker.jobs.api.context import Jobs, NoSuchJob
+from funker.jobs.api.context import JobsContext, NoSuchJob
 from funker.jobs.api.step_requests import Answer, Begin, Fail, Progress, Steps
 from funker.jobs.queue import retries, steps
 from funker.jobs.queue.steps import StepRefused
-from funker.jobs.queue.store import Ended, Job, NewJob, State, Store
+from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.jobs.queue.store_thread import StoreThread
 from funker.names.canaries import canary_of
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, FLEET, JOBS
@@ -40,7 +40,9 @@ class Order:
 
         self.store, self.runner_woken = store, asyncio.Event()
         runner = SimpleNamespace(wake=self.runner_woken.set)
-        self._jobs = Jobs(StoreThread(store), runner, None, SimpleNamespace(grants=grants), None)
+        self._jobs = JobsContext(
+            StoreThread(store), runner, None, SimpleNamespace(grants=grants), None
+        )
         new = NewJob("order", caller="shop", idempotency_key="order-1")
         (self.id,) = store.add([new], time.time())
         self.first_call = retries.call_id(begun(store, time.time())[0])
@@ -50,7 +52,7 @@ class Order:
         return self.store.get(self.id)
 
     def end_call(self, state: State, **fields: Any) -> None:
-        assert self.store.end(self.job, Ended(state, **fields), time.time())
+        assert self.store.end(self.job, Transition(state, **fields), time.time())
 
     async def ask(self, request: type, caller: str = "order", **fields: Any) -> Any:
         """Send a request as a replica that runs the first call does."""

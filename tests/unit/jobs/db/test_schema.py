@@ -54,7 +54,7 @@ def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> N
     for _ in range(2):
         store = Store(str(file))
         assert store.renew_lease() == {"r": False}
-        assert [due.id for due in store.due(NOW, limit=9, busy=())] == ["w"]
+        assert [due.id for due in store.due(NOW, limit=9, saturated=())] == ["w"]
         assert store.get_metadata("schedule:report") == '["@hourly", 7]'
         assert store.trim("", 10_000) == 2 * (1024 + 2)
         store.close()

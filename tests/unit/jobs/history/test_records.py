@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from funker.jobs.history.records import CallHistoryStore, Gap, HistoryQuery, RouterProgress
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
-from funker.telemetry.payload_samples import CallContents
+from funker.telemetry.payload_samples import PayloadSample
 
 NOW = 1_000_000.0
 ROUTER = RouterProgress("0e" * 16, NOW, dropped=0, dropped_at=0.0, complete=False)
@@ -94,17 +94,19 @@ def test_old_records_are_removed_and_so_are_too_many(
 def test_contents_have_room_of_their_own(
     history: CallHistoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def contents(id: str, at: float, text: str) -> CallContents:
-        return CallContents(id * 16, "add", at, "", text, "application/json", None, "", "")
+    def contents(id: str, at: float, text: str) -> PayloadSample:
+        return PayloadSample(id * 16, "add", at, "", text, "application/json", None, "", "")
 
     history.add([a_record("a1"), a_record("a2")], ROUTER)
-    history.add_contents([contents("a1", NOW, "\0 größe"), contents("a2", NOW + 1, "x" * 4000)])
+    history.add_payload_samples(
+        [contents("a1", NOW, "\0 größe"), contents("a2", NOW + 1, "x" * 4000)]
+    )
     ids = ["a1" * 16, "a2" * 16, "a3" * 16]
-    assert history.contents(ids).keys() == {*ids[:2]}
-    assert history.contents(ids)[ids[0]].input == "\0 größe"
+    assert history.payload_samples(ids).keys() == {*ids[:2]}
+    assert history.payload_samples(ids)[ids[0]].input == "\0 größe"
     monkeypatch.setattr("funker.jobs.history.records.MAX_CONTENTS", 4500)
     assert history.remove_old(0.0) == 1
-    assert history.contents(ids).keys() == {ids[1]}
+    assert history.payload_samples(ids).keys() == {ids[1]}
     assert found(history) == ["a2", "a1"]
 
 

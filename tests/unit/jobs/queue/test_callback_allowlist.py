@@ -14,9 +14,9 @@ OWN = [IPv4Network("10.213.0.0/16")]
 def is_refused(
     url: str, address: str = "", *, is_anonymous: bool = False, setting: str = ""
 ) -> bool:
-    hosts = AllowedHosts.read(setting, OWN)
+    hosts = AllowedHosts.parse(setting, OWN)
     found = ip_address(address) if address else None
-    return bool(hosts.refusal(Url.read(url), found, is_anonymous=is_anonymous))
+    return bool(hosts.denial_reason(Url.parse(url), found, is_anonymous=is_anonymous))
 
 
 @pytest.mark.parametrize(

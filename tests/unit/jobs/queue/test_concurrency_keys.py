@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from funker.jobs.queue.store import Ended, NewJob, State, Store
+from funker.jobs.queue.store import NewJob, State, Store, Transition
 from tests.unit.jobs.queue.test_store import NOW, begun
 
 
@@ -19,7 +19,9 @@ def test_a_job_that_ends_sleeps_or_is_cancelled_gives_its_turn_away(store: Store
     ids = store.add(
         [NewJob("report", share="big", at_once=1, due_at=NOW - 9 + n) for n in range(4)], NOW
     )
-    for id, ended in zip(ids, (Ended(State.DONE), Ended(State.WAITING, NOW + 60)), strict=False):
+    for id, ended in zip(
+        ids, (Transition(State.DONE), Transition(State.WAITING, NOW + 60)), strict=False
+    ):
         (job,) = begun(store)
         assert job.id == id
         store.end(job, ended, NOW)

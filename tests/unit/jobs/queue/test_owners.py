@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from funker.jobs.queue import owners as job_owners
-from funker.jobs.queue.store import Ended, NewJob, State, Store
+from funker.jobs.queue.store import NewJob, State, Store, Transition
 
 NOW = 1_800_000_000.0
 
@@ -22,7 +22,7 @@ def test_a_transfer_drops_only_the_idempotency_keys_that_the_new_owner_has_used(
 def test_unfinished_jobs_and_those_just_refused_depend_on_their_key(store: Store) -> None:
     def ended(function: str, state: State, code: str, at: float) -> str:
         (job,) = store.begin(store.add([NewJob(function, caller="shop")], at), at, {})
-        store.end(job, Ended(state, error={"code": code} if code else None), at)
+        store.end(job, Transition(state, error={"code": code} if code else None), at)
         return job.id
 
     others = [

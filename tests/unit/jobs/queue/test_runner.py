@@ -11,7 +11,7 @@ import pytest
 
 from funker.jobs.queue import runner as runner_module
 from funker.jobs.queue.runner import MAX_IN_FLIGHT_BYTES, MAX_PER_FUNCTION, Runner, choose
-from funker.jobs.queue.store import Due, NewJob, State, Store
+from funker.jobs.queue.store import DueJob, NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.messages import Call, Error, Result
 from tests.waiting import PATIENCE
@@ -37,20 +37,20 @@ class Router:
 
 
 def test_no_function_exceeds_its_share_of_calls() -> None:
-    due = [Due(str(n), "add", 1) for n in range(MAX_PER_FUNCTION)] + [Due("mail", "mail", 1)]
+    due = [DueJob(str(n), "add", 1) for n in range(MAX_PER_FUNCTION)] + [DueJob("mail", "mail", 1)]
     assert choose(due, {"add": MAX_PER_FUNCTION - 2}, 0) == ["0", "1", "mail"]
 
 
 def test_jobs_of_a_stopped_function_hold_up_no_other_function() -> None:
-    due = [Due(str(n), "shut", MAX_IN_FLIGHT_BYTES // 4) for n in range(9)] + [
-        Due("mail", "mail", 1)
+    due = [DueJob(str(n), "shut", MAX_IN_FLIGHT_BYTES // 4) for n in range(9)] + [
+        DueJob("mail", "mail", 1)
     ]
     assert choose(due, {}, 0, {"shut"}) == ["0", "mail"]
     assert choose(due, {"shut": 1}, MAX_IN_FLIGHT_BYTES // 4, {"shut"}) == ["mail"]
 
 
 def test_large_bodies_take_turns() -> None:
-    due = [Due("a", "add", MAX_IN_FLIGHT_BYTES + 1), Due("b", "add", 1)]
+    due = [DueJob("a", "add", MAX_IN_FLIGHT_BYTES + 1), DueJob("b", "add", 1)]
     assert choose(due, {}, 0) == ["a"]
     assert choose(due, {}, 1) == []
 
@@ -63,7 +63,7 @@ async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -
     store_thread = StoreThread(store)
     (id,) = store.add([NewJob("add", retries=5)], 1.0)
     runner = Runner(store_thread, Router(fail))  # type: ignore[arg-type]
-    with runner.end_of(id) as end:
+    with runner.watch_completion(id) as end:
         running = asyncio.create_task(runner.run())
         await asyncio.wait_for(end, PATIENCE)
     running.cancel()
@@ -91,7 +91,7 @@ async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_p
     ids = store.add([NewJob("add")], 1.0)
     running = asyncio.create_task(runner.run())
     for _ in range(2):
-        with runner.end_of(ids[-1]) as end:
+        with runner.watch_completion(ids[-1]) as end:
             await asyncio.wait_for(end, PATIENCE)
         # As if the previous process and its router had disappeared.
         ids += await store_thread.run(take)

@@ -107,7 +107,10 @@ def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> N
     end(store, job, "nap")
     after = Store(place)
     after.limit_retry_delays(NOW)
-    assert (after.due(NOW + 3600, limit=10, busy=()), after.next_due()) == ([], NOW + 14 * 86400)
+    assert (after.due(NOW + 3600, limit=10, saturated=()), after.next_due()) == (
+        [],
+        NOW + 14 * 86400,
+    )
     after.close()
 
 

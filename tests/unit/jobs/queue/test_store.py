@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import sqlalchemy as sa
 
-from funker.jobs.queue.store import Ended, Job, NewJob, State, Store
+from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
 
 NOW = 1_000_000.0
@@ -19,7 +19,7 @@ ROUTERS = {"0e" * 16: 7}
 def begun(
     store: Store, now: float = NOW, *, limit: int = 10, busy: Sequence[str] = ()
 ) -> list[Job]:
-    due = store.due(now, limit=limit, busy=busy)
+    due = store.due(now, limit=limit, saturated=busy)
     return store.begin([each.id for each in due], now, ROUTERS)
 
 
@@ -42,7 +42,7 @@ def test_setting_the_clock_back_delays_only_jobs_with_a_time_of_their_own(store:
     at_once, _ = store.add([NewJob("add"), NewJob("add", due_at=NOW + 60)], NOW)
     (again,) = store.add([NewJob("mail")], NOW - 1)
     (job,) = begun(store, limit=1, busy=["add"])
-    store.end(job, Ended(State.WAITING, due_at=NOW + 2, failures=1), NOW)
+    store.end(job, Transition(State.WAITING, due_at=NOW + 2, failures=1), NOW)
     earlier = NOW - 3600
     assert [job.id for job in begun(store, earlier)] == [at_once]
     store.limit_retry_delays(earlier)
@@ -104,11 +104,11 @@ def test_jobs_and_their_notes_are_stored_together_or_not_at_all(store: Store) ->
 def test_a_failed_job_waits_for_its_retry_and_gets_a_new_call(store: Store) -> None:
     store.add([NewJob("add")], NOW)
     (job,) = begun(store)
-    store.end(job, Ended(State.WAITING, due_at=NOW + 9, failures=1, error={"code": "x"}), NOW)
+    store.end(job, Transition(State.WAITING, due_at=NOW + 9, failures=1, error={"code": "x"}), NOW)
     assert begun(store) == []
     (again,) = begun(store, NOW + 9)
     assert (again.attempt, again.failures) == (2, 1)
-    store.end(again, Ended(State.DONE, answer=b"3"), NOW + 10, [NewJob("mail")])
+    store.end(again, Transition(State.DONE, answer=b"3"), NOW + 10, [NewJob("mail")])
     assert [one.function for one in begun(store, NOW + 10)] == ["mail"]
 
 
@@ -116,10 +116,10 @@ def test_failed_jobs_are_counted_since_their_function_exists(store: Store) -> No
     for at in (NOW, NOW + 9):
         store.add([NewJob("add"), NewJob("old")], at)
         for job in begun(store, at):
-            store.end(job, Ended(State.DEAD, error={"code": "x"}), at)
+            store.end(job, Transition(State.DEAD, error={"code": "x"}), at)
     store.add([NewJob("add")], NOW + 9)
     (job,) = begun(store, NOW + 9)
-    store.end(job, Ended(State.DEAD, error={"code": "unauthorized"}), NOW + 9)
+    store.end(job, Transition(State.DEAD, error={"code": "unauthorized"}), NOW + 9)
     assert store.failed_by_function({"add": NOW + 5}) == {"add": 1, "old": 2}
     assert store.count(function="add") == {**dict.fromkeys(State, 0), "dead": 3}
     assert store.count(caller="ann")["dead"] == 0
@@ -130,7 +130,7 @@ def test_the_last_finished_jobs_are_listed(store: Store) -> None:
     for n, (job, state) in enumerate(
         zip(store.begin(ids, NOW, {}), (State.DONE, State.LOST, State.DONE), strict=False)
     ):
-        store.end(job, Ended(state), NOW + n)
+        store.end(job, Transition(state), NOW + n)
     assert {job.id for job in store.last_ended(1)} == {ids[1], ids[2]}
 
 

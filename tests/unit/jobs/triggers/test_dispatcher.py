@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from funker.jobs.queue.runner import Runner
-from funker.jobs.queue.serialize import time_text
-from funker.jobs.queue.store import Ended, NewJob, State, Store
+from funker.jobs.queue.serialize import format_time
+from funker.jobs.queue.store import NewJob, State, Store, Transition
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.cron import NextCheck, add_runs, describe_schedules, missed_runs
 from funker.jobs.triggers.dispatcher import TriggeredJobs
@@ -72,12 +72,12 @@ def test_a_changed_schedule_has_missed_no_runs(store: Store) -> None:
 def test_schedules_are_listed_with_their_last_and_next_run(store: Store) -> None:
     add_runs(store, MINUTELY, START)
     (before,) = describe_schedules(store, MINUTELY, START)
-    assert (before["last_at"], before["next_at"]) == (None, time_text(START + 15))
+    assert (before["last_at"], before["next_at"]) == (None, format_time(START + 15))
     add_runs(store, MINUTELY, START + 15)
     (after,) = describe_schedules(store, MINUTELY, START + 16)
     assert after["function"] == "report"
-    assert (after["last_at"], after["last_state"]) == (time_text(START + 15), "waiting")
-    assert after["next_at"] == time_text(START + 75)
+    assert (after["last_at"], after["last_state"]) == (format_time(START + 15), "waiting")
+    assert after["next_at"] == format_time(START + 75)
 
 
 class Router:
@@ -187,5 +187,5 @@ async def test_only_a_publisher_that_may_call_the_subscriber_suppresses_an_event
 ) -> None:
     first = await published(store, source="shop", id="17", caller="guest")
     (job,) = store.begin([first], START, {})
-    store.end(job, Ended(State.DEAD, error={"code": code, "message": ""}), START)
+    store.end(job, Transition(State.DEAD, error={"code": code, "message": ""}), START)
     assert (await published(store, source="shop", id="17") != first) == is_new

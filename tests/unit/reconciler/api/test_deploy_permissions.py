@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.reconciler.api.deploy_permissions import last_applied_settings, with_operators
+from funker.reconciler.api.deploy_permissions import last_applied_settings, with_operator_settings
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import LABEL, PROJECT_LABEL
 from funker.spec.function import FunctionSettings
@@ -31,25 +31,25 @@ def test_a_deployer_sets_and_repeats_what_the_table_allows(
     config = FunctionConfig(name="add", image="add:1", **fields)
     stored = {name: fields[name] for name in fields.keys() & FunctionSettings.model_fields.keys()}
     runs = FunctionSettings(name="add", **stored)
-    assert with_operators(config, runs, ()) == config
-    operators = {SETTINGS[name].field for name in given.given if SETTINGS[name].deployers != "set"}
+    assert with_operator_settings(config, runs, ()) == config
+    operators = {SETTINGS[name].field for name in given.values if SETTINGS[name].deployers != "set"}
     if operators and options != _SAME:
         with pytest.raises(SpecError) as refused:
-            with_operators(config, None, ())
+            with_operator_settings(config, None, ())
         assert refused.value.field in operators | {field.partition(".")[0] for field in operators}
     else:
-        assert with_operators(config, None, ()) == config.changed(may_call=())
+        assert with_operator_settings(config, None, ()) == config.changed(may_call=())
 
 
 def deploy(running: dict[str, object], **fields: object) -> FunctionConfig:
     """Return what a deployer's `fields` make of a running function. Deployers own two secrets."""
     config = FunctionConfig(name="add", image="add:2", **fields)
-    return with_operators(config, FunctionSettings(name="add", **running), ("old", "new"))
+    return with_operator_settings(config, FunctionSettings(name="add", **running), ("old", "new"))
 
 
 def test_a_deployer_needs_an_image() -> None:
     with pytest.raises(SpecError, match="source: images can't be built here"):
-        with_operators(FunctionConfig(name="add", source="."), None, ())
+        with_operator_settings(FunctionConfig(name="add", source="."), None, ())
 
 
 def test_settings_of_the_operator_stay_if_a_deployer_leaves_them_out() -> None:

@@ -20,7 +20,7 @@ from funker.backends.errors import (
     NoPolicy,
     Overtaken,
 )
-from funker.backends.models import DeployedFunction, Deployment, LogLine, Prepared
+from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
 from funker.images.registry import PushError
 from funker.project import last_applied
 from funker.protocol.errors import FunctionNotFound, FunkerError
@@ -31,7 +31,7 @@ from funker.reconciler.api.fleet_function import FleetFunction
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
-from funker.spec.versions import About, Version
+from funker.spec.versions import DeployInfo, Version
 from tests.deployed import deployed
 from tests.waiting import PATIENCE
 
@@ -52,7 +52,7 @@ class Backend:
         self.specs: dict[str, FunctionSpec] = {}
         self.lines: list[LogLine] = []
         self.trouble: Exception | None = None
-        self.about = About()
+        self.about = DeployInfo()
         self.base: str | None = None
         #: Whether the registry refuses images.
         self.is_locked = False
@@ -65,11 +65,11 @@ class Backend:
 
     def adopt(
         self, _reference: str, name: str, *, base: str | None, registry: str | None, **_: object
-    ) -> Prepared:
+    ) -> PreparedImage:
         if self.is_locked and registry:
             raise PushError(f"can't push to {registry}: denied")
         self.base = base
-        return Prepared(image=f"{registry}@{DIGEST}" if registry else DIGEST, image_name=name)
+        return PreparedImage(image=f"{registry}@{DIGEST}" if registry else DIGEST, image_name=name)
 
     def deployed(self) -> dict[str, FunctionSpec]:
         return self.specs
@@ -87,7 +87,7 @@ class Backend:
         raise NoController("nobody is asked who serves")
 
     def deploy(
-        self, spec: FunctionSpec, *, about: About, permit: Permit, **_: object
+        self, spec: FunctionSpec, *, about: DeployInfo, permit: Permit, **_: object
     ) -> Deployment:
         self.about = about
         if self.trouble is not None:
@@ -312,7 +312,7 @@ def test_a_caller_who_may_only_deploy_hears_the_result(fleet: Fleet) -> None:
     config = {"name": "sub", "image": f"reg/sub@{DIGEST}"}
     done = ask("deploy", config=config, wait=True, by="root", message="v2", image_name="sub:2")
     assert (done["name"], done["outcome"], done["replicas"]) == ("sub", "created", 1)
-    assert fleet.backend.about == About(by="ci", message="v2")
+    assert fleet.backend.about == DeployInfo(by="ci", message="v2")
     assert fleet.backend.made[0].image_name == "sub:2"
     for do in ("ls", "rm", "secret_set"):
         with pytest.raises(SpecError, match=r"isn't one of begin, deploy$"):
@@ -348,7 +348,7 @@ def test_a_function_is_listed_while_its_image_is_built(
 ) -> None:
     monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
     pulled = threading.Event()
-    monkeypatch.setattr(fleet.backend, "ready", lambda: pulled.wait(PATIENCE))
+    monkeypatch.setattr(fleet.backend, "require_ready", lambda: pulled.wait(PATIENCE))
     fleet.deploy(env={"A": "b"})
     (_, told) = fleet.ask("ls")
     assert (told["name"], told["image"], told["env"]) == ("sub", "sub:1", {"A": "b"})
@@ -399,7 +399,7 @@ def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
         asked.set()
         pulled.wait(PATIENCE)
 
-    monkeypatch.setattr(fleet.backend, "ready", ready)
+    monkeypatch.setattr(fleet.backend, "require_ready", ready)
     with ThreadPoolExecutor(1) as pool:
         config = {"name": "sub", "image": "sub:1"}
         first = pool.submit(fleet.ask, "deploy", config=config, wait=True)

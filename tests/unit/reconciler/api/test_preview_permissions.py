@@ -7,7 +7,7 @@ import pytest
 from funker.backends.errors import NameTaken
 from funker.backends.models import DeployedFunction
 from funker.protocol.key_permissions import JOBS
-from funker.reconciler.api.preview_permissions import MAX_PREVIEW_TTL_S, with_rights
+from funker.reconciler.api.preview_permissions import MAX_PREVIEW_TTL_S, authorize_preview
 from funker.spec import FunctionConfig, SpecError, previews
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.function import FunctionSettings
@@ -37,7 +37,9 @@ def deployed(name: str, project: str, aliases: tuple = (), **fields: str) -> Dep
 def allowed(
     config: FunctionConfig, *there: DeployedFunction, preview: str = PREVIEW.qualified_name
 ) -> FunctionConfig:
-    return with_rights(config, preview, there=there, secrets=SECRETS, domain=DOMAIN, now=NOW)
+    return authorize_preview(
+        config, preview, deployed=there, secrets=SECRETS, domain=DOMAIN, now=NOW
+    )
 
 
 @pytest.mark.parametrize(
@@ -59,7 +61,7 @@ def test_a_preview_may_use_what_is_its_own(fields):
 
 def test_a_branch_with_slashes_may_live_for_90_days():
     label = PREVIEW._replace(environment="preview/fix/Cart", branch="fix/Cart", suffix="-fix-cart")
-    label = label._replace(expires=previews.end_of(90 * 86_400, NOW))
+    label = label._replace(expires=previews.expiry_time(90 * 86_400, NOW))
     config = function(label, name="web-fix-cart")
     assert allowed(config, preview="shop/preview/fix/Cart") == config
 

@@ -15,7 +15,7 @@ from funker.reconciler.autoscaling.autoscaler import (
     MANUAL_CHANGE_LOG_INTERVAL_S,
     MAX_RETRY_DELAY_S,
     SATURATION_LOG_INTERVAL_S,
-    Growth,
+    ScaleUp,
     allocate_starts,
     start_capacity,
 )
@@ -57,7 +57,7 @@ class Swarm:
         said: list[str] = []
         for _ in range(round(seconds / STEP)):
             self.now += STEP
-            said += self._obey(self.plan.see([*self.functions.values()], self.now))
+            said += self._obey(self.plan.observe([*self.functions.values()], self.now))
             about = {
                 name: {"free": function.wanted, **self.figures.get(name, {})}
                 for name, function in self.functions.items()
@@ -85,7 +85,7 @@ class Swarm:
             if isinstance(command, SetReplicas):
                 self.tried.append(self.now)
                 if self.refusal:
-                    self.plan.on_not_scaled(command.name, self.refusal, self.now)
+                    self.plan.on_scale_failed(command.name, self.refusal, self.now)
                     continue
                 self.scaled.append((command.name, command.replicas))
                 self.put(command.name, wanted=command.replicas, running=command.replicas)
@@ -396,33 +396,35 @@ def test_starting_replicas_count_towards_the_limit() -> None:
 
 
 def test_starts_go_to_the_function_with_the_fewest_starting_replicas() -> None:
-    greedy, modest = Growth(more=100, starting=0), Growth(more=2, starting=0)
+    greedy, modest = ScaleUp(additional=100, starting=0), ScaleUp(additional=2, starting=0)
     assert allocate_starts({"greedy": greedy, "modest": modest}, 8) == {"greedy": 6, "modest": 2}
-    late = Growth(more=100, starting=0)
-    assert allocate_starts({"early": Growth(100, 6), "late": late}, 2) == {"early": 0, "late": 2}
-    assert allocate_starts({"a": Growth(3, 0), "b": Growth(3, 0)}, 0) == {"a": 0, "b": 0}
-    first = Growth(3, 0, is_first=True)
-    assert allocate_starts({"a": Growth(3, 0), "first": first}, 0) == {"a": 0, "first": 1}
+    late = ScaleUp(additional=100, starting=0)
+    assert allocate_starts({"early": ScaleUp(100, 6), "late": late}, 2) == {"early": 0, "late": 2}
+    assert allocate_starts({"a": ScaleUp(3, 0), "b": ScaleUp(3, 0)}, 0) == {"a": 0, "b": 0}
+    first = ScaleUp(3, 0, is_first=True)
+    assert allocate_starts({"a": ScaleUp(3, 0), "first": first}, 0) == {"a": 0, "first": 1}
 
 
 @given(
     st.dictionaries(
         st.text("abc", min_size=1, max_size=3),
-        st.builds(Growth, st.integers(0, 50), st.integers(0, 10), st.booleans()),
+        st.builds(ScaleUp, st.integers(0, 50), st.integers(0, 10), st.booleans()),
         max_size=8,
     ),
     st.integers(0, 64),
 )
-def test_all_possible_starts_are_used_and_none_twice(growths: dict[str, Growth], room: int) -> None:
+def test_all_possible_starts_are_used_and_none_twice(
+    growths: dict[str, ScaleUp], room: int
+) -> None:
     given = allocate_starts(growths, room)
-    firsts = sum(1 for each in growths.values() if each.is_first and each.more)
-    assert all(0 <= given[name] <= growths[name].more for name in growths)
-    wishes = sum(each.more for each in growths.values())
+    firsts = sum(1 for each in growths.values() if each.is_first and each.additional)
+    assert all(0 <= given[name] <= growths[name].additional for name in growths)
+    wishes = sum(each.additional for each in growths.values())
     assert min(room, wishes) <= sum(given.values()) <= max(room, firsts)
     for one in growths:
         for other in growths:
             level = growths[one].starting + given[one]
-            is_fair = given[one] == growths[one].more or (
+            is_fair = given[one] == growths[one].additional or (
                 growths[other].starting + given[other] - level <= 1
                 or given[other] <= growths[other].is_first
             )

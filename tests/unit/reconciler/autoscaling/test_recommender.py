@@ -152,7 +152,7 @@ def test_the_idle_time_begins_after_a_rollout(figures: dict[str, Any]) -> None:
     watched = Watched(ZERO, wanted=1)
     for _ in range(10):
         assert watched.sees(ZERO.idle, updating=True, **figures).wanted == 1
-    watched.history.forgive()
+    watched.history.reset_backoff()
     assert watched.sees(ZERO.idle - 1).wanted == 1
     assert watched.sees(2).wanted == 0
 

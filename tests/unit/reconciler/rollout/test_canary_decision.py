@@ -7,7 +7,7 @@ import random
 import pytest
 
 from funker.protocol.status import CrashLoop, FunctionStatus
-from funker.reconciler.commands import ReleaseCanary, WithdrawCanary
+from funker.reconciler.commands import AbortCanary, PromoteCanary
 from funker.reconciler.rollout.canary_decision import CANARY_TIMEOUT_S, PROMOTION_CALLS, Canaries
 from funker.reconciler.rollout.regression import Regression
 
@@ -29,20 +29,20 @@ def heard(
     ("new", "old", "then"),
     [
         ((3, 2), (100, 0), None),
-        ((3, 3), (100, 0), WithdrawCanary),
-        ((40, 3), (100, 0), WithdrawCanary),
+        ((3, 3), (100, 0), AbortCanary),
+        ((40, 3), (100, 0), AbortCanary),
         ((40, 3), (100, 1), None),  # perhaps by chance
-        ((40, 12), (100, 1), WithdrawCanary),
-        ((PROMOTION_CALLS, 6), (450, 45), ReleaseCanary),  # both versions fail one call in ten
-        ((20, 20), (100, 55), WithdrawCanary),  # can't fail twice as often, but never works
+        ((40, 12), (100, 1), AbortCanary),
+        ((PROMOTION_CALLS, 6), (450, 45), PromoteCanary),  # both versions fail one call in ten
+        ((20, 20), (100, 55), AbortCanary),  # can't fail twice as often, but never works
         (
             (PROMOTION_CALLS, 25),
             (5, 0),
             None,
         ),  # too few calls to compare with, so no release either
         ((40, 3), (10, 5), None),  # the present version fails as well
-        ((PROMOTION_CALLS, 2), (0, 0), ReleaseCanary),
-        ((PROMOTION_CALLS, 3), (100, 50), ReleaseCanary),
+        ((PROMOTION_CALLS, 2), (0, 0), PromoteCanary),
+        ((PROMOTION_CALLS, 3), (100, 50), PromoteCanary),
         ((PROMOTION_CALLS - 1, 0), (0, 0), None),
     ],
 )
@@ -51,7 +51,7 @@ def test_few_calls_decide(new: Counts, old: Counts, then: type[object] | None) -
     assert heard(canaries, (7, 7), (900, 300)) == [], "what was before doesn't count"
     commands = heard(canaries, (7 + new[0], 7 + new[1]), (900 + old[0], 300 + old[1]))
     assert [type(command) for command in commands] == ([then] if then else [])
-    assert canaries.is_trying is (then is None)
+    assert canaries.is_evaluating is (then is None)
     assert heard(canaries, (999, 999), (999, 300)) == [] or then is None, "it is said once"
 
 
@@ -68,14 +68,14 @@ def test_an_equally_good_version_is_released(share: float, failure_rate: float) 
             version[1] += chance.random() < failure_rate
         return commands[0]
 
-    assert sum(isinstance(decision(), ReleaseCanary) for _ in range(50)) >= 38
+    assert sum(isinstance(decision(), PromoteCanary) for _ in range(50)) >= 38
 
 
 def test_a_failing_canary_without_a_comparison_is_withdrawn_in_the_end() -> None:
     canaries = Canaries()
     heard(canaries, (0, 0), (0, 0))
     assert heard(canaries, (PROMOTION_CALLS, 25), (5, 0), now=CANARY_TIMEOUT_S) == [
-        WithdrawCanary("add", "25 of 50 calls failed, 0 of 5 in the present version")
+        AbortCanary("add", "25 of 50 calls failed, 0 of 5 in the present version")
     ]
 
 
@@ -83,18 +83,18 @@ def test_a_canary_without_calls_is_withdrawn() -> None:
     canaries = Canaries()
     assert heard(canaries, (0, 0), (0, 0)) == []
     (command,) = heard(canaries, (4, 0), (9, 0), now=CANARY_TIMEOUT_S)
-    assert command == WithdrawCanary("add", "it had only 4 calls in 10 minutes")
+    assert command == AbortCanary("add", "it had only 4 calls in 10 minutes")
 
 
 def test_a_decision_that_failed_is_made_again() -> None:
     canaries = Canaries()
     heard(canaries, (0, 0), (0, 0))
     assert heard(canaries, (3, 3), (0, 0)) == [
-        WithdrawCanary("add", "3 of 3 calls failed, 0 of 0 in the present version")
+        AbortCanary("add", "3 of 3 calls failed, 0 of 0 in the present version")
     ]
     assert heard(canaries, (3, 3), (0, 0)) == []
-    canaries.decide_again("add")
-    assert canaries.is_trying
+    canaries.reevaluate("add")
+    assert canaries.is_evaluating
     assert len(heard(canaries, (4, 4), (0, 0))) == 1
 
 
@@ -106,9 +106,9 @@ def test_another_version_is_judged_anew_and_a_new_router_counts_from_0() -> None
     assert heard(canaries, (6, 1), (0, 0), label="b") == []
     assert heard(canaries, (45, 1), (0, 0), label="b") == []
     (command,) = heard(canaries, (56, 1), (0, 0), label="b")
-    assert command == ReleaseCanary("add", "0 of 50 calls failed")
+    assert command == PromoteCanary("add", "0 of 50 calls failed")
     assert canaries.evaluate({}, {}, 0.0) == []
-    assert not canaries.is_trying
+    assert not canaries.is_evaluating
 
 
 def test_a_regression_is_reported() -> None:
@@ -157,4 +157,4 @@ def test_a_canary_in_a_crash_loop_is_withdrawn_without_any_call() -> None:
     decided = Canaries().evaluate(
         {"add--next": "a"}, {"add--next": FunctionStatus(crash_loop=loop)}, 0
     )
-    assert decided == [WithdrawCanary("add", f"crash loop: {loop}")]
+    assert decided == [AbortCanary("add", f"crash loop: {loop}")]

@@ -21,14 +21,20 @@ from funker.reconciler.rollout.deploy_watch import (
 from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.function import DEFAULT_WATCH_S
-from funker.spec.versions import About, NoVersion, Version, numbered, version_in
+from funker.spec.versions import (
+    DeployInfo,
+    NoVersion,
+    Version,
+    running_version,
+    with_version_labels,
+)
 from tests.unit.cli.fake_backend import MemoryStore
 
 HEALTHY = FunctionStatus()
 LOOPING = FunctionStatus(crash_loop=CrashLoop(crashes=3, how="exited with status 1", uptime_s=5))
 FAILING = FunctionStatus(failing="OSError: no database\nmore")
 REASON = "crash loop: the process exited with status 1 after 5 s, 3 times in a row"
-ANN = About(by="ann@laptop")
+ANN = DeployInfo(by="ann@laptop")
 
 
 class History:
@@ -38,11 +44,11 @@ class History:
         self.versions: list[Version] = []
         self.deploy("good")
 
-    def deploy(self, code: str, about: About = ANN, back_to: int = 0, **fields: Any) -> float:
+    def deploy(self, code: str, about: DeployInfo = ANN, back_to: int = 0, **fields: Any) -> float:
         """Add a version, and return its Unix time."""
         spec = FunctionSpec(name="add", image=f"sha256:{code}", **fields)
-        self.spec = numbered(spec, self.versions, about, back_to=back_to)
-        self.versions.insert(0, version_in(self.spec, 0.0))
+        self.spec = with_version_labels(spec, self.versions, about, back_to=back_to)
+        self.versions.insert(0, running_version(self.spec, 0.0))
         return self.versions[0].at
 
     def seen(self, **state: Any) -> DeployedFunction:
@@ -67,7 +73,7 @@ def test_a_reconciler_that_has_just_started_rolls_a_crash_loop_back_once() -> No
         ({}, {}, DEFAULT_WATCH_S),
         ({"watch": "10s"}, {}, 20),
         ({"watch": "off"}, {}, -1),
-        ({"back_to": 1, "about": About(by=AUTHOR)}, {}, 20),
+        ({"back_to": 1, "about": DeployInfo(by=AUTHOR)}, {}, 20),
         ({}, {"updating": True}, 20),
         ({}, {"stack": "shop"}, 20),
         ({}, {"labels": {}}, 20),
@@ -136,7 +142,7 @@ def test_a_withdrawn_canary_is_no_target() -> None:
     for version in reversed(history.versions):
         store.add("add", version)
     store.reject(FunctionSpec(name="add", image="sha256:canary"), ANN)
-    assert revert_target("add", store.of("add"), at + 20).number == 1
+    assert revert_target("add", store.history("add"), at + 20).number == 1
 
 
 def test_a_version_with_the_same_replicas_is_skipped_only_while_it_is_watched() -> None:
@@ -154,5 +160,5 @@ def test_a_version_with_the_same_replicas_is_skipped_only_while_it_is_watched() 
 def test_the_labels_tell_of_an_automatic_rollback(by: str, note: str) -> None:
     history = History()
     history.deploy("bad")
-    history.deploy("good", About(by=by, message=REASON), back_to=1)
+    history.deploy("good", DeployInfo(by=by, message=REASON), back_to=1)
     assert rollback_note(history.spec.labels) == note

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from funker.protocol.messages import Accept, Ack, Busy, Call, Cancel, Error, Message, Result
-from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, delay
+from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, backoff_delay
 from funker.router.core import call_state
 from funker.router.core.call_state import MAX_RETAINED_MESSAGE_BYTES, TRANSITIONS, enter
 from funker.router.core.functions.catalogue import Catalogue
@@ -42,7 +42,9 @@ UNLOADED = Error(id=ID, code="init_failed", message="ImportError: no", retry_saf
 
 
 def policy(**rules: Any) -> Catalogue:
-    return Catalogue({"add": ()}, wanted={"add": 3}, policies={"add": CallPolicy(**rules)})
+    return Catalogue(
+        {"add": ()}, desired_replicas={"add": 3}, policies={"add": CallPolicy(**rules)}
+    )
 
 
 def sent(*others: bytes, call: dict[str, Any] | None = None, **rules: Any) -> Desk:
@@ -171,7 +173,7 @@ def test_the_last_error_names_the_number_of_attempts() -> None:
 def test_a_call_isnt_tried_before_its_backoff_is_over() -> None:
     desk = sent(TWO, retries=1, backoff=4.0, idempotent=True)
     desk.hears(ONE, CRASHED)
-    wait = delay(ID, 1, 4.0)
+    wait = backoff_delay(ID, 1, 4.0)
     assert 0.5 < wait < 4
     assert handed(desk.lives(wait - 0.01, ANN, pings=[TWO])) == []
     assert handed(desk.lives(0.02, ANN, pings=[TWO])) == [(TWO, ID)]

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Accept, Ack, Call, Cancel, Message, Result, decode, encode
-from funker.router.core.events import Passing, Received, read_event
-from funker.router.core.fast_codec import addressed, header, read_id
+from funker.router.core.events import Passthrough, Received, read_event
+from funker.router.core.fast_codec import encode_address, encode_call_header, read_id
 
 ID = "1d" * 16
 IDS = st.from_regex(r"[0-9a-f]{32}", fullmatch=True)
@@ -40,7 +40,7 @@ ACKS = st.builds(Ack, id=IDS, wait_ms=st.none() | COUNTS)
 )
 def test_frequent_messages_are_not_decoded(message: Message) -> None:
     frames = encode(message)
-    assert read_event(b"peer", frames) == Passing(b"peer", frames[0], ID, frames)
+    assert read_event(b"peer", frames) == Passthrough(b"peer", frames[0], ID, frames)
 
 
 @given(ACCEPTS | RESULTS | ACKS)
@@ -107,8 +107,8 @@ def test_other_messages_are_decoded() -> None:
 def test_a_forwarded_call_equals_the_codecs_message(
     call: Call, function: str, link: int, attempt: int, deadline_ms: int
 ) -> None:
-    address = addressed(function, ID, link)
-    frames = [b"CALL", header(call, address, deadline_ms=deadline_ms, attempt=attempt)]
+    address = encode_address(function, ID, link)
+    frames = [b"CALL", encode_call_header(call, address, deadline_ms=deadline_ms, attempt=attempt)]
     assert decode(frames) == call.replace(
         function=function,
         session=ID,

@@ -11,8 +11,8 @@ from funker.telemetry.proxy_stats import (
     MAX_MESSAGE_LENGTH,
     NO_LEASES,
     SWITCHING_PROTOCOLS,
+    ProxyStats,
     RequestRecord,
-    ServedRequests,
 )
 from tests.unit.router.core.desk import ANN, BOB, ID, ONE, OTHER_ID, SESSIONS, Desk
 
@@ -28,7 +28,7 @@ def visited() -> Desk:
 
 
 def report(*receipts: RequestRecord, **counts: int) -> Served:
-    served = ServedRequests()
+    served = ProxyStats()
     served.records += receipts
     for status, number in counts.items():
         served.counts[int(status.removeprefix("s")), 20] = number
@@ -121,17 +121,17 @@ def test_a_visit_that_never_began_is_a_failed_call() -> None:
 )
 def test_a_report_that_can_t_be_read_is_a_protocol_error(body: bytes) -> None:
     with pytest.raises(ProtocolError):
-        ServedRequests.from_json(body)
+        ProxyStats.from_json(body)
 
 
 def test_a_report_arrives_as_it_was_sent() -> None:
-    served = ServedRequests()
+    served = ProxyStats()
     served.count(200, 3)
     served.count(200, 3)
     served.records.append(
         RequestRecord("a", 502, 7, "replica_lost", "x" * 2 * MAX_MESSAGE_LENGTH, 1, 2)
     )
-    read = ServedRequests.from_json(served.to_json())
+    read = ProxyStats.from_json(served.to_json())
     assert read.counts == {(200, 3): 2}
     assert len(read.records[0].message) <= MAX_MESSAGE_LENGTH
     assert read.records[0]._replace(message="") == served.records[0]._replace(message="")

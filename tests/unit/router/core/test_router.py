@@ -31,7 +31,7 @@ from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import ReplicaStatus
 from funker.router.core.call_state import MAX_RETAINED_MESSAGE_BYTES
 from funker.router.core.events import LogDispatch, LogOutput, Send, Tick, Unreachable, read_event
-from funker.router.core.fast_codec import json_text, pong
+from funker.router.core.fast_codec import encode_pong, json_text
 from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
 from funker.router.core.functions.catalogue import CATALOGUE_OVERDUE_S, Catalogue
 from funker.router.core.functions.function_lookup import RECENT_JOIN_WINDOW_S
@@ -702,7 +702,7 @@ def test_a_call_waits_for_its_own_replica() -> None:
 def test_a_call_is_lost_sooner_if_its_replica_was_replaced() -> None:
     desk = Desk(old=False)
     desk.given[ID] = Dispatch(TWO, desk.now)
-    desk.sees(Catalogue({"add": []}, wanted={"add": 1}))
+    desk.sees(Catalogue({"add": []}, desired_replicas={"add": 1}))
     desk.attach()
     desk.joins(ONE)
     desk.called(resend=True, routers=BEFORE)
@@ -1730,12 +1730,12 @@ def test_a_name_is_resolved_only_after_the_tokens_owner_is_known() -> None:
     staging = Environment("staging", "-staging", frozenset({"add"}), frozenset({"cart-staging"}))
     functions: dict[str, list[str]] = {"add": [], "add-staging": [], "cart-staging": []}
     recalled = Catalogue(
-        functions, keys=keys, public={"add"}, environments=[staging], is_recalled=True
+        functions, keys=keys, public={"add"}, environments=[staging], is_cached=True
     )
     router.on(recalled, 0.0)
 
     def meant() -> str | Error:
-        return router.meant_by("add", fingerprint("gateway"), "cart's token", 0.0)
+        return router.resolve("add", fingerprint("gateway"), "cart's token", 0.0)
 
     assert meant() is UNDECIDED
     router.access.add_token(fingerprint("cart"), "cart's token")
@@ -2033,7 +2033,7 @@ def test_outcomes_that_are_acknowledged_together_end_their_calls(
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("epoch", ["1f", 'é"\\'])
 def test_a_pong_equals_the_codecs_message(epoch: str, known: bool) -> None:
-    written = pong(2**53 - 1, json_text(epoch), stamp=7, known=known, max_body=9)
+    written = encode_pong(2**53 - 1, json_text(epoch), stamp=7, known=known, max_body=9)
     said = Pong(number=2**53 - 1, epoch=epoch, stamp=7, known=known, parts=True)
     if not known:
         said = said.replace(max_body=9, many_acks=True)

@@ -15,8 +15,8 @@ from funker.router.core.takeover import (
     STALE_CATALOGUE_MARGIN_S,
     TAKEOVER_STAGGER_S,
     UNREACHABLE_TIMEOUT_S,
+    ActiveRouter,
     ControlPort,
-    ServingRouter,
     Standby,
     should_step_down,
 )
@@ -30,7 +30,7 @@ def takes_over_after(
 ) -> float:
     """Return after how many seconds of such looks the standby takes over; infinite: never."""
     for look in range(1000):
-        if standby.takes_over(ports, begin + look / 4, ahead=ahead):
+        if standby.should_take_over(ports, begin + look / 4, ahead=ahead):
             return look / 4
     return float("inf")
 
@@ -53,7 +53,7 @@ def test_a_router_that_answers_or_is_slow_is_never_replaced() -> None:
     busy = Standby()
     for second in range(300):
         port = ANSWERS if second % 10 == 0 else LISTENS
-        assert not busy.takes_over([port], second)
+        assert not busy.should_take_over([port], second)
 
 
 def test_a_router_that_hangs_is_replaced_in_the_end() -> None:
@@ -63,7 +63,7 @@ def test_a_router_that_hangs_is_replaced_in_the_end() -> None:
 def test_a_node_that_gives_no_reply_is_lost_after_seconds() -> None:
     fresh, standby = Standby(), Standby()
     assert takes_over_after(fresh, SILENT) == UNREACHABLE_TIMEOUT_S
-    assert not standby.takes_over([ANSWERS], 0)
+    assert not standby.should_take_over([ANSWERS], 0)
     assert takes_over_after(standby, SILENT, begin=0.25) == UNREACHABLE_TIMEOUT_S - 0.25
 
 
@@ -72,14 +72,14 @@ def test_a_single_silent_look_after_slow_answers_proves_nothing() -> None:
     assert takes_over_after(standby, LISTENS, begin=0) == HUNG_TIMEOUT_S
     standby = Standby()
     for look in range(80):
-        assert not standby.takes_over([LISTENS], look / 4)
-    assert not standby.takes_over([SILENT], 20)
+        assert not standby.should_take_over([LISTENS], look / 4)
+    assert not standby.should_take_over([SILENT], 20)
 
 
 def test_time_without_a_processor_proves_nothing() -> None:
     standby = Standby()
-    assert not standby.takes_over([ANSWERS], 0)
-    assert not standby.takes_over([SILENT], 100), "this router has slept, not the other"
+    assert not standby.should_take_over([ANSWERS], 0)
+    assert not standby.should_take_over([SILENT], 100), "this router has slept, not the other"
     assert MAX_SILENCE_PER_PROBE_S < UNREACHABLE_TIMEOUT_S
 
 
@@ -109,19 +109,19 @@ def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
 def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int) -> None:
     standby = Standby()
     for now, port in busy_looks(random.Random(seed)):
-        assert not standby.takes_over([port, CLOSED], now)
+        assert not standby.should_take_over([port, CLOSED], now)
 
 
 @pytest.mark.parametrize(
     "told", [(1.0, 1.0), (0.0, STALE_CATALOGUE_MARGIN_S + 1), (float("inf"), 0.0)]
 )
 def test_exactly_one_of_two_serving_routers_leaves(told: tuple[float, float]) -> None:
-    one, other = ServingRouter("a", told[0]), ServingRouter("b", told[1])
+    one, other = ActiveRouter("a", told[0]), ActiveRouter("b", told[1])
     assert should_step_down(one, [other]) is not should_step_down(other, [one])
 
 
 def test_the_router_without_the_reconciler_leaves() -> None:
     assert should_step_down(
-        ServingRouter("a", STALE_CATALOGUE_MARGIN_S + 2), [ServingRouter("b", 1.0)]
+        ActiveRouter("a", STALE_CATALOGUE_MARGIN_S + 2), [ActiveRouter("b", 1.0)]
     )
-    assert not should_step_down(ServingRouter("a", 1.0), [])
+    assert not should_step_down(ActiveRouter("a", 1.0), [])

@@ -13,7 +13,7 @@ from funker.router.failover.dispatch_log_file import (
     MAX_ROUTER_LOGS,
     DispatchLogFile,
     _LogReader,
-    written,
+    read_log,
 )
 
 FIRST, SECOND, THIRD = "1e" * 16, "2e" * 16, "3e" * 16
@@ -106,9 +106,9 @@ def test_notes_overwritten_during_the_copy_count_as_unknown(
         ring.append(ID, ONE, 8)
         return notes
 
-    assert _LogReader(written(tmp_path, FIRST)).find(OTHER_ID, 5) == NOT_DISPATCHED
+    assert _LogReader(read_log(tmp_path, FIRST)).find(OTHER_ID, 5) == NOT_DISPATCHED
     monkeypatch.setattr(dispatch_log_file, "_size", meanwhile)
-    assert _LogReader(written(tmp_path, FIRST)).find(OTHER_ID, 5) is None
+    assert _LogReader(read_log(tmp_path, FIRST)).find(OTHER_ID, 5) is None
 
 
 def test_only_the_last_routers_notes_are_kept(tmp_path: Path) -> None:

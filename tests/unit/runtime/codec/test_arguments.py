@@ -15,7 +15,7 @@ from funker.protocol.messages import BYTES, JSON
 from funker_runtime.codec.arguments import FORM
 from funker_runtime.invocation import worker_link
 from funker_runtime.invocation.handler import invoke
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.sdk.wrapping import prepare_handler
 
 MULTIPART = "multipart/form-data; boundary=B"
 SENT = b'--B\r\nContent-Disposition: form-data; name="%b"; filename="a"\r\n\r\nabc\r\n--B--\r\n'
@@ -86,7 +86,7 @@ def answer(function: Callable[..., Any], method: str, kind: str | None, body: by
     """Return the function's answer to a request."""
     headers = [(b"content-type", kind.encode())] if kind else []
     call = Request(Head(method, headers=headers), Target("f", ""), 0).call(body)
-    return json.loads(invoke(prepared(function), worker_link.call_header(call), body)[1])
+    return json.loads(invoke(prepare_handler(function), worker_link.call_header(call), body)[1])
 
 
 @pytest.mark.parametrize(

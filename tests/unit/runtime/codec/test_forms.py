@@ -13,7 +13,7 @@ import pytest
 from funker.protocol.messages import BYTES, TEXT
 from funker_runtime.codec.arguments import FORM
 from funker_runtime.invocation.handler import invoke
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.sdk.wrapping import prepare_handler
 
 HTTP = {"method": "POST", "path": "", "query": "", "headers": []}
 
@@ -164,9 +164,9 @@ def test_a_parameter_for_a_file_gets_the_file_of_a_form() -> None:
         return [getattr(file, "name", None), file.read().decode(), title]
 
     sent = ('name="file"; filename="a.txt"', b"hello"), ('name="title"', b"Hi")
-    assert given(prepared(handle), a_form(*sent), MULTIPART) == ["a.txt", "hello", "Hi"]
+    assert given(prepare_handler(handle), a_form(*sent), MULTIPART) == ["a.txt", "hello", "Hi"]
     with pytest.raises(ValueError, match="no field 'file'"):
-        given(prepared(handle), a_form(('name="x"; filename="a.txt"', b"hello")), MULTIPART)
+        given(prepare_handler(handle), a_form(('name="x"; filename="a.txt"', b"hello")), MULTIPART)
 
 
 def test_a_parameter_for_a_file_gets_the_field_of_its_name() -> None:
@@ -180,7 +180,7 @@ def test_a_parameter_for_a_file_gets_the_field_of_its_name() -> None:
         (b'["file"]', ['["file"]', 1]),
         (b'{"file": ', ['{"file": ', 1]),
     ):
-        assert given(prepared(handle), body, "application/json") == answer
+        assert given(prepare_handler(handle), body, "application/json") == answer
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ import pytest
 import funker
 from funker.protocol.messages import BYTES, JSON, TEXT
 from funker_runtime.codec.errors import TooLarge
-from funker_runtime.codec.result_stream import deliver
+from funker_runtime.codec.result_stream import stream
 from funker_runtime.invocation import handler as handlers
 from funker_runtime.isolation.concurrent_calls import Stopped
 
@@ -148,7 +148,7 @@ def test_the_stop_after_a_caller_has_left_doesnt_interrupt_the_generator_s_clean
     before = signal.signal(signal.SIGALRM, stop)
     try:
         with front, worker, contextlib.suppress(Stopped, BrokenPipeError):
-            deliver(parts(), {}, {"stream": True, "outlet": (worker, 0, 100)})
+            stream(parts(), {}, {"stream": True, "outlet": (worker, 0, 100)})
     finally:
         signal.signal(signal.SIGALRM, before)
     assert cleaned_up

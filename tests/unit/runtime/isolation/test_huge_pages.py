@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker_runtime.isolation.huge_pages import HUGE_PAGE_SIZE, joinable
+from funker_runtime.isolation.huge_pages import HUGE_PAGE_SIZE, collapsible_ranges
 
 MB = 1024 * 1024
 
@@ -19,7 +19,9 @@ def mapped(start: int, end: int, used: int, *, about: str = "rw-p 00000000 00:00
 
 def test_full_ranges_are_joined_between_boundaries_of_huge_pages():
     start = 0x7F0000000000 + MB
-    assert joinable(mapped(start, start + 6 * MB, 6 * MB)) == [(start + MB, 2 * HUGE_PAGE_SIZE)]
+    assert collapsible_ranges(mapped(start, start + 6 * MB, 6 * MB)) == [
+        (start + MB, 2 * HUGE_PAGE_SIZE)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -33,13 +35,13 @@ def test_full_ranges_are_joined_between_boundaries_of_huge_pages():
     ],
 )
 def test_other_memory_is_left_alone(smaps):
-    assert joinable(smaps) == []
+    assert collapsible_ranges(smaps) == []
 
 
 def test_each_range_is_judged_by_its_own_use():
     heap = mapped(0, 4 * MB, 4 * MB, about="rw-p 00000000 00:00 0       [heap]")
     unused = mapped(8 * MB, 16 * MB, 0)
-    assert joinable(heap + unused + mapped(16 * MB, 18 * MB, 2 * MB)) == [
+    assert collapsible_ranges(heap + unused + mapped(16 * MB, 18 * MB, 2 * MB)) == [
         (0, 4 * MB),
         (16 * MB, 2 * MB),
     ]

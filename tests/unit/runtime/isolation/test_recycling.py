@@ -6,18 +6,20 @@ from typing import Any
 
 import pytest
 
-from funker_runtime.isolation.recycling import RECYCLE_COOLDOWN_S, STUCK_TIMEOUT_S, Replacement
+from funker_runtime.isolation.recycling import RECYCLE_COOLDOWN_S, STUCK_TIMEOUT_S, RecyclingPolicy
 
 NEVER = float("inf")
 
 
-def why(replacement: Replacement, **figures: Any) -> str:
+def why(replacement: RecyclingPolicy, **figures: Any) -> str:
     usual = {"calls": 0, "memory": 0, "stopped_at": NEVER, "now": 100.0}
-    return replacement.why(**usual | figures)
+    return replacement.reason(**usual | figures)
 
 
-def made(max_calls: int = 0, max_memory: int = 0, chance: float = 0.0, **more: Any) -> Replacement:
-    return Replacement(max_calls=max_calls, max_memory=max_memory, chance=chance, **more)
+def made(
+    max_calls: int = 0, max_memory: int = 0, chance: float = 0.0, **more: Any
+) -> RecyclingPolicy:
+    return RecyclingPolicy(max_calls=max_calls, max_memory=max_memory, jitter=chance, **more)
 
 
 def test_without_limits_a_process_is_never_replaced() -> None:
@@ -36,7 +38,7 @@ def test_without_limits_a_process_is_never_replaced() -> None:
     ],
 )
 def test_another_follows_for_a_reason(
-    replacement: Replacement, figures: dict[str, Any], said: str
+    replacement: RecyclingPolicy, figures: dict[str, Any], said: str
 ) -> None:
     assert why(replacement, **figures) == said
 
@@ -56,6 +58,6 @@ def test_a_process_too_large_from_the_start_has_a_pause_before_its_replacement()
 
 def test_after_a_failed_replacement_there_is_a_pause() -> None:
     replacement = made(max_calls=1)
-    replacement.failed(100.0)
+    replacement.on_failure(100.0)
     assert why(replacement, calls=1, now=100.0 + RECYCLE_COOLDOWN_S - 0.1) == ""
     assert why(replacement, calls=1, now=100.0 + RECYCLE_COOLDOWN_S) != ""

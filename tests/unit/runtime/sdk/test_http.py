@@ -14,7 +14,7 @@ import funker
 from funker.protocol.messages import BYTES, JSON, TEXT
 from funker_runtime.codec.results import MAX_HTTP_HEAD_BYTES, check
 from funker_runtime.invocation.handler import invoke
-from funker_runtime.sdk.wrapping import prepared
+from funker_runtime.sdk.wrapping import prepare_handler
 
 GET: dict[str, Any] = {
     "content_type": JSON,
@@ -30,7 +30,7 @@ PLAIN = {"content_type": JSON}
 
 def answer(function: Callable[..., Any], call: dict[str, Any] = GET, body: bytes = b"") -> Any:
     """Return the function's answer, decoded from JSON."""
-    return json.loads(invoke(prepared(function), call, body)[1])
+    return json.loads(invoke(prepare_handler(function), call, body)[1])
 
 
 # Requests
@@ -152,7 +152,7 @@ def test_handlers_without_a_request_parameter_stay_unwrapped() -> None:
         return request * 2
 
     for function in (handle, dict, print, functools.partial(handle, 1)):
-        assert prepared(function) is function
+        assert prepare_handler(function) is function
 
 
 # Arguments in texts

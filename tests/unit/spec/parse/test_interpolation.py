@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from funker.spec import SpecError
-from funker.spec.parse.interpolation import substituted
+from funker.spec.parse.interpolation import interpolate_variables
 
 
 @pytest.mark.parametrize(
@@ -22,20 +22,20 @@ from funker.spec.parse.interpolation import substituted
     ],
 )
 def test_variables_are_filled_in(text: str, made: str) -> None:
-    assert substituted(text, {"REG": "here", "EMPTY": ""}) == made
+    assert interpolate_variables(text, {"REG": "here", "EMPTY": ""}) == made
 
 
 def test_where_only_braces_are_known_a_bare_name_is_text() -> None:
-    assert substituted("$REG ${REG}", {"REG": "here"}, bare=False) == "$REG here"
+    assert interpolate_variables("$REG ${REG}", {"REG": "here"}, bare=False) == "$REG here"
 
 
 def test_what_is_missing_is_told() -> None:
     missing: list[str] = []
-    assert substituted("${A}$B${C:-}", {}, missing=missing.append) == ""
+    assert interpolate_variables("${A}$B${C:-}", {}, missing=missing.append) == ""
     assert missing == ["A", "B"]
     with pytest.raises(SpecError, match="TOKEN: ask the operator"):
-        substituted("${TOKEN:?ask the operator}", {})
+        interpolate_variables("${TOKEN:?ask the operator}", {})
     with pytest.raises(SpecError, match=r"\$\{REG/a/b\}"):
-        substituted("${REG/a/b}", {})
+        interpolate_variables("${REG/a/b}", {})
     with pytest.raises(SpecError, match="the closing } is missing"):
-        substituted("a ${REG b", {})
+        interpolate_variables("a ${REG b", {})

@@ -39,7 +39,7 @@ class ServerLeases:
     def __init__(self, port: int, settings: Settings) -> None:
         self._port = port
         self._router = settings.router
-        self._terms = {"timeout": settings.timeout, "max_stream": settings.max_stream}
+        self._limits = {"timeout": settings.timeout, "max_stream": settings.max_stream}
         self._forwarder = None
         #: This container's address for gateways. Looked up for the first lease, then cached.
         self._address = ""
@@ -50,11 +50,11 @@ class ServerLeases:
         #: By thread, the socket whose EOF ends the lease.
         self._sockets: dict[int, socket.socket] = {}
 
-    def receive(self, call: Mapping[str, Any]) -> EncodedResult:
+    def serve(self, call: Mapping[str, Any]) -> EncodedResult:
         """Grant a lease, and block until the gateway releases it."""
-        from funker_runtime.codec.result_stream import Delivery
+        from funker_runtime.codec.result_stream import ResultWriter
 
-        writer = Delivery(call, {"content_type": JSON})
+        writer = ResultWriter(call, {"content_type": JSON})
         thread_id = threading.get_ident()
         host = HOST
         port = self._port
@@ -68,7 +68,7 @@ class ServerLeases:
         with socket.socket(fileno=call["source"]) as body_socket:
             self._sockets[thread_id] = body_socket
             try:
-                grant = {"host": host, "port": port, "key": key, **self._terms}
+                grant = {"host": host, "port": port, "key": key, **self._limits}
                 grant["caller"] = call.get("caller", "")
                 writer.write(fast_json.dumps(grant))
                 with contextlib.suppress(ConnectionResetError):

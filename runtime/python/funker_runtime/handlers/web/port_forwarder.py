@@ -87,11 +87,11 @@ class _GatewaySide(_Side):
             self.transport.close()
         elif len(self._key) == KEY_BYTES:
             if self._key in self._forwarder.keys:
-                self._task = asyncio.create_task(self._open())
+                self._task = asyncio.create_task(self._connect_upstream())
             else:
                 self.transport.close()
 
-    async def _open(self) -> None:
+    async def _connect_upstream(self) -> None:
         loop = asyncio.get_running_loop()
         try:
             self.other, server = await loop.create_connection(_Side, *self._forwarder.server)

@@ -27,8 +27,8 @@ from typing import TYPE_CHECKING, Any
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.messages import strip_partial_utf8
 from funker_runtime.codec import request_stream
-from funker_runtime.codec.results import EncodedResult, guess_type, type_of_beginning
-from funker_runtime.handlers.child_process import CompanionProcess
+from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
+from funker_runtime.handlers.child_process import SubprocessHandler
 from funker_runtime.handlers.command import executable
 from funker_runtime.handlers.program_handler import READ_SIZE
 from funker_runtime.handlers.web import port_owner
@@ -78,7 +78,7 @@ class NoResponse(Exception):
     """Raised if the server sends no valid HTTP response."""
 
 
-class Server(CompanionProcess):
+class Server(SubprocessHandler):
     """A command that starts an HTTP server on `port`. Raises `HandlerError` for an invalid command.
 
     Response bodies beyond `max_body` bytes aren't read. Threads share a keep-alive connection pool.
@@ -97,13 +97,13 @@ class Server(CompanionProcess):
         #: The connection in use, by thread.
         self._connections: dict[int, HTTPConnection] = {}
         #: The pool of idle connections, each with the time of its last use.
-        self._unused: list[tuple[HTTPConnection, float]] = []
+        self._idle_connections: list[tuple[HTTPConnection, float]] = []
 
     def start(self) -> None:
-        self._wanted = self._port
-        port, self._claim = _claim_port(self._port)
+        self._configured_port = self._port
+        port, self._port_lock = _claim_port(self._port)
         # Leave PORT alone if a watchdog's upstream may listen on it.
-        if os.environ.get("PORT", str(self._port)) == str(self._port) and not _upstream():
+        if os.environ.get("PORT", str(self._port)) == str(self._port) and not _upstream_urls():
             os.environ["PORT"] = str(port)
         os.environ["FUNKER_SERVER_PORT"] = str(port)
         if os.environ.get("HOSTNAME") == socket.gethostname() and self._settings.is_in_container:
@@ -111,7 +111,7 @@ class Server(CompanionProcess):
             os.environ["HOSTNAME"] = "0.0.0.0"  # noqa: S104
         self._port = port
         self.launch(self._command, self._directory)
-        atexit.register(self._end)
+        atexit.register(self._shut_down)
 
     def reads_stream(self, _content_type: str) -> bool:
         return True
@@ -122,16 +122,16 @@ class Server(CompanionProcess):
         diagnose_at = time.monotonic() + DIAGNOSE_INTERVAL_S
         diagnosis = ""
         while not self._is_healthy():
-            self._pause()
+            self._wait_between_probes()
             if time.monotonic() >= diagnose_at:
                 diagnose_at += DIAGNOSE_INTERVAL_S
                 previous = diagnosis
-                diagnosis = why_silent(self._port, port_owner.our_addresses())
+                diagnosis = explain_not_ready(self._port, port_owner.our_addresses())
                 if diagnosis != previous:
                     print(f"funker: {diagnosis}", file=sys.stderr)
-        for url in _upstream():
-            while not _listens(url):
-                self._pause()
+        for url in _upstream_urls():
+            while not _is_listening(url):
+                self._wait_between_probes()
         if self._settings.accepts_leases:
             self._leases = ServerLeases(self._port, self._settings)
         self._is_loaded = True
@@ -141,7 +141,7 @@ class Server(CompanionProcess):
         from http.client import HTTPException, IncompleteRead
 
         if call.get("visit") and self._leases is not None:
-            return self._leases.receive(call)
+            return self._leases.serve(call)
         http = request_of(call)
         target = f"{http['path']}?{http['query']}" if http["query"] else http["path"]
         headers = [pair for pair in http["headers"] if pair[0].lower() != "x-forwarded-user"]
@@ -159,7 +159,7 @@ class Server(CompanionProcess):
                 sender = _BodySender(connection.sock, call, is_chunked=is_chunked)
             else:
                 _send(connection, http["method"], target, headers, body)
-            self._wait(connection)
+            self._wait_for_response(connection)
             response = connection.getresponse()
             if call.get("stream") and self._is_streamed(response, is_http="http" in call):
                 streamed_result = _stream_response(response, call)
@@ -175,7 +175,7 @@ class Server(CompanionProcess):
         except (HTTPException, OSError) as error:
             connection.close()
             if self.wait_for(seconds=EXIT_WAIT_S):
-                self.mirror_end()
+                self.mirror_exit()
             raise NoResponse(f"the server sent no response: {error!r}") from None
         except BaseException:  # a stopped call's response may still arrive
             connection.close()
@@ -185,7 +185,7 @@ class Server(CompanionProcess):
                 sender.end()
         # Not in `finally`: stopping this call must not close a connection that another call reuses.
         if self._connections.pop(threading.get_ident(), None) and connection.sock is not None:
-            self._unused.append((connection, time.monotonic()))
+            self._idle_connections.append((connection, time.monotonic()))
         if response.status >= 400 and "http" not in call:
             page = (
                 strip_partial_utf8(response_body[:_ERROR_PAGE_BYTES])
@@ -215,15 +215,15 @@ class Server(CompanionProcess):
     def recover(self) -> None:
         # The server may still be working on the stopped request. It has recovered once it responds
         # to another.
-        self._close_unused()
+        self._close_idle_connections()
         while not self._is_healthy():
-            self._pause()
-            self._close_unused()
+            self._wait_between_probes()
+            self._close_idle_connections()
 
     def _take_connection(self) -> HTTPConnection:
         """Return a connection for this thread. `http.client` reopens a closed one on use."""
         try:
-            connection, idle_since = self._unused.pop()
+            connection, idle_since = self._idle_connections.pop()
         except IndexError:
             connection = _connection(self._port)
         else:
@@ -232,23 +232,23 @@ class Server(CompanionProcess):
             # would break at-most-once delivery.
             if time.monotonic() >= idle_since + KEEP_ALIVE_TIMEOUT_S:
                 connection.close()
-                self._close_unused()
+                self._close_idle_connections()
             elif connection.sock is None or _is_readable(connection.sock, 0):
                 connection.close()
         self._connections[threading.get_ident()] = connection
         return connection
 
-    def _wait(self, connection: HTTPConnection) -> None:
+    def _wait_for_response(self, connection: HTTPConnection) -> None:
         """Wait for the response, closing idle connections that may block the server."""
         while connection.sock is not None and not _is_readable(
             connection.sock, UPSTREAM_BLOCKED_AFTER_S
         ):
-            self._close_unused()
+            self._close_idle_connections()
 
-    def _close_unused(self) -> None:
+    def _close_idle_connections(self) -> None:
         with contextlib.suppress(IndexError):
             while True:
-                self._unused.pop()[0].close()
+                self._idle_connections.pop()[0].close()
 
     def _is_healthy(self) -> bool:
         from http.client import HTTPConnection, HTTPException  # 20 ms, while the server starts
@@ -263,27 +263,27 @@ class Server(CompanionProcess):
         # If the port is hard-coded in the app, the response may be from another replica's server.
         return is_ok and (self._is_loaded or port_owner.may_be_ours(self._port))
 
-    def _pause(self) -> None:
+    def _wait_between_probes(self) -> None:
         if self.wait_for(seconds=PROBE_INTERVAL_S):
-            if not self._is_loaded and self._wanted not in (0, self._port):
+            if not self._is_loaded and self._configured_port not in (0, self._port):
                 print(
-                    f"funker: port {self._wanted} is taken on this machine, perhaps by the "
+                    f"funker: port {self._configured_port} is taken on this machine, perhaps by the "
                     f"function's current version. So PORT and FUNKER_SERVER_PORT are {self._port}: "
                     "the server has to listen there, and not on a hard-coded port.",
                     file=sys.stderr,
                     flush=True,
                 )
-            self.mirror_end()
+            self.mirror_exit()
 
-    def _end(self) -> None:
-        self._close_unused()  # a graceful shutdown waits for open connections
+    def _shut_down(self) -> None:
+        self._close_idle_connections()  # a graceful shutdown waits for open connections
         with contextlib.suppress(ProcessLookupError):
             os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
             is_long_lived = self._settings.isolation == "none"
             self.wait_for(seconds=LONG_LIVED_STOP_GRACE_S if is_long_lived else STOP_GRACE_S)
 
 
-def why_silent(port: int, addresses: Sequence[tuple[str, int]]) -> str:
+def explain_not_ready(port: int, addresses: Sequence[tuple[str, int]]) -> str:
     """Explain why the server isn't ready on `port`, given the addresses on which it listens."""
     hosts = {host for host, listen_port in addresses if listen_port == port}
     if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
@@ -375,7 +375,7 @@ class _BodySender:
                 self._socket.shutdown(socket.SHUT_RDWR)
 
     def _run(self, call: Mapping[str, Any]) -> None:
-        with self._socket, request_stream.opened(call, b"") as file:
+        with self._socket, request_stream.open_body(call, b"") as file:
             try:
                 while data := file.read1(READ_SIZE):  # type: ignore[attr-defined]
                     framed = b"%x\r\n%s\r\n" % (len(data), data) if self._is_chunked else data
@@ -412,10 +412,10 @@ def _send(
 
 def _stream_response(response: HTTPResponse, call: Mapping[str, Any]) -> EncodedResult:
     """Stream a response as the server produces it. Raises like `HTTPResponse.read`."""
-    from funker_runtime.codec.result_stream import Delivery
+    from funker_runtime.codec.result_stream import ResultWriter
 
     data = response.read1(READ_SIZE)
-    writer = Delivery(call, _head(response, type_of_beginning(data), has_length=True))
+    writer = ResultWriter(call, _head(response, guess_stream_type(data), has_length=True))
     try:
         while data:
             writer.write(data)
@@ -445,11 +445,11 @@ def _head(response: HTTPResponse, default_type: str, *, has_length: bool) -> dic
     }
 
 
-def _upstream() -> list[str]:
+def _upstream_urls() -> list[str]:
     return [url for name in UPSTREAM_VARIABLES if (url := os.environ.get(name))]
 
 
-def _listens(url: str) -> bool:
+def _is_listening(url: str) -> bool:
     from urllib.parse import urlsplit
 
     address = urlsplit(url)

@@ -14,7 +14,7 @@ EXAMPLES = Path(__file__).resolve().parents[5] / "examples"
 
 def test_the_command_of_the_example_is_found() -> None:
     text = (EXAMPLES / "program" / "Dockerfile").read_text()
-    assert command(text, where="Dockerfile") == (["add.py"], [])
+    assert command(text, location="Dockerfile") == (["add.py"], [])
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_the_command_of_the_example_is_found() -> None:
 def test_a_dockerfile_may_copy_the_source_and_name_a_command(
     rest: str, arguments: list[str]
 ) -> None:
-    assert command(HEAD + rest, where="Dockerfile") == (arguments, [])
+    assert command(HEAD + rest, location="Dockerfile") == (arguments, [])
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ def test_a_dockerfile_may_copy_the_source_and_name_a_command(
     ],
 )
 def test_without_an_entrypoint_the_runtime_runs_the_command(rest: str, program: list[str]) -> None:
-    assert command(HEAD + rest, where="Dockerfile") == ([], program)
+    assert command(HEAD + rest, location="Dockerfile") == ([], program)
 
 
 @pytest.mark.parametrize(
@@ -67,5 +67,5 @@ def test_an_instruction_that_needs_an_engine_is_an_error_with_the_line(
     text: str, told: str
 ) -> None:
     with pytest.raises(DockerfileTooMuch, match=told) as refused:
-        command(text, where="Dockerfile")
+        command(text, location="Dockerfile")
     assert refused.value.hint

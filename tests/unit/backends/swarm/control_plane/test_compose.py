@@ -11,12 +11,12 @@ import pytest
 
 from funker import packaged
 from funker.backends.swarm.control_plane import compose, jobs_node
-from funker.backends.swarm.control_plane.compose import Identities
+from funker.backends.swarm.control_plane.compose import ResourceIds
 from funker.protocol.errors import FunkerError
 from funker.spec import SpecError
 
 ROOT = Path(__file__).resolve().parents[5]
-IDS = Identities(
+IDS = ResourceIds(
     networks={"funker": "net1"},
     secrets={
         "funker-router-key": "secret1",
@@ -267,11 +267,11 @@ def test_caddy_alone_has_open_ports_and_shares_a_key_with_the_gateway() -> None:
 
 
 def test_jobs_outlive_the_stack() -> None:
-    assert compose.volume_names(load("compose.yaml"), "funker") == ["funker_handouts"]
+    assert compose.tmpfs_volume_names(load("compose.yaml"), "funker") == ["funker_handouts"]
 
 
 def test_the_registry_is_on_a_network_without_functions_and_its_doors_are_on_every_node() -> None:
-    identities = Identities(networks={"registry": "net2"}, secrets={})
+    identities = ResourceIds(networks={"registry": "net2"}, secrets={})
     made = compose.service_specs(load("compose.registry.yaml"), "funker", identities)
     registry, door = made
     for spec in made:

@@ -7,7 +7,10 @@ from typing import Any
 import pytest
 
 from funker.backends.controller_settings import without_defaults
-from funker.backends.swarm.control_plane.current_settings import as_operated, read_settings
+from funker.backends.swarm.control_plane.current_settings import (
+    read_settings,
+    with_operator_changes,
+)
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT
 
 ANYWHERE = "node.platform.os==linux"
@@ -112,7 +115,7 @@ def test_the_reconciler_tells_if_the_swarm_s_own_registry_is_in_use() -> None:
 def test_only_a_gateway_that_nobody_scaled_gets_the_chosen_number_of_replicas() -> None:
     two = a_spec("funker", replicas=2, **{"funker.gateways": "2"})
     one = a_spec("funker", **{"funker.gateways": "1"})
-    assert as_operated(one, two) == one
+    assert with_operator_changes(one, two) == one
 
 
 def chosen(*services: dict[str, Any]) -> dict[str, str]:
@@ -130,7 +133,9 @@ def a_spec(*networks: str, replicas: int = 1, **labels: str) -> dict[str, Any]:
 
 def test_settings_that_an_operator_gave_the_gateway_stay() -> None:
     operated = a_spec("web", "funker", replicas=3, image="old", traefik="true")
-    kept = as_operated(a_spec("funker", image="new"), operated)
+    kept = with_operator_changes(a_spec("funker", image="new"), operated)
     assert kept == a_spec("web", "funker", replicas=3, image="new", traefik="true")
-    assert as_operated(a_spec("funker"), a_spec("funker", replicas=0)) == a_spec("funker")
-    assert as_operated(a_spec("funker", "more"), a_spec("funker")) == a_spec("funker", "more")
+    assert with_operator_changes(a_spec("funker"), a_spec("funker", replicas=0)) == a_spec("funker")
+    assert with_operator_changes(a_spec("funker", "more"), a_spec("funker")) == a_spec(
+        "funker", "more"
+    )

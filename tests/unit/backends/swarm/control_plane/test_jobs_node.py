@@ -7,7 +7,12 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import ControllerFailed, JobsOnSeveralNodes, NoNodeFits
-from funker.backends.swarm.control_plane.jobs_node import ClusterState, Wish, choose, why_waiting
+from funker.backends.swarm.control_plane.jobs_node import (
+    ClusterState,
+    StoreChoice,
+    choose,
+    diagnose,
+)
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 
 
@@ -35,77 +40,79 @@ def known(stores: dict[str, Any], *ran: str, home: str = "") -> ClusterState:
     return ClusterState(
         nodes=NODES,
         stores=stores,
-        ran=places,
-        fitting=[TWO, ONE],
-        home=home and f"id-{home}",
-        hostname=home,
+        past_nodes=places,
+        eligible=[TWO, ONE],
+        saved_node_id=home and f"id-{home}",
+        saved_hostname=home,
     )
 
 
 def test_the_first_jobs_are_on_the_best_node() -> None:
-    assert choose(known(EMPTY), Wish()) is TWO
+    assert choose(known(EMPTY), StoreChoice()) is TWO
 
 
 def test_the_node_with_jobs_keeps_them_wherever_the_process_ran_last() -> None:
     stores = EMPTY | a_store("three", 5) | a_store("one", 0, changed=9)
-    assert choose(known(stores, "three", "one"), Wish()) is THREE
+    assert choose(known(stores, "three", "one"), StoreChoice()) is THREE
 
 
 def test_the_user_chooses_among_several_nodes_with_jobs() -> None:
     found = known(EMPTY | a_store("one", 5, changed=2) | a_store("three", 1, changed=1), "three")
     with pytest.raises(JobsOnSeveralNodes, match=r"one has 5.*three has 1") as several:
-        choose(found, Wish())
+        choose(found, StoreChoice())
     assert list(several.value.nodes) == ["one", "three"]
     assert "--jobs-on" in several.value.hint
-    assert choose(found, Wish(node="one")) is ONE
-    assert choose(found, Wish(latest=True)) is THREE, "there the process ran last"
+    assert choose(found, StoreChoice(node="one")) is ONE
+    assert choose(found, StoreChoice(latest=True)) is THREE, "there the process ran last"
 
 
 def test_a_node_that_can_t_be_asked_may_have_the_jobs() -> None:
     away = {"id-one": None, "id-two": None}
-    assert choose(known(away, "three"), Wish()) is THREE
-    assert choose(known(away), Wish()) is TWO, "the process has never run on three"
+    assert choose(known(away, "three"), StoreChoice()) is THREE
+    assert choose(known(away), StoreChoice()) is TWO, "the process has never run on three"
     with pytest.raises(JobsOnSeveralNodes, match="three has an unknown number"):
-        choose(known(away | a_store("one", 1), "three", "one"), Wish())
+        choose(known(away | a_store("one", 1), "three", "one"), StoreChoice())
 
 
 def test_jobs_of_a_node_that_has_left_are_missing_until_the_user_starts_without_them() -> None:
     for others in ({}, a_store("two", 0), a_store("two", 3)):
         with pytest.raises(ControllerFailed, match="were on four, and aren't there") as lost:
-            choose(known(EMPTY | others, home="four"), Wish())
+            choose(known(EMPTY | others, home="four"), StoreChoice())
         assert "--new-jobs" in lost.value.hint
-    assert choose(known(EMPTY, home="four"), Wish(new=True)) is TWO
+    assert choose(known(EMPTY, home="four"), StoreChoice(new=True)) is TWO
 
 
 def test_the_node_that_had_the_jobs_last_goes_on_with_them() -> None:
     stores = EMPTY | a_store("one", 1) | a_store("two", 9)
-    assert choose(known(stores, "two", home="one"), Wish()) is ONE
+    assert choose(known(stores, "two", home="one"), StoreChoice()) is ONE
     away = {"id-two": None}
-    assert choose(known(away, home="one"), Wish()) is ONE
-    back = ClusterState(nodes=NODES, stores=stores, home="its-id-before", hostname="one")
-    assert choose(back, Wish()) is ONE
+    assert choose(known(away, home="one"), StoreChoice()) is ONE
+    back = ClusterState(
+        nodes=NODES, stores=stores, saved_node_id="its-id-before", saved_hostname="one"
+    )
+    assert choose(back, StoreChoice()) is ONE
     with pytest.raises(ControllerFailed, match="aren't there"):
-        choose(known(EMPTY, home="one"), Wish())
+        choose(known(EMPTY, home="one"), StoreChoice())
 
 
 def test_new_jobs_never_replace_existing_jobs() -> None:
-    assert choose(known(EMPTY | a_store("two", 0)), Wish(new=True)) is ONE
+    assert choose(known(EMPTY | a_store("two", 0)), StoreChoice(new=True)) is ONE
     with pytest.raises(NoNodeFits, match="three may have jobs already"):
-        choose(known(EMPTY | a_store("three", 2), home="three"), Wish(new=True))
+        choose(known(EMPTY | a_store("three", 2), home="three"), StoreChoice(new=True))
     stores = EMPTY | a_store("two", 2) | a_store("one", 0)
     with pytest.raises(NoNodeFits, match="two, one may have jobs already"):
-        choose(known(stores), Wish(new=True))
+        choose(known(stores), StoreChoice(new=True))
     with pytest.raises(NoNodeFits, match="two may have jobs already"):
-        choose(known(stores), Wish(new=True, node="two"))
-    assert choose(known(stores), Wish(new=True, node="three")) is THREE
+        choose(known(stores), StoreChoice(new=True, node="two"))
+    assert choose(known(stores), StoreChoice(new=True, node="three")) is THREE
 
 
 def test_the_chosen_node_must_exist_and_have_jobs() -> None:
     with pytest.raises(NoNodeFits, match="no node four") as unknown:
-        choose(known(EMPTY), Wish(node="four"))
+        choose(known(EMPTY), StoreChoice(node="four"))
     assert unknown.value.hint == "It has one, three, two."
     with pytest.raises(NoNodeFits, match="two has no jobs"):
-        choose(known(EMPTY), Wish(node="two"))
+        choose(known(EMPTY), StoreChoice(node="two"))
 
 
 SERVICE = {"Spec": {"Name": "funker_jobs"}}
@@ -121,7 +128,7 @@ def a_task(state: str, created: int, problem: str = "", code: int = 0) -> dict[s
 def test_jobs_wait_for_their_node() -> None:
     home = a_node("one", "down", **{"funker.jobs": "here"})
     waits = a_task("pending", 2, "no suitable node (scheduling constraints not satisfied)")
-    problem = why_waiting(SERVICE, [a_task("running", 1), waits], [home, TWO], now=3)
+    problem = diagnose(SERVICE, [a_task("running", 1), waits], [home, TWO], now=3)
     assert problem is not None
     assert "jobs wait for one, whose disk has them" in problem.message
     assert "down" in problem.message
@@ -130,15 +137,15 @@ def test_jobs_wait_for_their_node() -> None:
 def test_an_empty_volume_is_a_problem_while_the_process_tries_again() -> None:
     home = a_node("one", **{"funker.jobs": "here"})
     tasks = [a_task("failed", 1, "non-zero exit (3)", code=3), a_task("running", 2)]
-    problem = why_waiting(SERVICE, tasks, [home], now=3)
+    problem = diagnose(SERVICE, tasks, [home], now=3)
     assert problem is not None
     assert "volume on one is empty" in problem.message
-    assert why_waiting(SERVICE, tasks, [home], now=60) is None, "its disk was put back"
+    assert diagnose(SERVICE, tasks, [home], now=60) is None, "its disk was put back"
 
 
 def test_a_process_that_runs_or_is_about_to_has_no_problem() -> None:
     home = a_node("one", **{"funker.jobs": "here"})
     paused = {**home, "Spec": {**home["Spec"], "Availability": "pause"}}
-    assert why_waiting(SERVICE, [a_task("running", 1)], [paused], now=3) is None
+    assert diagnose(SERVICE, [a_task("running", 1)], [paused], now=3) is None
     for tasks in ([a_task("failed", 1, code=1), a_task("running", 2)], [a_task("starting", 1)], []):
-        assert why_waiting(SERVICE, tasks, [home], now=3) is None
+        assert diagnose(SERVICE, tasks, [home], now=3) is None

@@ -48,10 +48,10 @@ class Engine:
 
 def test_a_change_keeps_the_other_settings_and_leaves_one_config() -> None:
     engine: Any = Engine()
-    assert saved_settings.recall(engine) == {}
+    assert saved_settings.load(engine) == {}
     for changes in ({"jobs": 1}, {"settings": 2}, {"settings": 2}, {"jobs": 3}):
-        saved_settings.keep(engine, changes)
-    assert saved_settings.recall(engine) == {"jobs": 3, "settings": 2}
+        saved_settings.save(engine, changes)
+    assert saved_settings.load(engine) == {"jobs": 3, "settings": 2}
     assert len(engine.stored) == 1
 
 
@@ -59,4 +59,4 @@ def test_settings_of_a_later_release_are_refused() -> None:
     engine: Any = Engine()
     engine.create_config("funker-memory-9", json.dumps({}).encode(), {saved_settings.LABEL: "2"})
     with pytest.raises(BackendError, match="funker-memory-9 was written by a later release"):
-        saved_settings.keep(engine, {"jobs": 1})
+        saved_settings.save(engine, {"jobs": 1})

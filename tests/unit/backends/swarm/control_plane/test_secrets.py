@@ -15,7 +15,7 @@ import pytest
 from funker.backends.errors import MissingResource, NameTaken
 from funker.backends.swarm import function_secrets
 from funker.backends.swarm.control_plane import secrets
-from funker.backends.swarm.control_plane.secrets import STORE_SECRET, store
+from funker.backends.swarm.control_plane.secrets import STORE_SECRET, ensure_store_secret
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.spec import SpecError
@@ -92,14 +92,19 @@ def engine() -> Any:
 
 
 def test_another_database_than_the_stored_one_is_an_error(engine: Any) -> None:
-    assert store(engine, "") == {}
+    assert ensure_store_secret(engine, "") == {}
     first = "postgresql://funker:one@db/jobs"
     found = {STORE_SECRET: "id1"}
-    assert store(engine, first) == store(engine, first) == store(engine, "") == found
+    assert (
+        ensure_store_secret(engine, first)
+        == ensure_store_secret(engine, first)
+        == ensure_store_secret(engine, "")
+        == found
+    )
     with pytest.raises(SpecError, match="isn't what the secret funker-store says"):
-        store(engine, "postgresql://funker:two@db/jobs")
+        ensure_store_secret(engine, "postgresql://funker:two@db/jobs")
     with pytest.raises(SpecError, match="PostgreSQL"):
-        store(engine, "sqlite:///jobs.db")
+        ensure_store_secret(engine, "sqlite:///jobs.db")
 
 
 def test_the_controllers_keys_are_created_once(engine: Any) -> None:
@@ -110,7 +115,7 @@ def test_the_controllers_keys_are_created_once(engine: Any) -> None:
         *("funker-gateway-funker-key", "funker-caddy-key"),
     }
     assert secrets.ensure(engine) == []
-    assert secrets.users(engine) == []
+    assert secrets.dependents(engine) == []
     assert len(secrets.remove(engine)) == 4
     assert engine.names() == set()
 
@@ -125,13 +130,13 @@ def test_keys_that_dont_belong_together_are_an_error(engine: Any) -> None:
 def test_a_function_has_two_keys_only_during_a_rotation(engine: Any) -> None:
     (first,) = function_keys.ensure(engine, "add", "router")
     assert function_keys.ensure(engine, "add", "router") == [first]
-    newest, other = function_keys.ensure(engine, "add", "router", another=True)
+    newest, other = function_keys.ensure(engine, "add", "router", add_second=True)
     assert (other, newest.id) == (first, "id2")
     function_keys.remove(engine, "add", keep=newest.id)
     assert function_keys.ensure(engine, "add", "router") == [newest]
-    function_keys.remove_unused(engine, ["add"], age=1)
+    function_keys.remove_unused(engine, ["add"], min_age_s=1)
     assert function_keys.ensure(engine, "add", "router") == [newest]
-    function_keys.remove_unused(engine, [], age=1)
+    function_keys.remove_unused(engine, [], min_age_s=1)
     assert engine.names() == set()
 
 
@@ -141,7 +146,7 @@ def test_a_secret_is_replaced_under_the_same_name(engine: Any) -> None:
         function_secrets.put(engine, "token", b"two", replace=False)
     function_secrets.put(engine, "token", b"two", replace=True)
     assert engine.names() == {"token"}
-    ((name, (item,)),) = function_secrets.made(engine).items()
+    ((name, (item,)),) = function_secrets.managed_secrets(engine).items()
     assert (name, item.id) == ("token", "id3")
     function_secrets.remove(engine, "token")
     with pytest.raises(MissingResource):
@@ -158,7 +163,7 @@ def test_the_next_replacement_completes_one_that_was_killed(
         with pytest.raises(SystemExit):
             function_secrets.put(engine, name, b"two", replace=True)
     assert len(engine.names()) == 2
-    assert function_secrets.names(engine, of_deployers=False) == [name]
+    assert function_secrets.names(engine, deployer_owned=False) == [name]
     function_secrets.put(engine, name, b"three", replace=True)
     assert engine.names() == {name}
 
@@ -167,7 +172,7 @@ def test_deployers_have_only_secrets_with_their_own_value(engine: Any) -> None:
     engine.create_secret("old", b"one", {"funker.secret": "true"})  # by an earlier release
     function_secrets.put(engine, "token", b"one", replace=False)
     for of_deployers in (True, False, True):
-        function_secrets.put(engine, "token", b"two", replace=True, of_deployers=of_deployers)
-        assert function_secrets.names(engine, of_deployers=False) == ["old", "token"]
-        found = function_secrets.names(engine, of_deployers=True)
+        function_secrets.put(engine, "token", b"two", replace=True, deployer_owned=of_deployers)
+        assert function_secrets.names(engine, deployer_owned=False) == ["old", "token"]
+        found = function_secrets.names(engine, deployer_owned=True)
         assert found == (["token"] if of_deployers else [])

@@ -173,7 +173,7 @@ def test_an_error_quotes_ssh(fake_ssh: Path) -> None:
     tunnel = Tunnel("ssh://prod")
     with _connect(tunnel) as client:
         assert client.recv(1) == b""
-        assert tunnel.complaint() == "Permission denied (publickey)."
+        assert tunnel.last_error() == "Permission denied (publickey)."
     tunnel.close()
 
 

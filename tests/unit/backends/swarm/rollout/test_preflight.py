@@ -52,7 +52,7 @@ def tried(swarm, monkeypatch):
             return SimpleNamespace(ping=ping, close=lambda: None)
 
         monkeypatch.setattr(replica_readiness, "open_relay", open_relay)
-        return preflight.try_out(swarm.engine, function(), stable_s=stable_s)
+        return preflight.run_preflight(swarm.engine, function(), stable_s=stable_s)
 
     return tried
 

@@ -15,7 +15,7 @@ from funker.backends.swarm.rollout.preflight import preflight_spec
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services import health_check
 from funker.backends.swarm.services.service_settings import SwarmContext
-from funker.backends.swarm.services.service_spec import same, service_spec
+from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.protocol.messages import Pong
 from funker.spec import FunctionSpec, Network, check_name
@@ -72,7 +72,7 @@ def verified(
             raise NoNodeFits("no suitable node (insufficient resources on 1 node)")
         return Pong(number=1, state="idle", health_check=recommends)
 
-    monkeypatch.setattr(service_change, "try_out", trial)
+    monkeypatch.setattr(service_change, "run_preflight", trial)
     monkeypatch.setattr(health_check, "_interval", lambda _: 1)
     engine = SimpleNamespace(errors=contextlib.nullcontext)
     change = ServiceChange(engine, {"ID": "s", "Spec": before}, copy.deepcopy(wanted))
@@ -85,7 +85,7 @@ def test_the_old_version_stops_first_only_if_that_frees_resources(
 ) -> None:
     counted = made(generic_resources=GPU)
     change = verified(counted, counted, monkeypatch, full=True)
-    assert (change.wanted["UpdateConfig"], change.is_verified) == (UPDATE_IN_PLACE, False)
+    assert (change.desired_spec["UpdateConfig"], change.is_verified) == (UPDATE_IN_PLACE, False)
     with pytest.raises(NoNodeFits):
         verified(made(), counted, monkeypatch, full=True)
 
@@ -95,7 +95,7 @@ def test_the_old_version_stops_last_again_after_a_trial(
     monkeypatch: pytest.MonkeyPatch, last_update: dict[str, Any]
 ) -> None:
     before = made(generic_resources=GPU) | {"UpdateConfig": last_update}
-    assert verified(before, before, monkeypatch).wanted["UpdateConfig"] == UPDATE
+    assert verified(before, before, monkeypatch).desired_spec["UpdateConfig"] == UPDATE
 
 
 @pytest.mark.parametrize(
@@ -108,10 +108,10 @@ def test_the_old_version_stops_last_again_after_a_trial(
 def test_the_service_gets_the_health_check_that_its_replica_recommends(
     monkeypatch: pytest.MonkeyPatch, says: str, test: list[str]
 ) -> None:
-    wanted = verified(made(), made(), monkeypatch, recommends=says).wanted
+    wanted = verified(made(), made(), monkeypatch, recommends=says).desired_spec
     checked = wanted["TaskTemplate"]
     assert checked["ContainerSpec"]["Healthcheck"]["Test"] == test
-    assert same(checked, made()["TaskTemplate"]), "it would be deployed again"
+    assert specs_equal(checked, made()["TaskTemplate"]), "it would be deployed again"
     trial = preflight_spec(wanted, "1f2e")["TaskTemplate"]["ContainerSpec"]
     assert trial["Healthcheck"] == {"Test": ["NONE"]}
 
@@ -121,7 +121,7 @@ def test_an_interrupted_deploy_without_a_trial_restores_the_old_version(
 ) -> None:
     before = made(generic_resources=GPU)
     deploy = verified(before, made(generic_resources=GPU, env={"NEW": "1"}), monkeypatch, full=True)
-    deploy.after = {"Spec": deploy.wanted}
+    deploy.after = {"Spec": deploy.desired_spec}
     written: list[dict[str, Any]] = []
     monkeypatch.setattr(deploy._services, "update", lambda _, spec: written.append(spec))
 

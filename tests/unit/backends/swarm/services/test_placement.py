@@ -7,8 +7,13 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import ImageMissing, NoNodeFits
-from funker.backends.swarm.image_pull_check import proven
-from funker.backends.swarm.services.placement import cores, node_local_volumes, place, scattered
+from funker.backends.swarm.image_pull_check import nodes_using_registry
+from funker.backends.swarm.services.placement import (
+    cores,
+    node_local_volumes,
+    place,
+    volume_warning,
+)
 from funker.backends.swarm.services.service_status import node_reports
 from funker.spec import FunctionSpec, Mount
 
@@ -111,9 +116,9 @@ def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: 
 def test_a_function_that_can_leave_its_volume_gets_a_warning(
     able: Any, where: Any, home: str | None
 ) -> None:
-    warning = scattered("add", ["ledger"], [node(number) for number in able], **where)
+    warning = volume_warning("add", ["ledger"], [node(number) for number in able], **where)
     assert warning == "" if home is None else f"--constraint node.hostname=={home}`" in warning
-    assert scattered("add", [], [node(1), node(2)], **where) == ""
+    assert volume_warning("add", [], [node(1), node(2)], **where) == ""
 
 
 def sized(identity: str, cores: float, **fields: Any) -> dict[str, Any]:
@@ -162,7 +167,7 @@ def test_a_node_that_runs_an_image_of_a_registry_has_access_to_the_registry() ->
             ("built", "running", ID),
         )
     ]
-    assert proven(of(DIGEST), tasks) == {"same"}
+    assert nodes_using_registry(of(DIGEST), tasks) == {"same"}
 
 
 def test_a_report_lists_what_runs_on_a_node_and_what_the_node_lacks() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from funker.backends.swarm.services.service_settings import SwarmContext
-from funker.backends.swarm.services.service_spec import same, service_spec
+from funker.backends.swarm.services.service_spec import service_spec, specs_equal
 from funker.client.caller_settings import name_in_environment
 from funker.spec import CallPolicy, Config, FunctionSpec, Mount, Network, ScalePolicy, Secret
 from funker.spec.environments import EnvironmentLabel
@@ -190,7 +190,7 @@ def test_a_function_has_no_privileges_that_its_spec_doesnt_name() -> None:
     assert added["CapabilityAdd"] == ["CAP_CHOWN", "CAP_NET_RAW"]
     assert "Privileges" not in added
     assert "ReadOnly" not in given(isolation="process", writable=("/srv",))
-    old = SwarmContext(networks={"funker": "n0"}, knows_privileges=False)
+    old = SwarmContext(networks={"funker": "n0"}, supports_no_new_privileges=False)
     assert "Privileges" not in given(old)  # or each deploy would find a difference
     assert "Limits" not in made(limit_pids=0)["TaskTemplate"]["Resources"]
 
@@ -202,9 +202,9 @@ def test_values_that_the_engine_adds_make_no_difference() -> None:
     stored["TaskTemplate"]["ContainerSpec"] |= {"Isolation": "default", "Configs": None}
     stored["TaskTemplate"]["Resources"]["Reservations"] = {}
     stored["UpdateConfig"] |= {"Monitor": 5_000_000_000}
-    assert same(service, stored)
+    assert specs_equal(service, stored)
     stored["TaskTemplate"]["ContainerSpec"]["Env"].append("X=1")
-    assert not same(service, stored)
+    assert not specs_equal(service, stored)
 
 
 def test_policies_change_no_task_and_isolation_does() -> None:

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import DeployFailed, ImageMissing, NoNodeFits
-from funker.backends.swarm.services.service_reader import replicas_wanted
+from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.tasks import (
     TaskWatch,
+    crash_loop_reason,
     dead_slots,
+    missing_replicas_reason,
     stopping_tasks,
     surplus_replicas,
-    why_ending,
-    why_missing,
 )
 
 _times = itertools.count()
@@ -79,7 +79,7 @@ def test_replicas_are_surplus_if_the_swarm_stops_none_of_them(
 
 def test_a_global_service_has_no_number_of_replicas() -> None:
     service = {"Name": "add", "Mode": {"Global": {}}}
-    assert replicas_wanted(service) is None
+    assert desired_replicas(service) is None
     assert dead_slots(service, []) == 0
     assert surplus_replicas(service, [task(1, "running")]) == 0
 
@@ -122,7 +122,7 @@ def test_tasks_that_shall_end_and_still_run_are_leaving() -> None:
 def test_the_reason_for_missing_replicas_is_the_swarm_s(
     tasks: list[dict[str, Any]], words: str
 ) -> None:
-    assert why_missing(spec(2), tasks) == words
+    assert missing_replicas_reason(spec(2), tasks) == words
 
 
 def slot(*tasks: tuple[str, int, int]) -> list[dict[str, Any]]:
@@ -158,7 +158,7 @@ def slot(*tasks: tuple[str, int, int]) -> list[dict[str, Any]]:
 def test_replicas_end_again_and_again_if_one_fails_right_after_the_other(
     tasks: list[dict[str, Any]], *, is_ending: bool
 ) -> None:
-    assert bool(why_ending(tasks)) == is_ending
+    assert bool(crash_loop_reason(tasks)) == is_ending
 
 
 # --- a new version ------------------------------------------------------------------------------
@@ -173,7 +173,7 @@ def new(identity: str, state: str, *, slot: int = 1, error: str = "", old: bool 
 
 
 def watch(wanted: int = 2) -> TaskWatch:
-    return TaskWatch("add", TEMPLATE, wanted=wanted)
+    return TaskWatch("add", TEMPLATE, desired=wanted)
 
 
 def test_a_slot_that_was_up_once_stays_counted_though_its_replica_answered_a_call() -> None:

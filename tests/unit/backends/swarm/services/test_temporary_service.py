@@ -94,9 +94,9 @@ def read_first_key(swarm: PretendSwarm) -> None:
 LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), close=lambda: None)
 #: What creates the services, by the service's name.
 CASES: dict[str, Callable[[PretendSwarm], object]] = {
-    "add-trial-0001": lambda swarm: preflight.try_out(swarm.engine, function()),
-    "funker-reach-0001": lambda swarm: image_pull_check.lacking(
-        swarm.engine, function(), here="node-1", label=PREFLIGHT_LABEL
+    "add-trial-0001": lambda swarm: preflight.run_preflight(swarm.engine, function()),
+    "funker-reach-0001": lambda swarm: image_pull_check.pull_warning(
+        swarm.engine, function(), local_node_id="node-1", label=PREFLIGHT_LABEL
     ),
     "funker-pull": lambda swarm: image_pull_check.pull_on_nodes(
         swarm.engine, IMAGE, {"node-2"}, labels=LABELS
@@ -133,7 +133,7 @@ def test_the_service_is_the_recorded_one_and_goes(name: str, swarm: PretendSwarm
     CASES[name](swarm)
     assert swarm.changes[0] == RECORD[name]
     if name == "funker-prune":
-        assert pruning_job.clear(swarm.engine)
+        assert pruning_job.remove_if_finished(swarm.engine)
     assert swarm.changes[1:] == [f"removed {name}"]
     assert not swarm.configs
 
@@ -167,14 +167,14 @@ def test_a_user_s_service_with_the_same_name_stays(
 ) -> None:
     swarm.add(function() | {"Name": name, "Labels": labels})
     CASES[name](swarm)
-    assert pruning_job.clear(swarm.engine)
+    assert pruning_job.remove_if_finished(swarm.engine)
     created, removed = swarm.changes
     assert (created["Name"], removed) == (f"{name}-2", f"removed {name}-2")
 
 
 def test_the_versions_of_a_function_named_like_the_pruning_job_stay(swarm: PretendSwarm) -> None:
     swarm.engine.api.create_config("funker-prune-version-1", b"{}", {VERSION_LABEL: "funker-prune"})
-    assert pruning_job.clear(swarm.engine)
+    assert pruning_job.remove_if_finished(swarm.engine)
     assert swarm.configs
 
 
@@ -182,7 +182,7 @@ def test_only_one_job_removes_images(swarm: PretendSwarm) -> None:
     prune(swarm)
     assert not pruning_job.start(swarm.engine)
     swarm.troubles = {"node-2": ("running", "")}
-    assert not pruning_job.clear(swarm.engine)
+    assert not pruning_job.remove_if_finished(swarm.engine)
 
 
 def test_a_port_in_use_is_an_error_that_names_the_node(swarm: PretendSwarm) -> None:
@@ -194,8 +194,8 @@ def test_a_port_in_use_is_an_error_that_names_the_node(swarm: PretendSwarm) -> N
 
 def test_nodes_without_a_way_to_the_image_are_named(swarm: PretendSwarm) -> None:
     swarm.troubles = {"node-2": ("rejected", "No such image: add")}
-    warning = image_pull_check.lacking(
-        swarm.engine, function(), here="node-1", label=PREFLIGHT_LABEL
+    warning = image_pull_check.pull_warning(
+        swarm.engine, function(), local_node_id="node-1", label=PREFLIGHT_LABEL
     )
     assert "no replica can run on two" in warning
     assert not swarm.services

@@ -31,7 +31,7 @@ OWN = Key(CONTROL, "jobs", call=("*", "funker.*"), serve=("funker.*",))
 @pytest.fixture
 def access() -> Access:
     access = Access([OWN, Key("", "shared", call=DEFAULT_CALL_GRANTS, serve=("*",))])
-    access.learn(KEYS, {"open"})
+    access.update(KEYS, {"open"})
     return access
 
 
@@ -69,7 +69,7 @@ def test_a_key_may_call_only_its_grants(
     told = {
         function
         for function in every
-        if access.refusal(fingerprint(peer), credential, function, behind) is None
+        if access.check_call(fingerprint(peer), credential, function, behind) is None
     }
     assert told == functions
 
@@ -83,31 +83,31 @@ def test_no_key_is_refused_before_the_first_catalogue(
 ) -> None:
     access = Access([OWN])
     asked = (fingerprint(peer), credential, "add", behind)
-    assert access.refusal(*asked) is UNDECIDED
-    access.learn(KEYS, (), is_recalled=True)
-    assert access.refusal(*asked) is UNDECIDED, "the key may be newer than what is recalled"
-    access.knows_tokens = True
-    access.learn(KEYS[:1], ())
-    refusal = access.refusal(*asked)
+    assert access.check_call(*asked) is UNDECIDED
+    access.update(KEYS, (), is_cached=True)
+    assert access.check_call(*asked) is UNDECIDED, "the key may be newer than what is recalled"
+    access.has_all_tokens = True
+    access.update(KEYS[:1], ())
+    refusal = access.check_call(*asked)
     assert refusal is not None
     assert (refusal.code, refusal.retry_safe) == ("unauthorized", True)
 
 
 def test_a_token_that_only_its_replica_knows_is_awaited_after_a_restart() -> None:
     access = Access([OWN])
-    access.learn(KEYS, (), is_recalled=True)
-    access.learn(KEYS, ())
+    access.update(KEYS, (), is_cached=True)
+    access.update(KEYS, ())
     asked = (fingerprint("gateway"), "web's", "add")
-    assert access.refusal(*asked) is UNDECIDED
+    assert access.check_call(*asked) is UNDECIDED
     access.add_token(fingerprint("web"), "web's")
-    assert access.refusal(*asked) is None
+    assert access.check_call(*asked) is None
 
 
 def test_a_new_key_may_connect_after_the_next_catalogue() -> None:
     access = Access([OWN])
-    access.learn(KEYS[:1], (), is_recalled=True)
+    access.update(KEYS[:1], (), is_cached=True)
     assert [access.may_connect(key) for key in ("gateway", "web")] == [True, None]
-    access.learn(KEYS, ())
+    access.update(KEYS, ())
     assert [access.may_connect(key) for key in ("web", "nobody")] == [True, False]
 
 
@@ -115,7 +115,7 @@ def test_a_replicas_token_is_valid_as_long_as_its_key(
     access: Access,
 ) -> None:
     def may_call(credential: str) -> bool:
-        return access.refusal(fingerprint("gateway"), credential, "add") is None
+        return access.check_call(fingerprint("gateway"), credential, "add") is None
 
     access.add_token(fingerprint("nobody"), "nobody's")
     access.add_token(fingerprint("web"), "web's")
@@ -125,9 +125,9 @@ def test_a_replicas_token_is_valid_as_long_as_its_key(
     access.add_token(fingerprint("web"), "shop's")
     assert access.caller(fingerprint("gateway"), "shop's") == "shop"
     access.add_token(fingerprint("web"), "web's")
-    access.learn(KEYS, {"open"})
+    access.update(KEYS, {"open"})
     assert may_call("web's")
-    access.learn(KEYS[:2], {"open"})
+    access.update(KEYS[:2], {"open"})
     assert not may_call("web's")
 
 
@@ -143,9 +143,11 @@ def test_a_replicas_token_is_valid_as_long_as_its_key(
 def test_a_job_gets_only_the_grants_that_all_keys_of_its_name_have(
     access: Access, grants: list[tuple[str, ...]], common: set[str]
 ) -> None:
-    access.learn([Key("shop", str(n), call=call) for n, call in enumerate(grants)], ())
+    access.update([Key("shop", str(n), call=call) for n, call in enumerate(grants)], ())
     jobs = fingerprint("jobs")
-    allowed = {name for name in ("bill", "mail") if access.refusal(jobs, "", name, "shop") is None}
+    allowed = {
+        name for name in ("bill", "mail") if access.check_call(jobs, "", name, "shop") is None
+    }
     assert allowed == set(access.grants(jobs, "shop")) == common
 
 
@@ -211,7 +213,7 @@ def test_peers_with_the_same_key_have_the_same_owner(access: Access) -> None:
 
 def test_a_router_without_keys_allows_everything() -> None:
     access, peer = Access(), fingerprint("nobody")
-    assert access.refusal(peer, "", "funker.fleet") is None
+    assert access.check_call(peer, "", "funker.fleet") is None
     assert access.may_see(peer, "", "add")
     assert access.may_serve(peer, "add")
     assert access.is_same_owner(peer, fingerprint("shop"))
@@ -231,7 +233,7 @@ def test_a_refusal_names_its_reason_and_is_counted(
     access: Access, credential: str, function: str, message: str, advises_public: bool
 ) -> None:
     for _ in range(2):
-        refusal = access.refusal(fingerprint("gateway"), credential, function)
+        refusal = access.check_call(fingerprint("gateway"), credential, function)
     assert (refusal.message, refusal.function, access.refused) == (message, function, 2)
     assert "funker keys" in refusal.hint
     assert ("--public" in refusal.hint) is advises_public
@@ -239,11 +241,11 @@ def test_a_refusal_names_its_reason_and_is_counted(
 
 def test_a_new_router_waits_only_for_keys_and_tokens_that_it_does_not_know() -> None:
     access, gateway = Access([OWN, Key("", "shared")]), fingerprint("gateway")
-    assert access.refusal(fingerprint("shared"), "", "add").code == "unauthorized"
-    access.learn(KEYS, (), is_recalled=True)
-    access.learn(KEYS, ())
-    assert access.refusal(gateway, "shop's", "add").code == "unauthorized"
+    assert access.check_call(fingerprint("shared"), "", "add").code == "unauthorized"
+    access.update(KEYS, (), is_cached=True)
+    access.update(KEYS, ())
+    assert access.check_call(gateway, "shop's", "add").code == "unauthorized"
     tokens = ("", "shop's", "web's")
     assert [token for token in tokens if access.may_become_known(gateway, token)] == ["web's"]
-    access.knows_tokens = True
+    access.has_all_tokens = True
     assert not access.may_become_known(gateway, "web's")

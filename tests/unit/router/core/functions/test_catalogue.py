@@ -10,7 +10,7 @@ import pytest
 from funker.protocol.errors import ProtocolError
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus
-from funker.router.core.functions.catalogue import Catalogue, Reports
+from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
 
 ADD: dict[str, Any] = {
     "names": ["add"],
@@ -38,7 +38,7 @@ def a_body(**functions: Any) -> bytes:
     return json.dumps({"functions": functions}).encode()
 
 
-def repeated(reports: Reports, function: str) -> dict[str, Any]:
+def repeated(reports: ReconcilerReports, function: str) -> dict[str, Any]:
     """Return the reported fields of a function's status."""
     status = FunctionStatus()
     before = status.to_json()
@@ -47,17 +47,17 @@ def repeated(reports: Reports, function: str) -> dict[str, Any]:
 
 
 def test_a_snapshot_has_names_and_reports() -> None:
-    reports = Reports()
+    reports = ReconcilerReports()
     policy = CallPolicy(idempotent=True, retries=3, backoff=0.5, max_inflight=7, max_body=99)
-    assert reports.learn(a_body(shop_add=ADD), 5.0) == Catalogue(
+    assert reports.update(a_body(shop_add=ADD), 5.0) == Catalogue(
         {"shop_add": ("add",)},
-        wanted={"shop_add": 2},
+        desired_replicas={"shop_add": 2},
         policies={"shop_add": policy},
         keys=[],
         public=frozenset(["shop_add"]),
         changed=["shop_add", ""],
     )
-    assert reports.at == 5.0
+    assert reports.received_at == 5.0
     told = {k: v for k, v in ADD.items() if k != "calls"}
     assert repeated(reports, "shop_add") == told | {
         "updating": False,
@@ -72,10 +72,10 @@ def test_a_snapshot_has_names_and_reports() -> None:
 
 
 def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
-    reports = Reports()
+    reports = ReconcilerReports()
 
     def changed(**functions: Any) -> list[str]:
-        return sorted(reports.learn(a_body(**functions), 1.0).changed)
+        return sorted(reports.update(a_body(**functions), 1.0).changed)
 
     assert changed() == [""]
     assert changed(shop_add=ADD, web={"names": []}) == ["shop_add", "web"]
@@ -97,15 +97,15 @@ def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
 def test_a_function_is_redeployed_with_a_new_version_and_at_the_end_of_its_rollout(
     before: dict[str, object], after: dict[str, object], is_redeployed: bool
 ) -> None:
-    reports = Reports()
-    reports.learn(a_body(add={"names": [], **before}), 1.0)
-    catalogue = reports.learn(a_body(add={"names": [], **after}), 2.0)
+    reports = ReconcilerReports()
+    reports.update(a_body(add={"names": [], **before}), 1.0)
+    catalogue = reports.update(a_body(add={"names": [], **after}), 2.0)
     assert ("add" in catalogue.redeployed) is is_redeployed
 
 
 def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
-    reports = Reports()
-    reports.learn(a_body(add={"names": [], "colour": "blue"}), 1.0)
+    reports = ReconcilerReports()
+    reports.update(a_body(add={"names": [], "colour": "blue"}), 1.0)
     policy = {"idempotent": False, "retries": 0, "backoff": 0.2, "max_inflight": None}
     policy["max_body"] = 16 * 1024 * 1024
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
@@ -117,12 +117,14 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
 
 
 def test_a_policy_may_have_unknown_fields() -> None:
-    told = Reports().learn(a_body(add={**ADD, "calls": {"retries": 2, "colour": "blue"}}), 1.0)
+    told = ReconcilerReports().update(
+        a_body(add={**ADD, "calls": {"retries": 2, "colour": "blue"}}), 1.0
+    )
     assert told.policies == {"add": CallPolicy(retries=2)}
 
 
 def test_unrouted_functions_are_listed_separately() -> None:
-    told = Reports().learn(a_body(add={**ADD, "routed": False}, sub=ADD), 1.0)
+    told = ReconcilerReports().update(a_body(add={**ADD, "routed": False}, sub=ADD), 1.0)
     assert told.unrouted == {"add"}
 
 
@@ -155,8 +157,8 @@ def test_unrouted_functions_are_listed_separately() -> None:
     ],
 )
 def test_an_invalid_snapshot_is_refused_and_changes_nothing(body: bytes) -> None:
-    reports = Reports()
-    reports.learn(a_body(add=ADD), 1.0)
+    reports = ReconcilerReports()
+    reports.update(a_body(add=ADD), 1.0)
     with pytest.raises(ProtocolError, match="SNAPSHOT: not a catalogue"):
-        reports.learn(body, 2.0)
-    assert (reports.at, repeated(reports, "add")["running"]) == (1.0, 1)
+        reports.update(body, 2.0)
+    assert (reports.received_at, repeated(reports, "add")["running"]) == (1.0, 1)

@@ -39,7 +39,7 @@ def desk_with(*replicas: bytes, slots: int = 2, calls: int = 0, **rules: Any) ->
     """A function with these rules, its replicas, and its calls."""
     desk = Desk()
     catalogue = Catalogue(
-        {"add": ()}, wanted={"add": len(replicas)}, policies={"add": CallPolicy(**rules)}
+        {"add": ()}, desired_replicas={"add": len(replicas)}, policies={"add": CallPolicy(**rules)}
     )
     desk.sees(catalogue)
     desk.attach()
@@ -355,7 +355,7 @@ def test_places_and_limits_hold_whatever_is_said(
 def check(desk: Desk, limit: int | None) -> None:
     rows, open = desk.dispatch._replicas, desk.dispatch._open
     for pool in rows.pools.values():
-        replicas = [rows.row(peer) for peer in pool.replicas]
+        replicas = [rows.require(peer) for peer in pool.replicas]
         assert pool.inflight == sum(len(r.running) + len(r.orphans) for r in replicas)
         assert pool.draining == sum(r.draining for r in replicas)
         for replica in replicas:
@@ -370,27 +370,27 @@ def check(desk: Desk, limit: int | None) -> None:
     sent = [call for call in open.values() if call.phase.value in ("sent", "running")]
     for call in sent:
         assert call.replica is not None
-        assert call.id in rows.row(call.replica).running
+        assert call.id in rows.require(call.replica).running
 
 
 # When more are asked for
 
 
 def demanded(desk: Desk) -> set[str]:
-    assert desk.dispatch.is_demanding == bool(desk.dispatch._scheduler.demanding)
-    return set(desk.dispatch.demanding(desk.now))
+    assert desk.dispatch.has_demand == bool(desk.dispatch._scheduler.needs_replicas)
+    return set(desk.dispatch.take_demand(desk.now))
 
 
 def test_a_call_without_a_replica_is_reported_once() -> None:
     desk = desk_with(calls=1)
-    (told,) = desk.dispatch.demanding(desk.now).values()
+    (told,) = desk.dispatch.take_demand(desk.now).values()
     assert (told.queued, told.starting, told.free, told.replicas) == (1, 0, 0, [])
     assert demanded(desk) == set()
 
 
 def test_calls_for_starting_replicas_arent_reported() -> None:
     desk = Desk()
-    desk.sees(Catalogue({"add": ()}, wanted={"add": 2}))
+    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 2}))
     desk.attach()
     for id in IDS[:2]:
         desk.called(id=id)
@@ -414,7 +414,7 @@ def test_calls_of_unknown_functions_arent_reported() -> None:
 
 def test_a_call_is_reported_even_before_its_caller_is_attached() -> None:
     desk = Desk()
-    desk.sees(Catalogue({"add": ()}, wanted={"add": 0}))
+    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 0}))
     desk.called()
     assert demanded(desk) == {"add"}
 
@@ -447,7 +447,7 @@ def _ready_after(name: str) -> Message:
 
 def test_a_one_shot_replica_counts_as_missing_after_its_answer() -> None:
     desk = Desk()
-    desk.sees(Catalogue({"add": ()}, wanted={"add": 1}))
+    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 1}))
     desk.attach()
     desk.joins(once=True)
     desk.called()
@@ -467,7 +467,7 @@ def test_a_resent_call_is_no_new_arrival() -> None:
 
 def test_known_functions_have_a_status_before_their_first_call() -> None:
     desk = Desk()
-    desk.sees(Catalogue({"add": ()}, wanted={"add": 3}))
+    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 3}))
     assert desk.dispatch.status(desk.now)["add"].starting == 3
 
 

@@ -16,7 +16,7 @@ from funker.router.core.state.demand import (
     RECYCLE_MAX_S,
     STABLE_WINDOW_S,
     DemandMeter,
-    Mean,
+    Ewma,
     Rate,
 )
 
@@ -103,7 +103,7 @@ def test_the_first_call_after_a_start_is_no_storm() -> None:
 
 @given(st.lists(st.tuples(VALUES, st.sampled_from([0.0, 0.5, 40.0, 4000.0])), min_size=1))
 def test_a_mean_weighs_each_sample_by_its_age(samples: list[tuple[float, float]]) -> None:
-    mean, times = Mean(), moments([gap for _, gap in samples])
+    mean, times = Ewma(), moments([gap for _, gap in samples])
     for (value, _), at in zip(samples, times, strict=True):
         mean.add(value, at)
     weights = [exp((at - times[-1]) / EWMA_TIME_CONSTANT_S) for at in times]
@@ -114,7 +114,7 @@ def test_a_mean_weighs_each_sample_by_its_age(samples: list[tuple[float, float]]
 
 
 def test_a_mean_without_samples_is_none_and_old_samples_still_count() -> None:
-    mean = Mean()
+    mean = Ewma()
     assert mean.value is None
     mean.add(3.0, 5.0)
     assert mean.value == 3.0

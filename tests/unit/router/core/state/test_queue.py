@@ -50,10 +50,10 @@ def test_items_that_waited_elsewhere_go_before_new_items_in_their_own_order() ->
 
 def test_patient_items_come_last() -> None:
     queue = a_queue()
-    queue.push("a", "A", 1, patient=True)
+    queue.push("a", "A", 1, background=True)
     queue.push("b", "B", 1)
-    queue.push_front("c", "C", 1, patient=True)
-    queue.push_back("d", "D", 1, returned=True, patient=True)
+    queue.push_front("c", "C", 1, background=True)
+    queue.push_back("d", "D", 1, returned=True, background=True)
     assert "a" in queue
     assert len(queue) == 4
     assert queue.remove("d")

@@ -92,7 +92,7 @@ def test_a_status_tells_how_recent_calls_of_the_present_version_went() -> None:
 
     def told(image: str = "") -> tuple[int, int, str]:
         if image:
-            log.learn({"add": {"image": image, "created": None, "version": None, "digest": ""}})
+            log.update({"add": {"image": image, "created": None, "version": None, "digest": ""}})
         status = FunctionStatus()
         log.add_to({"add": status, "sub": FunctionStatus()}, 3.0)
         assert (status.calls, status.errors) == (2, 1)
@@ -114,15 +114,15 @@ def test_while_calls_wait_a_status_tells_how_many_cores_each_call_needs() -> Non
 
 def test_output_that_arrives_behind_the_outcome_is_added() -> None:
     log = a_log(a_record("a"))
-    log.printed("a", "hello\n")
-    log.printed("unknown", "hello\n")
+    log.add_output("a", "hello\n")
+    log.add_output("unknown", "hello\n")
     assert next(log.last()).output == "hello\n"
 
 
 def test_the_end_of_a_long_output_is_kept() -> None:
     log = a_log(a_record("a", output="x" * MAX_OUTPUT_CHARS + "end"))
     assert next(log.last()).output == "x" * (MAX_OUTPUT_CHARS - 3) + "end"
-    log.printed("a", "y" * MAX_OUTPUT_CHARS + "END")
+    log.add_output("a", "y" * MAX_OUTPUT_CHARS + "END")
     assert next(log.last()).output == "y" * (MAX_OUTPUT_CHARS - 3) + "END"
 
 
@@ -146,12 +146,12 @@ def test_the_oldest_calls_go_where_all_together_are_too_large() -> None:
     log = CallLog(size=20_000)
     for n in range(10):
         log.add(a_record(str(n), f"f{n % 3}"), at=float(n))
-        log.printed(str(n), "x" * MAX_OUTPUT_CHARS)
+        log.add_output(str(n), "x" * MAX_OUTPUT_CHARS)
     log.add(a_record("last"), at=10.0)
     assert ids(log.last()) == ["last", "9", "8"]
     assert log.totals["f0"].calls == 4
     for id in ("9", "8"):
-        log.printed(id, "")
+        log.add_output(id, "")
     assert log._size < 4000
 
 
@@ -160,7 +160,7 @@ def test_a_function_has_no_failures_of_a_namesake_that_was_removed() -> None:
 
     def recent(created: float | None = None) -> int:
         report = {"image": "add:1", "created": created, "version": None, "digest": ""}
-        log.learn({"add": report})
+        log.update({"add": report})
         status = {"add": FunctionStatus()}
         log.add_to(status, 2.0)
         return status["add"].recent.calls
@@ -191,13 +191,13 @@ def test_failures_of_a_version_count_before_and_after_the_reconciler_names_it(
     named_at: float,
 ) -> None:
     log = CallLog()
-    log.learn({"add": told(1)})
+    log.update({"add": told(1)})
     log.add(a_record("a", image="sha256:1"), at=1.0)
     for id in "bcd":
         log.add(a_record(id, outcome="function_error", image="sha256:0"), at=1.0)
-    log.learn({"add": told(1)})
+    log.update({"add": told(1)})
     assert recent_errors(log, named_at) == (3, 4)
-    log.learn({"add": told(2)})
+    log.update({"add": told(2)})
     assert recent_errors(log, named_at) == (3, 3)
 
 
@@ -206,9 +206,9 @@ def test_an_earlier_image_is_back_when_a_replica_starts_with_it_outside_of_a_rol
     updating: bool, expected: tuple[int, int]
 ) -> None:
     log = CallLog()
-    log.learn({"add": told(1)})
+    log.update({"add": told(1)})
     log.add(a_record("a", image="sha256:1"), at=1.0)
-    log.learn({"add": told(2) | {"updating": updating}})
+    log.update({"add": told(2) | {"updating": updating}})
     log.on_joined("add", "sha256:1")
     log.add(a_record("b", outcome="function_error", image="sha256:1"), at=1.0)
     assert recent_errors(log, 2.0) == expected
@@ -218,7 +218,7 @@ def test_each_version_answers_for_its_own_calls() -> None:
     """The second version fails, and its replicas still end calls after the rollback."""
     log, error = CallLog(), {"outcome": "function_error", "image": "sha256:0"}
     for version, calls in ((1, {"ok": 3}), (2, {"bad": 4}), (3, {"ok": 5, "bad": 2})):
-        log.learn({"add": told(version)})
+        log.update({"add": told(version)})
         for kind, number in calls.items():
             for id in range(number):
                 fields = error if kind == "bad" else {"image": "sha256:1"}
@@ -228,7 +228,7 @@ def test_each_version_answers_for_its_own_calls() -> None:
     assert (status.recent.calls, status.recent.errors, status.recent.good) == (5, 0, 5)
     assert (status.calls, status.errors) == (14, 6)
     log.end_minute(60.0)
-    minutes = log.handovers["minutes"]
+    minutes = log.outboxes["minutes"]
     minutes.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
     answer, _ = minutes.next_batch()
     rows = {each.version: (each.calls, each.errors) for each in answer["rows"]}
@@ -238,11 +238,11 @@ def test_each_version_answers_for_its_own_calls() -> None:
 def test_two_functions_of_one_name_count_apart_in_the_same_minute() -> None:
     log = CallLog()
     for created, calls in ((61.5, "abc"), (90.0, "d")):
-        log.learn({"add": told(created=created)})
+        log.update({"add": told(created=created)})
         for id in calls:
             log.add(a_record(id), at=created + 1)
     log.end_minute(120.0)
-    minutes = log.handovers["minutes"]
+    minutes = log.outboxes["minutes"]
     minutes.hold(b"jobs", Query(number=1, what="minutes"), 0.0)
     answer, _ = minutes.next_batch()
     assert [(each.at, each.calls) for each in answer["rows"]] == [(62, 3), (90, 1)]

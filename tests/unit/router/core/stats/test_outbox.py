@@ -9,9 +9,9 @@ from funker.router.core.stats.outbox import (
     MAX_LONG_POLL_S,
     MAX_REPLY_ROWS,
     SETTLE_INTERVAL_S,
-    Handover,
+    Outbox,
 )
-from funker.router.core.stats.records import MAX_OUTPUT_CHARS, RawContents
+from funker.router.core.stats.records import MAX_OUTPUT_CHARS, RawPayloadSample
 from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
 from tests.unit.router.core.stats.test_call_log import a_record
 
@@ -19,8 +19,8 @@ FIRST = 1000
 WAITING = Query(number=1, what="receipts", wait_ms=30_000)
 
 
-def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Handover]:
-    receipts = Handover(FIRST, CallRecord._fields, name="calls", size=size)
+def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Outbox]:
+    receipts = Outbox(FIRST, CallRecord._fields, name="calls", size=size)
     log = CallLog()
     log.record_outbox = receipts
     for id in ids:
@@ -28,12 +28,12 @@ def a_log(*ids: str, size: int = 1 << 20) -> tuple[CallLog, Handover]:
     return log, receipts
 
 
-def settle(receipts: Handover, now: float = 100.0) -> int:
+def settle(receipts: Outbox, now: float = 100.0) -> int:
     """Return the number of answered questions."""
     return len(receipts.pop_ready(now)) + len(receipts.pop_ready(now + SETTLE_INTERVAL_S))
 
 
-def told(receipts: Handover) -> list[object]:
+def told(receipts: Outbox) -> list[object]:
     answer, _ = receipts.next_batch()
     return [row[0] for row in answer["calls"]]  # type: ignore[attr-defined]
 
@@ -44,7 +44,7 @@ def test_a_question_waits_for_settled_calls_and_drops_stored_ones() -> None:
     assert settle(receipts) == 0
     log.add(a_record("a"), at=1.0)
     assert receipts.pop_ready(101.0) == []
-    log.printed("a", "late")
+    log.add_output("a", "late")
     log.add(a_record("b"), at=1.0)
     assert [question.peer for question in receipts.pop_ready(101.5)] == [b"jobs"]
     answer, last = receipts.next_batch()
@@ -62,7 +62,7 @@ def test_a_call_with_late_output_is_sent_again() -> None:
     log, receipts = a_log("a", "b")
     settle(receipts)
     _, last = receipts.next_batch()
-    log.printed("a", "late")
+    log.add_output("a", "late")
     receipts.hold(b"jobs", WAITING.replace(seen=last), 102.0)
     settle(receipts, 102.0)
     answer, last = receipts.next_batch()
@@ -91,8 +91,8 @@ def test_dropped_receipts_are_counted() -> None:
     log, receipts = a_log(*map(str, range(10)), size=5000)
     answer, _ = receipts.next_batch()
     assert (answer["dropped"], answer["dropped_at"]) == (5, 1.0)
-    log.printed("9", "x" * MAX_OUTPUT_CHARS)
-    log.printed("9", "")
+    log.add_output("9", "x" * MAX_OUTPUT_CHARS)
+    log.add_output("9", "")
     settle(receipts)
     assert told(receipts) == ["5", "6", "7", "8", "9"]
     receipts.hold(b"jobs", WAITING.replace(seen=receipts.next_batch()[1]), 100.0)
@@ -110,7 +110,7 @@ def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
     receipts.hold(b"jobs", WAITING, 100.0)
     log, receipts = a_log("a")
     receipts.hold(b"jobs", WAITING, 100.0)
-    receipts.is_ending = True
+    receipts.is_closing = True
     assert len(receipts.pop_ready(100.0)) == 1
     answer, last = receipts.next_batch()
     assert (told(receipts), answer["complete"]) == (["a"], True)
@@ -145,16 +145,16 @@ def test_odd_names_of_figures_are_passed_over() -> None:
 
 
 def rows(log: CallLog, what: str, now: float) -> list[dict[str, object]]:
-    settle(log.handovers[what], now)
-    answer, _ = log.handovers[what].next_batch()
+    settle(log.outboxes[what], now)
+    answer, _ = log.outboxes[what].next_batch()
     assert answer["fields"]
     return [dict(zip(answer["fields"], row, strict=True)) for row in answer["rows"]]  # type: ignore
 
 
 def test_the_calls_of_a_minute_are_counted_when_the_minute_is_over() -> None:
     log = CallLog()
-    log.add(a_record("a", queue_ms=5, run_ms=90), at=60.0, others={"price": 70})
-    log.add(a_record("b", outcome="function_error", run_ms=1), at=61.0, others={"price": 1})
+    log.add(a_record("a", queue_ms=5, run_ms=90), at=60.0, downstream_ms={"price": 70})
+    log.add(a_record("b", outcome="function_error", run_ms=1), at=61.0, downstream_ms={"price": 1})
     log.add(a_record("c", outcome="cancelled"), at=62.0)
     log.count(a_record("", run_ms=90), at=119.0, number=3)
     log.add(a_record("d", "funker.jobs"), at=119.0)
@@ -181,7 +181,7 @@ def test_each_version_has_its_own_minute() -> None:
     log.add(a_record("a"), at=60.0)
     for version in (1, 1, 2):
         told = {"image": "add:1", "created": 5.0, "version": version, "digest": ""}
-        log.learn({"add": told})
+        log.update({"add": told})
         log.add(a_record(f"b{version}"), at=61.0)
     log.end_minute(62.0, is_last=True)
     found = rows(log, "minutes", 1.0)
@@ -193,10 +193,12 @@ def test_each_version_has_its_own_minute() -> None:
 
 def test_contents_have_room_of_their_own_and_stay_text() -> None:
     log = CallLog()
-    given = RawContents("", b'{"x":1}', "application/json", "größe".encode() * 900)
-    log.add(a_record("a"), at=1.0, contents=given, header=b'{"content_type":"text/plain"}')
-    failed = RawContents("x=1", b"\xff\x00", "image/png", traceback="a\n" * 9000 + "KeyError: 'x'")
-    log.add(a_record("b", outcome="function_error"), at=2.0, contents=failed)
+    given = RawPayloadSample("", b'{"x":1}', "application/json", "größe".encode() * 900)
+    log.add(a_record("a"), at=1.0, sample=given, header=b'{"content_type":"text/plain"}')
+    failed = RawPayloadSample(
+        "x=1", b"\xff\x00", "image/png", traceback="a\n" * 9000 + "KeyError: 'x'"
+    )
+    log.add(a_record("b", outcome="function_error"), at=2.0, sample=failed)
     log.add(a_record("c"), at=3.0)
     first, second = rows(log, "contents", 1.0)
     assert (first["id"], first["input"], first["answer_type"]) == ("a", '{"x":1}', "text/plain")

@@ -46,7 +46,7 @@ def address_for_gateway(visits: ServerLeases) -> str:
     gateway, worker = socket.socketpair()
     gateway.close()  # ends the visit
     with worker:
-        _, terms = visits.receive({"source": worker.dup().detach()})
+        _, terms = visits.serve({"source": worker.dup().detach()})
     return json.loads(terms)["host"]
 
 
