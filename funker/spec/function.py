@@ -42,8 +42,8 @@ from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_u
 from funker.spec.route import Address, parse_origins
 from funker.spec.settings_table import Isolation, Tool
 
-#: Time that a replica gets for graceful shutdown on top of its call timeout: `HOLD_S` for callers
-#: to acknowledge outcomes, and 5 s for everything else.
+#: Time that a replica gets for graceful shutdown on top of its call timeout: `OUTCOME_RETENTION_S`
+#: for callers to acknowledge outcomes, and 5 s for everything else.
 STOP_GRACE_S = OUTCOME_RETENTION_S + 5
 #: Default limit on processes and threads per replica container. It is high enough for libraries
 #: that start a thread per CPU in every slot, and far below the limit of the machine.

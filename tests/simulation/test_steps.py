@@ -22,7 +22,7 @@ def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Itera
         more = {"kind": "sleep", "until": 60} if passed == 4 else {}
         present = store.locked(job.id)
         if (present.state, present.attempt) != (State.RUNNING, job.attempt):
-            return  # as `step_requests.OfHandler` says
+            return  # as `step_requests.HandlerRequest` says
         step = steps.begin(store, present, now, name=name, run=run, passed=passed, **more)
         if step.state == State.WAITING:
             yield Result(id=job.id, content_type=PAUSE, body=name.encode())

@@ -155,7 +155,7 @@ def test_after_killing_all_processes_down_cleans_up(up: Any) -> None:
 def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
     up.deploy(ADD, replicas=3)
     _kill(up, _agent)
-    # Only a replica with a call waits `HOLD_S` for the next router.
+    # Only a replica with a call waits `OUTCOME_RETENTION_S` for the next router.
     until(lambda: not up.processes(), "the end of all processes", within=0.75 * OUTCOME_RETENTION_S)
 
 

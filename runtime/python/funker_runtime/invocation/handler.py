@@ -203,7 +203,7 @@ def to_result(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
 
 
 async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
-    """Like `to_answer`, in the running event loop."""
+    """Like `to_result`, in the running event loop."""
     head, body = encode(await returned if hasattr(returned, "__await__") else returned)
     if type(body) is bytes:
         return head, body

@@ -58,7 +58,7 @@ class Desk:
             self.now += 100
 
     def find(self, routers: Mapping[str, int], id: str, after: float) -> Dispatch | None:
-        """Implement `Handouts`."""
+        """Implement `DispatchLog`."""
         self.asked_for_notes_after = after
         return self.given.get(id, NOT_DISPATCHED) if routers else NOT_DISPATCHED
 
