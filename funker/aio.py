@@ -59,3 +59,7 @@ class Client(LoopTransport):
 
 def _as_function(function: str | Function) -> Function:
     return functions.function(function) if isinstance(function, str) else function
+
+
+#: Importable from here in released versions.
+answer = decode_result

@@ -35,7 +35,8 @@ def watch_canaries(backend: Backend, previous_versions: Mapping[str, int], weigh
     last_seen = time.monotonic()
     output.note(
         f"{weight:.0%} of the calls go to the new version. The controller decides after "
-        f"{PROMOTION_CALLS} calls or {CANARY_TIMEOUT_S / 60:.0f} minutes, or earlier if it fails more often. "
+        f"{PROMOTION_CALLS} calls or {CANARY_TIMEOUT_S / 60:.0f} "
+        "minutes, or earlier if it fails more often. "
         "Ctrl-C stops only this command"
     )
     try:

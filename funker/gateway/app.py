@@ -272,7 +272,8 @@ class App:
                 return b"".join(chunks), None
             if has_more and self._buffered_bytes > self._max_buffered_bytes:
                 raise QueueFull(
-                    f"the gateway already buffers {self._max_buffered_bytes} bytes of requests and responses"
+                    f"the gateway already buffers {self._max_buffered_bytes} "
+                    "bytes of requests and responses"
                 )
         return b"", _remaining_body(chunks, cycle, has_more=has_more)
 

@@ -177,8 +177,10 @@ def plan_directory(runtime: Plan, scripts: Mapping[str, bytes]) -> Plan:
         f"FROM {runtime.tag}\n"
         "USER root\n"
         f"COPY {' '.join(sorted(scripts))} /tmp/\n"
-        f"RUN python3 /tmp/relocatable_python.py {RELOCATABLE_DIR} && cp /tmp/*_*.py {RELOCATABLE_DIR}/ && "
-        f'cp "$(command -v tini)" {RELOCATABLE_DIR}/bin/ && {" ".join(RELOCATABLE_TINI)} --version\n'
+        f"RUN python3 /tmp/relocatable_python.py {RELOCATABLE_DIR} "
+        f"&& cp /tmp/*_*.py {RELOCATABLE_DIR}/ && "
+        f'cp "$(command -v tini)" {RELOCATABLE_DIR}/bin/ && '
+        f"{' '.join(RELOCATABLE_TINI)} --version\n"
     )
     contents = [scripts[name].decode() for name in sorted(scripts)]
     version = digest([dockerfile, runtime.labels[LABEL_RUNTIME], contents])
@@ -208,7 +210,8 @@ def plan_image(
         lines.append(f"ENV FUNKER_STOP_SIGNAL={signal}")
     if is_root(user):
         lines.append(
-            f"RUN {json.dumps([*RELOCATABLE_PYTHON, f'{RELOCATABLE_DIR}/replica_user.py', str(UID)])}"
+            "RUN "
+            f"{json.dumps([*RELOCATABLE_PYTHON, f'{RELOCATABLE_DIR}/replica_user.py', str(UID)])}"
         )
     lines += [
         f"USER {unprivileged_user(user)}",

@@ -98,7 +98,7 @@ class ContentCache:
         with self._lock:
             if (kind, base_name) not in self._results:
                 name, is_new = self._results[kind, base_name] = self._store(
-                    kind, base_name, content, make=create
+                    kind, base_name, content, create=create
                 )
                 if is_new and not create:
                     self._planned[kind, name] = (base_name, content)
@@ -137,7 +137,7 @@ def with_contents(
         if source is not None:
             content.require_outside(source_file.location for source_file in source.files)
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
-        name, is_new = store(kind, base_name, content.read(), make=create)
+        name, is_new = store(kind, base_name, content.read(), create=create)
         if is_new and not create:
             new_names.add(name)
         return file.model_copy(update={"source": name})

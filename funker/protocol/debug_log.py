@@ -37,7 +37,9 @@ def log_step(step: Any) -> None:
 
     fields = _fields(step)
     message = next((value for value in fields.values() if isinstance(value, Message)), None)
-    if type(step).__name__ in ("Tick", "Noted") or (message and message.kind in _UNLOGGED_KINDS):
+    if type(step).__name__ in ("Tick", "RouterRecorded") or (
+        message and message.kind in _UNLOGGED_KINDS
+    ):
         return
     if message is not None:
         fields = {name: value for name, value in fields.items() if value is not message}

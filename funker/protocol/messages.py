@@ -125,7 +125,7 @@ _VALIDATORS: dict[str, Callable[[object], bool]] = {
     "Strings": _is_strs,
     "Times": _is_counts,
     "Stamps": _is_counts,
-    "Figures": _is_counts,
+    "ProcessStats": _is_counts,
     "HttpRequest | None": lambda value: value is None or _is_http_request(value),
     "HttpResponse | None": lambda value: value is None or is_http_response(value),
 }

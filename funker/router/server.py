@@ -248,7 +248,8 @@ class RouterServer:
                     if isinstance(message, Snapshot):
                         self._reconciler = peer
                         if self._authenticator is not None:
-                            self._authenticator.handle_requests()  # handshakes may be waiting for new keys
+                            # Handshakes may be waiting for new keys.
+                            self._authenticator.handle_requests()
                 else:
                     self._handle(peer, frames, now)
             except (ProtocolError, Unauthorized) as error:

@@ -72,7 +72,8 @@ class Setting(NamedTuple):
 _ROWS = (
     Setting("env", "texts",
         "Set an environment variable. NAME alone takes the value from this shell.",
-        group="Environment and storage", metavar="NAME=VALUE", short="-e", foreign_name="environment",
+        group="Environment and storage", metavar="NAME=VALUE", short="-e",
+        foreign_name="environment",
         deployers="set"),
     Setting("env_file", "files", "Read environment variables from a file.",
         group="Environment and storage", metavar="FILE", deployers="set"),
@@ -83,7 +84,8 @@ _ROWS = (
     Setting("mount", "texts",
         "Mount a volume or path: type=bind|volume|tmpfs,source=...,target=...",
         group="Environment and storage", metavar="MOUNT", field="mounts", foreign_name="volumes",
-        swarm_only_hint="Leave it out: a local function sees this machine's files. `--writable` lets "
+        swarm_only_hint="Leave it out: a local function sees this "
+        "machine's files. `--writable` lets "
         "calls write to them.",
         deployers="keep"),
     Setting("network", "texts", "Join another network: NAME, or name=...,alias=...",

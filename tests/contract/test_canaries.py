@@ -70,12 +70,12 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
     assert tried["old"], "while it was tried the present version served, too"
     if is_good:
         assert answers["failed"] == 0
-        assert newest.about.message.startswith("try this; released: 0 of ")
+        assert newest.about.message.startswith("try this; promoted: 0 of ")
         assert backend.deployed()[name].labels == {"team": "blue"}
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/uptime"}
     else:
         assert 3 <= answers["failed"] <= 0.5 * answers["old"]
-        assert "taken back" in newest.about.message
+        assert "canary aborted" in newest.about.message
         assert newest.gives_up == newest.number - 1
         assert function(act="variables", names=["FILE"]) == {"FILE": "/proc/version"}
 

@@ -146,7 +146,7 @@ def test_policies_are_kept_and_a_number_pins_until_it_is_let_go_or_deployed_anew
     platform.backend.scale(name, 1)
     made = platform.deploy(name, scale=scale, **limits)
     assert (made.outcome, made.restarted, made.replicas) == ("updated", False, 2)
-    assert "is scaled by load again" in made.warnings[-1]
+    assert "is autoscaled again" in made.warnings[-1]
     assert _scaling(platform, name)[:2] == (scale, False)
 
 
@@ -265,7 +265,7 @@ def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform: An
     with pytest.raises(DeployFailed, match="a_library_that_is_missing") as failed:
         platform.deploy(name, handler="broken:handle")
     assert 'broken.py", line 3' in failed.value.traceback
-    assert "It stays and tries again" in failed.value.hint
+    assert "It stays deployed and keeps retrying" in failed.value.hint
 
     with pytest.raises(errors.InitFailed, match="a_library_that_is_missing") as caught:
         function(deadline=20)

@@ -55,7 +55,7 @@ def test_deploying_over_another_change_is_an_error(platform: Any) -> None:
         platform.backend.deploy(mine, expected=ExpectedState(mine.changed(timeout=60))).outcome
         == "updated"
     )
-    with pytest.raises(Overtaken, match="changed by somebody else"):
+    with pytest.raises(Overtaken, match="changed by another command"):
         platform.backend.deploy(seen.spec.changed(timeout=9), expected=seen)
     with pytest.raises(Overtaken):
         platform.backend.deploy(seen.spec, expected=ExpectedState(None))

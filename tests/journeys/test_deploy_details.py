@@ -86,7 +86,10 @@ def test_uv_gets_the_indexes_of_pip(tmp_path, monkeypatch):
     monkeypatch.delenv("PIP_EXTRA_INDEX_URL", raising=False)
     monkeypatch.delenv("UV_EXTRA_INDEX_URL", raising=False)
     tree = Tree({each.path: each for each in select_files(tmp_path)})
-    script = f"uv() {{ echo $UV_EXTRA_INDEX_URL; }}; {packages(tree, (), requirements_only=False).step.command}"
+    script = (
+        f"uv() {{ echo $UV_EXTRA_INDEX_URL; }}; "
+        f"{packages(tree, (), requirements_only=False).step.command}"
+    )
     assert subprocess.check_output(["sh", "-c", script]).split() == [b"http://a/", b"http://b/"]
 
 

@@ -91,7 +91,7 @@ def test_the_jobs_of_a_removed_key_are_listed_and_can_be_finished(shop: Home) ->
     assert until_job(shop, retried, state="dead")["error"].startswith("unauthorized")
     shop.funker.ok("jobs", "retry", "--function", "order")
     assert until_job(shop, retried, state="dead")["caller"] == "kiosk"
-    assert "your rights" in shop.funker.ok("jobs", "retry", retried).stderr
+    assert "your permissions" in shop.funker.ok("jobs", "retry", retried).stderr
     assert result(shop, retried) == payment
 
     assert "may not transfer" in str(ask_as(shop, heir, do="transfer", from_key="kiosk"))

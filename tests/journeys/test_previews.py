@@ -182,7 +182,7 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     before = shop.names()
     assert before == {"database", "send-mail", "web", "pay", "web-staging", "pay-staging"}
     told = shop.deploy(1).stderr
-    assert re.search(r"preview/1 is up, and goes on \d+ \w+ unless it is deployed again", told)
+    assert re.search(r"preview/1 is up, and expires on \d+ \w+ unless it is redeployed", told)
     assert "http://web-1.preview.example.com:" in told
     shop.deploy(2)
     until(
@@ -199,7 +199,7 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
         (("do=call", "name=send-mail"), "may not call send-mail"),
         (("do=call", "name=pay-2"), "may not call pay-2"),
         (("do=job", "name=pay-staging"), "may not call pay-staging"),
-        (("do=event", "name=staging"), "the events of preview/1 stay there"),
+        (("do=event", "name=staging"), "the events of preview/1 can't leave that preview"),
     ):
         assert why in shop.home.funker("call", "pay-1", *wrong).stderr
     published = shop.run("publish", "order.made", "--environment", "shop/preview/2", "--json").json
@@ -223,7 +223,7 @@ def test_previews_come_and_go_beside_production(shop: Shop, tmp_path):
     assert shop.run("call", "database").json == ["shop_2"]
 
     shop.deploy(2, LIFE="20s")
-    assert "shop/preview/2 goes in" in shop.run("ls").stderr
+    assert "shop/preview/2 expires in" in shop.run("ls").stderr
     until(
         lambda: "web-2" not in {f.name for f in shop.home.backend.functions()}, "the end", within=60
     )
@@ -266,7 +266,7 @@ def test_the_key_can_do_nothing_else(shop: Shop):
     ci = KeyDeployer(str(shop.key), open_builder=lambda: None, environ=environ)
     refused = [
         (forged("web", "shop", labels={}), "may not call funker.fleet:deploy"),
-        (forged("web", own={"suffix": ""}), "web is no name for preview/9"),
+        (forged("web", own={"suffix": ""}), "web isn't a valid name in preview/9"),
         (forged("web-staging", **of_branch("staging")), "the place of web-staging of shop/staging"),
         (forged("send-mail", **of_branch("mail")), "the place of send-mail"),
         (forged("pay-mail", **of_branch("mail"), http_host="send-mail.localhost"), "the place of"),
@@ -274,7 +274,7 @@ def test_the_key_can_do_nothing_else(shop: Shop):
         (forged(project="bank/preview/9", own={"project": "bank"}), "isn't for previews of bank"),
         (forged(http_host="shop.example.com", http_path="/login"), "the operator chooses"),
         (forged(http_host="web-9.preview.example.com"), "the operator chooses"),
-        (forged(secrets=["stripe"]), "there is no stripe for previews"),
+        (forged(secrets=["stripe"]), "the secret stripe isn't available to previews"),
         (forged(mounts=["source=data,target=/data"]), "mounts: only an operator"),
         (forged(user="root"), "user: only an operator"),
         (forged(triggers={"schedule": "@daily"}), "triggers: only an operator"),

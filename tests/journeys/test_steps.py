@@ -173,7 +173,10 @@ def test_an_order_waits_for_a_person_and_goes_on_in_the_next_version(home: Home)
     home.funker.ok("jobs", "signal", "order-17", "approved", "true")
     assert result(home, "order-17") == ["paid", "thanks"]
     assert effects(home, job) == {"charge": 1, "thanks": 1}
-    assert "waits for nothing" in home.funker("jobs", "signal", job, "approved", "false").stderr
+    assert (
+        "no longer accepts signals"
+        in home.funker("jobs", "signal", job, "approved", "false").stderr
+    )
 
     lost, goes_on = submit(home, "order", "within"), submit(home, "order", "between")
     assert "the step 'charge' may have run" in until_job(home, lost, state="lost")["error"]
@@ -300,7 +303,7 @@ def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(shop: L
     until_job(shop, job, awaits="approved")
     token = shop.funker.ok("keys", "create", "ann", "--call", "funker.jobs", "--json").json["token"]
     for fields, text in (
-        ({"do": "begin", "run": "1"}, "present call"),
+        ({"do": "begin", "run": "1"}, "current call"),
         ({"do": "answer"}, "no job"),
     ):
         body = json.dumps({"id": job, "name": "approved", **fields})

@@ -100,7 +100,7 @@ def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) ->
     assert "ann" in [key["name"] for key in machine.funker.ok("keys", "ls", "--json").json]
 
     store = next(machine.root.rglob("jobs.db"))
-    program = f"from funker.jobs.queue.store import Store; Store({str(store)!r})"
+    program = f"from funker.jobs.store import Store; Store({str(store)!r})"
     older = subprocess.run(
         [sys.executable, "-c", program], cwd=release, capture_output=True, text=True, check=False
     )

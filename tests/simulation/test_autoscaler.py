@@ -147,7 +147,7 @@ class World:
     def _scale(self) -> None:
         stats = self.stats()
         there = {name: getattr(stats, name) for name in stats.__slots__}
-        stats = Stats(**{**there, "room": start_capacity({"add": stats})["add"]})
+        stats = Stats(**{**there, "start_capacity": start_capacity({"add": stats})["add"]})
         wanted = decide(stats, self.policy, self.history, self.now).wanted
         self.slots += [Slot(self._work()) for _ in range(wanted - stats.wanted)]
         here = [slot for slot in self.slots if not slot.leaving]

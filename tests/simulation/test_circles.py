@@ -172,7 +172,7 @@ class World(Time):
                 self._stamp = message.stamp
             case (Result(id=id) | Error(id=str(id))) as outcome if id in self._then:
                 self._note_move()
-                if isinstance(outcome, Error) and "hold all replicas" in outcome.message:
+                if isinstance(outcome, Error) and "all replicas are held" in outcome.message:
                     assert outcome.code == "queue_full"
                     assert outcome.retry_safe
                     self.ended += 1

@@ -185,7 +185,7 @@ def test_deploys_at_the_same_time_all_succeed(swarm: Swarm, spec: FunctionSpec) 
 
 def test_a_deploy_without_replicas_has_a_warning(swarm: Swarm, spec: FunctionSpec) -> None:
     done = swarm.deploy(spec.changed(replicas=0))
-    assert "get no answer" in done.warnings[0]
+    assert "get no response" in done.warnings[0]
     assert swarm.find(spec.name).wanted == 0
 
 

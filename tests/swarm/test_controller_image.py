@@ -72,7 +72,7 @@ def test_the_published_image_is_pulled_and_without_its_registry_one_is_built(
     engine.images.remove(published)
     built = provided()
     assert built.startswith("funker-controller:")
-    assert f"can't pull {published}: no answer for 1 s" in said
+    assert f"can't pull {published}: no response for 1 s" in said
     assert provided() == built
     assert said == [], "the image stays, and the registry isn't asked again"
     engine.images.remove(built)

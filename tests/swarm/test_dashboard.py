@@ -170,7 +170,7 @@ def test_only_keys_for_the_fleet_see_recorded_calls(
     until(
         lambda: "pricing c3" in funker.ok(*tree).stdout, within=100
     )  # the output comes after the answer
-    assert all(text in funker.ok(*tree).stdout for text in ('"cart":"c3"', "answer:\n  6\n"))
+    assert all(text in funker.ok(*tree).stdout for text in ('"cart":"c3"', "response:\n  6\n"))
     other = funker.ok("keys", "create", name, "--call", "*,funker.jobs", "--json").json["token"]
     seen = [gateway.ask("page", each, do="call", id=latest["id"])[1] for each in (token, other)]
     funker.ok("keys", "rm", name)

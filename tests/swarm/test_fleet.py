@@ -356,5 +356,5 @@ def test_a_replica_with_docker_py_s_restart_policy_answers_call_after_call(
         said = reconciler.communicate(timeout=PATIENCE)[1]
     assert reconciler.returncode == 0
     # If the engine also has a controller, its reconciler may have been faster.
-    assert said.count("started replicas that had ended for good") <= 1, said
-    assert said.count("no router answers") == 1, said
+    assert said.count("started replicas that had exited for good") <= 1, said
+    assert said.count("no router responds") == 1, said

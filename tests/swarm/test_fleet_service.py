@@ -132,7 +132,7 @@ def test_an_image_made_for_openfaas_is_deployed_by_a_call(
     told = ask("inspect", name=name)
     assert (told["image"], told["replicas"]) == (image, 1), "it isn't known at once"
     # With containerd's image store, the build takes most of a minute even on an idle machine.
-    until(lambda: "under way" not in ask("inspect", name=name)["problem"], within=BUILD_TIMEOUT_S)
+    until(lambda: "in progress" not in ask("inspect", name=name)["problem"], within=BUILD_TIMEOUT_S)
     assert ask("inspect", name=name)["problem"] == ""
     assert funker.ok("call", name, "--data", "Ada").stdout.strip() == "Hello, Ada!"
     assert ask("inspect", name=name)["image"] == image

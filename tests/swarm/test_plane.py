@@ -289,7 +289,7 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
 def test_the_error_for_a_crashed_router_has_its_last_output(funker: Funker, base: str) -> None:
     failed = funker("up", "--image", base)
     assert failed.code == 125, failed
-    assert "ends again and again" in failed.stderr
+    assert "keeps exiting" in failed.stderr
     assert "No module named 'funker'" in failed.stderr
     assert "Traceback" not in failed.stderr
     assert "Repeat `funker up` to continue" in failed.stderr

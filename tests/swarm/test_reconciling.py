@@ -169,7 +169,7 @@ def test_the_reconciler_repairs_a_function_and_reports_it_once(
     with forwarding(host.removeprefix("unix://")) as socket, function(host, name, **labels):
         reconciler = Reconciler(FUNKER_CONTROL=control, DOCKER_HOST=f"unix://{socket.path}")
         try:
-            reconciler.hears("sees ")
+            reconciler.hears("found ")
             _scale_by_hand(reconciler, engine, name, docker_command)
             _edit_labels(reconciler, engine, name, docker_command)
             _write_at_the_same_time(reconciler, engine, name)
@@ -227,7 +227,7 @@ def _take_the_socket_away(
     time.sleep(QUIET)
     assert _wanted(engine, name) == 3
     socket.start()
-    reconciler.hears("the engine answers again")
+    reconciler.hears("the engine is reachable again")
     _until(lambda: _wanted(engine, name) == 4)
 
 

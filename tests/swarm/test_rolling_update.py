@@ -147,7 +147,7 @@ def test_a_component_that_crashes_is_rolled_back_with_those_before_it(
     image = other_image(manager, nodes.registry, crashing(part))
     failed = run("up", "--image", image, env={"FUNKER_LOG": "json"}, timeout=300)
     assert failed.code == 125, failed
-    assert f"funker_{part} ends again and again" in failed.stderr
+    assert f"funker_{part} keeps exiting" in failed.stderr
     assert f"broken {part}" in failed.stderr
     assert ROLLED_BACK in " ".join(failed.stderr.split())
     assert (state(manager), task_ids(manager, *later)) == (before, untouched)

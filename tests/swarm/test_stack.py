@@ -284,7 +284,7 @@ def test_a_short_name_of_two_stacks_is_ambiguous_for_other_callers(
 
     refused = funker("call", "price", "item=tea")
     assert refused.code == 2
-    assert f'ambiguous_function: "price" fits {", ".join(sorted(prices))}' in refused.stderr
+    assert f'ambiguous_function: "price" matches {", ".join(sorted(prices))}' in refused.stderr
     answer = caller.run(CALL, "price", {"item": "tea"})
     assert answer["code"] == "ambiguous_function"
     assert all(name in answer["message"] for name in prices)

@@ -190,4 +190,4 @@ def test_the_error_for_a_missing_or_wrong_port_names_the_port(
     failed = funker("deploy", "--image", image(BUSYBOX), names("shop"), *options)
     assert failed.code == 1, failed
     assert "`--port 80`" in failed.stderr
-    assert ("still loading. funker: nothing answers on" in failed.stderr) == bool(options)
+    assert ("still loading. funker: nothing responds on" in failed.stderr) == bool(options)

@@ -162,7 +162,7 @@ def _with_incomplete_deploys(backend: Backend, states: list[LiveStatus]) -> list
             _, pending = affected[name]
             message = "incomplete: not updated" if name in pending else "incomplete environment"
             condition = Condition("note", "incomplete", message)
-            marked.append(state._replace(troubles=[*state.conditions, condition]))
+            marked.append(state._replace(conditions=[*state.conditions, condition]))
         else:
             marked.append(state)
     return marked

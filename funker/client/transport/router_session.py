@@ -176,7 +176,9 @@ class QuerySubmitted(NamedTuple):
 
 
 Event = (
-    Submitted | BodyRead | ResultRead | Settled | RouterRecorded | HandedOff | QuerySubmitted | MessageReceived
+
+
+             Submitted | BodyRead | ResultRead | Settled | RouterRecorded | HandedOff | QuerySubmitted | MessageReceived
     | ConnectionChange | Unsendable | CancelRequested | Reported | Tick
 )  # fmt: skip
 
@@ -851,7 +853,10 @@ class RouterSession:
             if self._attached:
                 self._check_at(pending, pending.deadline)
             else:
-                message = f"the stream broke off: no router at {self._router} for {STREAM_RECONNECT_TIMEOUT_S:g} s"
+                message = (
+                    f"the stream broke off: no router at {self._router} "
+                    f"for {STREAM_RECONNECT_TIMEOUT_S:g} s"
+                )
                 self._fail(id, "router_unavailable", message, hint=NO_ROUTER_HINT)
         elif pending.sent and now < pending.deadline + GRACE_PERIOD_S:
             self._check_at(pending, pending.deadline + GRACE_PERIOD_S)

@@ -169,7 +169,10 @@ def _separate_stage(source: Source, step: Step, stage: str) -> Iterator[str]:
     yield _workdir(f"{source_dir}/{step.directory}")
     yield f"RUN export {_CERTIFICATES.format('NODE_EXTRA_CA_CERTS')} && {step.command}"
     if stage == _TOOLS_STAGE:  # the final image copies this entire directory
-        yield f"RUN find {source_dir} {' -o '.join(f'-name {name} -delete' for name in _CREDENTIAL_FILES)}"
+        yield (
+            f"RUN find {source_dir} "
+            f"{' -o '.join(f'-name {name} -delete' for name in _CREDENTIAL_FILES)}"
+        )
 
 
 def _install_python(source: Source, step: Step) -> list[str]:

@@ -175,7 +175,7 @@ class Overview:
     ) -> None:
         """Refresh the baselines and job counts. Raises store errors."""
         await asyncio.to_thread(
-            self._baselines.refresh, now, current_versions, compares_all=compare_all
+            self._baselines.refresh, now, current_versions, compare_all=compare_all
         )
         if now >= self._jobs_counted_at + JOB_COUNTS_TTL_S:
             created = {name: current.created for name, current in current_versions.items()}

@@ -453,7 +453,8 @@ class Store(Database):
         Completed steps are kept, as are failed steps that the handler has moved past.
         """
         values = {
-            "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY, "attempt": _c.attempt + 1,
+            "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY,
+            "attempt": _c.attempt + 1,
             "failures": 0, "answer": None, "error": "", "ended_at": None, "expires_at": None,
             "is_paused": False, "awaits": "",
         }  # fmt: skip

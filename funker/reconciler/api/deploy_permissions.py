@@ -69,7 +69,8 @@ def with_operator_settings(
         if not is_deployer_label and current.labels.get(label) != text:
             raise SpecError(
                 "labels",
-                f"only an operator can set {label}: deployers' labels begin with {DEPLOYER_LABEL_PREFIXES[0]}",
+                f"only an operator can set {label}: deployers' labels "
+                f"begin with {DEPLOYER_LABEL_PREFIXES[0]}",
                 hint=_OPERATOR_HINT,
             )
     for secret in config.secrets:

@@ -226,7 +226,8 @@ class _ScaleState:
         return [
             LogMessage(
                 f"{name}: its number of replicas was set to {manual_count}, but the autoscaler "
-                f"decides: back to {self.applied_replicas}. `funker scale {name}={manual_count}` pins a "
+                f"decides: back to {self.applied_replicas}. `funker "
+                f"scale {name}={manual_count}` pins a "
                 "number",
                 name,
             )
@@ -302,7 +303,8 @@ class _ScaleState:
             self.logged_failing = self.decision.cause == "failing"
             commands.append(
                 LogMessage(
-                    f"{self.function.name}: {self.logged_replicas} → {self.applied_replicas} replicas: {self.reason}",
+                    f"{self.function.name}: {self.logged_replicas} → "
+                    f"{self.applied_replicas} replicas: {self.reason}",
                     self.function.name,
                 )
             )

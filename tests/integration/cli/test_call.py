@@ -179,7 +179,7 @@ def test_many_calls_give_figures_and_succeed_only_together(call):
     finished = call("act=raise", "--repeat", "3")
     assert finished.code == 1
     assert finished.stdout.splitlines() == [
-        "answered   0 of 3 (0 a second)",
+        "succeeded  0 of 3 (0 a second)",
         "failed     function_error 3",
     ]
     assert finished.stderr.count("error: function_error: ") == 1

@@ -98,7 +98,7 @@ def test_a_call_its_record_and_its_output_are_had_from_the_router_alone(typed, a
     called = typed("call", "acts", "x=1", "y=2", "-v")
     assert (called.code, called.stdout) == (0, "3\n")
     id = called.stderr.split()[1]
-    assert called.stderr == f"call {id} of acts, answered by {called.stderr.split()[-1]}\n"
+    assert called.stderr == f"call {id} of acts, served by {called.stderr.split()[-1]}\n"
 
     (record,) = typed("calls", "acts", "--json").json
     assert (record["id"], record["outcome"]) == (id, "ok")
@@ -148,7 +148,7 @@ def test_a_key_that_is_none_is_told_and_not_authorised(funker, router, tmp_path)
     (tmp_path / "wrong").write_text("ROUTER_PUBLIC=short\n")
     refused = funker("calls", env={**router, "FUNKER_KEY_FILE": str(tmp_path / "wrong")})
     assert (refused.code, refused.stdout) == (4, "")
-    assert f"{tmp_path}/wrong is no key file" in refused.stderr.splitlines()[0]
+    assert f"{tmp_path}/wrong is not a key file" in refused.stderr.splitlines()[0]
 
 
 def test_where_no_router_is_one_line_says_so(funker, router):

@@ -159,7 +159,7 @@ def test_without_a_router_calls_go_directly(pool, hub, monkeypatch):
 
 def test_news_of_calls_comes_when_a_call_ends(pool, hub, monkeypatch):
     monkeypatch.setattr(event_loop, "LONG_POLL_S", NEVER_S)
-    hub.start(without=["funker.router.core.long_polls:WAIT_S"])
+    hub.start(without=["funker.router.core.long_polls:MAX_LONG_POLL_S"])
     pool(**EIGHT)
 
     async def main():

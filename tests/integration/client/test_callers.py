@@ -108,8 +108,8 @@ def test_a_replica_killed_during_a_call_is_reported_as_lost(pool, news, replaced
         os.kill(served.front, signal.SIGKILL)
         with pytest.raises(funker.ReplicaLost, match="may have run") as caught:
             calling.result()
-    # The closed connection ends the call. A silent replica would have "no sign of life".
-    assert re.search("doesn't answer any more|another replica has its address", str(caught.value))
+    # The closed connection ends the call. A silent replica would have "no heartbeat".
+    assert re.search("stopped responding|another replica has its address", str(caught.value))
     assert not caught.value.retry_safe
     assert served.next_exit().status == -signal.SIGKILL
     assert ledger(replicas) == {1: 1}

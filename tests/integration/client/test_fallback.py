@@ -232,7 +232,7 @@ def test_a_new_key_file_is_used_without_a_new_process(pool, hub, tmp_path):
     hub.start()
     right = hub.client_file.read_text()
     hub.client_file.write_text("ROUTER_PUBLIC=x\n")
-    with pytest.raises(funker.Unauthorized, match="is no key file: it lacks ROUTER_PUBLIC"):
+    with pytest.raises(funker.Unauthorized, match="is not a key file: it lacks ROUTER_PUBLIC"):
         funker.call("work", n=1)
     hub.client_file.write_text(right)
     pool()
@@ -258,10 +258,10 @@ def test_a_replica_with_a_wrong_key_reports_it_and_serves_direct_calls(
         wrong["CLIENT_PUBLIC"], wrong["CLIENT_SECRET"] = (key.decode() for key in client_pair)
     other.write_text("".join(f"{name}={value}\n" for name, value in wrong.items()))
     (served,) = pool(FUNKER_KEY_FILE=str(other))
-    until(lambda: "won't have this replica" in served.stderr(), "the refusal")
+    until(lambda: "refuses this replica" in served.stderr(), "the refusal")
     assert says in served.stderr()
     assert served(n=1) == 1
-    assert served.stderr().count("won't have") <= 2  # once for each process
+    assert served.stderr().count("refuses this replica") <= 2  # once for each process
 
 
 def test_clients_rarely_retry_a_router_with_another_key(hub, monkeypatch):
@@ -282,7 +282,7 @@ def test_clients_rarely_retry_a_router_with_another_key(hub, monkeypatch):
 def test_a_replica_with_an_invalid_key_file_tells_its_callers(pool, hub, tmp_path):
     (tmp_path / "broken").write_text("no key\n")
     (served,) = pool(FUNKER_KEY_FILE=str(tmp_path / "broken"))
-    with pytest.raises(funker.InitFailed, match="broken is no key file"):
+    with pytest.raises(funker.InitFailed, match="broken is not a key file"):
         served(n=1)
 
 
@@ -413,7 +413,7 @@ def test_a_connection_that_fails_for_good_ends_its_calls(hub, monkeypatch):
     monkeypatch.setattr(routed._session._session, "_wait", 60.0)
     call = Call(id=secrets.token_hex(16), function="work", deadline_ms=60_000)
     outcome = routed.run(call)  # no router answers, so the client reconnects after a while
-    assert "can't be kept: Too many open files" in outcome.message
+    assert "failed: Too many open files" in outcome.message
     later = routed.run(call.replace(id=secrets.token_hex(16)))
     assert (later.code, later.retry_safe) == ("router_unavailable", True)
     ways.close()
@@ -537,7 +537,7 @@ def test_a_relay_without_a_key_says_so(pool, relay, tmp_path):
 @pytest.mark.parametrize(
     ("variables", "code", "says"),
     [
-        ({"FUNKER_KEY_FILE": "/dev/null"}, "unauthorized", "is no key file"),
+        ({"FUNKER_KEY_FILE": "/dev/null"}, "unauthorized", "is not a key file"),
         ({"FUNKER_ROUTER": "host:"}, "router_unavailable", "FUNKER_ROUTER: expected HOST:PORT"),
     ],
 )

@@ -76,7 +76,7 @@ def enter(visit: Visit) -> Callable[..., Page]:
 
     def sign_in(shop: Shop, token: str, route: str = "", **about: Any) -> Page:
         page = visit(f"{shop.url}/#/{route}", **about)
-        page.get_by_label("Or give the token").fill(token)
+        page.get_by_label("Or enter a token").fill(token)
         page.get_by_role("button", name="Sign in").click()
         page.get_by_role("banner").wait_for()
         return page

@@ -26,16 +26,16 @@ def row(page: Page, name: str) -> str:
 
 def test_why_checkout_is_slow_takes_two_clicks(shop: Shop, enter: Enter, token: str) -> None:
     page = enter(shop, token)
-    expect(page.get_by_role("heading")).to_contain_text(" need a look")
+    expect(page.get_by_role("heading")).to_contain_text(" need attention")
     # On a busy machine, the functions are compared one after another.
-    expect(page.get_by_role("row").filter(has_text="Slow, because price is")).to_be_visible()
+    expect(page.get_by_role("row").filter(has_text="Slow because of price")).to_be_visible()
     page.get_by_role("link", name="checkout").click()
-    expect(page.get_by_text("Slow, because price is", exact=True)).to_be_visible()
-    expect(page.get_by_text("of the time goes into waiting for price")).to_be_visible()
-    page.get_by_role("link", name="Look at price").click()
+    expect(page.get_by_text("Slow because of price", exact=True)).to_be_visible()
+    expect(page.get_by_text("of the time is spent waiting for price")).to_be_visible()
+    page.get_by_role("link", name="View price").click()
     expect(page.get_by_text("Slow since version 3", exact=True)).to_be_visible()
     expect(page.get_by_text("“ask the tax office for each item”")).to_be_visible()
-    expect(page.get_by_text("It makes checkout slow, too.")).to_be_visible()
+    expect(page.get_by_text("This also slows down checkout.")).to_be_visible()
     # The command line says the same.
     listed = {each["name"]: each for each in shop.machine.funker.ok("ls", "--json").json}
     assert [each["says"] for each in listed["price"]["troubles"]] == ["Slow since version 3"]
@@ -48,7 +48,7 @@ def test_a_call_shows_what_it_called_and_what_went_in_and_out(
     page.get_by_role("button", name="Failed").click()
     page.get_by_role("link", name=re.compile("cart x3")).click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("checkout failed after")
-    expect(page.get_by_text("the error began in stock")).to_be_visible()
+    expect(page.get_by_text("the error originated in stock")).to_be_visible()
     expect(page.get_by_text('"cart": "x3"')).to_be_visible()
     expect(page.get_by_text("warehouse 'berlin'").first).to_be_visible()
     page.get_by_role("link", name="Call it again").click()
@@ -57,7 +57,7 @@ def test_a_call_shows_what_it_called_and_what_went_in_and_out(
     page.get_by_role("button", name="Call", exact=True).click()
     expect(page.get_by_text('"order": "o-c9"')).to_be_visible()
     page.get_by_role("link", name="see the call").click()
-    expect(page.get_by_role("heading", level=1)).to_contain_text("checkout answered in")
+    expect(page.get_by_role("heading", level=1)).to_contain_text("checkout succeeded in")
     assert page.locator(".timeline li .name").all_inner_texts() == ["checkout", "stock", "price"]
 
 
@@ -69,18 +69,18 @@ def test_a_store_that_fails_is_told_above_the_list(shop: Shop, enter: Enter, tok
         # A disk counts as full after half a minute.
         expect(page.get_by_role("alert")).to_contain_text("jobs aren't stored", timeout=90_000)
         expect(page.get_by_role("link", name="checkout")).to_be_visible()
-        page.get_by_role("link", name="See the nodes").click()
+        page.get_by_role("link", name="View nodes").click()
         expect(page.get_by_role("heading", level=1)).to_have_text("The only node is ready")
     expect(page.get_by_role("alert")).to_have_count(0, timeout=90_000)
 
 
 def test_a_failed_job_is_tried_again(shop: Shop, enter: Enter, token: str) -> None:
     page = enter(shop, token, "jobs")
-    expect(page.get_by_role("heading", level=1)).to_have_text("2 jobs failed for good")
+    expect(page.get_by_role("heading", level=1)).to_have_text("2 jobs failed permanently")
     shop.deploy("invoice", INVOICE % "'me'")
-    page.get_by_role("button", name="Try all 2 again").click()
+    page.get_by_role("button", name="Retry all 2").click()
     page.get_by_role("button", name="Cancel").click()
-    page.get_by_role("button", name="Try all 2 again").click()
+    page.get_by_role("button", name="Retry all 2").click()
     page.get_by_text("Run 2 jobs again?").wait_for()
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", level=1)).to_have_text("No job has failed")
@@ -96,12 +96,12 @@ def test_a_key_with_few_rights_sees_little_and_is_offered_no_more(
 ) -> None:
     page = enter(shop, shop.token("joe", "checkout"))
     expect(page.get_by_role("link", name="checkout")).to_be_visible()
-    assert "Slow, because another function is" in row(page, "checkout")
+    assert "Slow because of another function" in row(page, "checkout")
     assert page.get_by_role("navigation").get_by_role("link").all_inner_texts() == ["Functions"]
     page.get_by_role("link", name="checkout").click()
-    page.get_by_role("heading", name="Call it").wait_for()
+    page.get_by_role("heading", name="Call this function").wait_for()
     assert "price" not in page.inner_text("body")
-    for missing in ("Versions", "Output"):
+    for missing in ("Versions", "Logs"):
         expect(page.get_by_role("heading", name=missing)).to_have_count(0)
     page.get_by_role("link", name=re.compile("ms$")).first.click()
     expect(page.get_by_text("Only keys that may use").first).to_be_visible()
@@ -207,7 +207,7 @@ def test_a_code_signs_in_once(
     page.reload()
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()
     again = visit(address, bypass_csp=True)
-    expect(again.get_by_role("alert")).to_contain_text("this address has been used")
+    expect(again.get_by_role("alert")).to_contain_text("this link has already been used")
     assert axe(again) == []
     console.refused = (403,)
 
@@ -272,10 +272,10 @@ def test_a_form_sends_what_was_typed(shop: Shop, enter: Enter, token: str) -> No
 @pytest.mark.release
 def test_going_back_a_version(shop: Shop, enter: Enter, token: str) -> None:
     page = enter(shop, token, "function/price")
-    page.get_by_role("button", name="Go back to version 2").click()
-    page.get_by_text("Go back to version 2? Calls wait until it is up.").wait_for()
-    page.get_by_role("button", name="Go back", exact=True).first.click()
-    expect(page.get_by_text("Back to 2")).to_be_visible()
+    page.get_by_role("button", name="Roll back to version 2").click()
+    page.get_by_text("Roll back to version 2? Calls wait until it is ready.").wait_for()
+    page.get_by_role("button", name="Roll back", exact=True).first.click()
+    expect(page.get_by_text("Rollback to 2")).to_be_visible()
     expect(page.get_by_text("Slow since version 3")).to_have_count(0)
     (newest, *_) = shop.machine.backend.versions("price")
     assert (newest.number, newest.repeats, newest.about.by) == (4, 2, "ann")
@@ -285,4 +285,4 @@ def test_going_back_a_version(shop: Shop, enter: Enter, token: str) -> None:
     shop.deploy("price", "def handle(cart, items=1): return 1")
     page.goto(f"{shop.url}/#/function/price")
     expect(page.get_by_text("funker rollback price VERSION")).to_be_visible()
-    expect(page.get_by_role("button", name="Go back")).to_have_count(0)
+    expect(page.get_by_role("button", name="Roll back")).to_have_count(0)

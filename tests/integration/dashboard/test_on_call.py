@@ -25,7 +25,7 @@ def token(shop: Shop) -> str:
 def test_the_list_names_causes(shop: Shop) -> None:
     listed = shop.machine.funker.ok("ls").stdout
     said = {line.split()[0]: re.split(r"\s{3,}", line)[-1] for line in listed.splitlines()[1:]}
-    assert said["checkout"] == "Slow, because price is"
+    assert said["checkout"] == "Slow because of price"
     assert said["price"] == "Slow since version 3"
     assert said["report"] == "Never called"
     known = {each["name"]: each["recent"] for each in shop.machine.funker.ok("ls", "--json").json}
@@ -46,7 +46,7 @@ def test_the_tree_of_a_call_leads_to_the_slow_function(shop: Shop) -> None:
     drawn = tree()
     lines = drawn.splitlines()
     assert [re.findall(r"[a-z]+", line)[0] for line in lines[:3]] == ["checkout", "stock", "price"]
-    for text in ("input:", '"items": 2', "answer:", '"currency":"EUR"', "output:", "2 item(s)"):
+    for text in ("input:", '"items": 2', "response:", '"currency":"EUR"', "output:", "2 item(s)"):
         assert text in drawn
 
 
@@ -58,7 +58,7 @@ def test_minutes_are_counted(shop: Shop) -> None:
     broken = [each["median_ms"] for each in minutes if each["calls"] > 10][:5]
     assert all(200 < median < 500 for median in broken)
     table = funker.ok("calls", "price", "--by-minute", "-n", "2").stdout.splitlines()
-    assert table[0].split() == ["TIME", "CALLS", "ERRORS", "MEDIAN", "95%"]
+    assert table[0].split() == ["TIME", "CALLS", "ERRORS", "P50", "P95"]
     assert len(table) == 3
     assert "missing" in funker("calls", "--by-minute").stderr
     assert 'no function "nix"' in funker("calls", "nix", "--by-minute").stderr
@@ -83,7 +83,7 @@ def test_a_link_shows_a_colleague_the_same_graph_and_calls(
     expect(page).to_have_url(re.compile(r"last=1d&calls=slowest$"))
     graph.click(position={"x": 100, "y": 50})
     marked = page.get_by_role("heading", name=re.compile(r"^Calls, .*\d\d:\d\d–\d\d:\d\d"))  # noqa: RUF001
-    expect(page.get_by_text("No calls in this time.", exact=True)).to_be_visible()
+    expect(page.get_by_text("No calls in this time range.", exact=True)).to_be_visible()
 
     # The colleague has no key yet, and runs `funker open`, which opens another tab.
     other = visit(page.url)
@@ -93,7 +93,7 @@ def test_a_link_shows_a_colleague_the_same_graph_and_calls(
     expect(other.get_by_role("button", name="Slowest")).to_have_attribute("aria-pressed", "true")
     expect(other.get_by_role("heading", name="Calls, ")).to_have_text(marked.inner_text())
 
-    page.get_by_role("button", name="Calls of any time").click()
+    page.get_by_role("button", name="Clear the time range").click()
     page.set_viewport_size({"width": 1280, "height": 400})
     call = page.get_by_role("link", name=re.compile("cart c1"))
     call.scroll_into_view_if_needed()
@@ -116,7 +116,7 @@ def test_dragging_over_a_graph_shows_the_calls_of_that_time(
     page.mouse.down()
     graph.hover(position={"x": 10, "y": 50})
     page.mouse.up()
-    expect(page.get_by_role("button", name="Calls of any time")).to_be_visible()
+    expect(page.get_by_role("button", name="Clear the time range")).to_be_visible()
     marked = dict(parse_qsl(page.url.partition("?")[2]))
     assert 29 <= (int(marked["to"]) - int(marked["from"])) / 60 <= 32  # half of the hour
 
@@ -129,7 +129,7 @@ DRAWN = """async (values) => {
   await new Promise((done) => {
     CanvasRenderingContext2D.prototype.fillText = (text) => { words.add(text); setTimeout(done); };
     const series = [{ values, color: "ink", kind: "line" }];
-    render(h(Chart, { at, marks, series, format: String, onPlace() {} }), box);
+    render(h(Chart, { at, marks, series, format: String, onHover() {} }), box);
   });
   return [...words];
 }"""  # noqa: E501
@@ -148,12 +148,12 @@ def test_a_graph_shows_a_short_incident_and_cuts_off_a_lone_point(
 
 def test_the_page_says_when_the_slow_checkout_is_over(shop: Shop, enter: Enter, token: str) -> None:
     page = enter(shop, token, "function/checkout", timezone_id="Asia/Kolkata")
-    page.get_by_role("link", name="Look at price").click()
-    page.get_by_role("button", name="Go back to version 2").click()
+    page.get_by_role("link", name="View price").click()
+    page.get_by_role("button", name="Roll back to version 2").click()
     page.keyboard.press("Escape")
-    expect(page.get_by_role("button", name="Go back to version 2")).to_be_focused()
+    expect(page.get_by_role("button", name="Roll back to version 2")).to_be_focused()
     page.keyboard.press("Enter")
-    page.get_by_role("button", name="Go back", exact=True).first.click()
+    page.get_by_role("button", name="Roll back", exact=True).first.click()
     expect(
         page.get_by_text(re.compile(r"^Was slow in version 3. Recovering since"))
     ).to_be_visible()
@@ -169,11 +169,11 @@ def test_a_schedule_says_that_its_function_is_stopped(shop: Shop, enter: Enter, 
     shop.deploy("nightly", "def handle(): pass", "--schedule", "@every 2s")
     shop.machine.funker.ok("scale", "nightly=0")
     page, says = enter(shop, token, "jobs"), "can't run: nightly is stopped"
-    expect(page.get_by_text("a run waits since")).to_be_visible()
+    expect(page.get_by_text("a run has been waiting since")).to_be_visible()
     for words in (["--schedules"], ["nightly"]):
         assert says in shop.machine.funker.ok("jobs", "ls", *words).stdout
     page.get_by_role("link", name=says).click()
-    page.get_by_role("button", name="Start it").click()
+    page.get_by_role("button", name="Start").click()
     page.keyboard.press("Enter")
     expect(page.get_by_text("stopped")).to_have_count(0)
     page.go_back()
@@ -199,7 +199,7 @@ def test_a_customers_job_is_found_by_its_order_and_tried_again(
     page.get_by_role("link", name="Attempt 1").click()
     page.get_by_role("link", name="its job").click()
     shop.deploy("invoice", INVOICE % "'me'")
-    page.get_by_role("button", name="Try again").click()
+    page.get_by_role("button", name="Retry").click()
     page.keyboard.press("Enter")
     expect(page.get_by_text('"by": "me"')).to_be_visible()
     expect(page.get_by_role("link", name="Attempt 2")).to_be_visible()
@@ -242,7 +242,7 @@ def test_a_slow_start_is_not_the_apps_own_work(
 ) -> None:
     page = enter(shop, token, till)
     page.locator(".calls a").first.click()
-    expect(page.get_by_text(re.compile(r"Starting till took \d+(\.\d)? s"))).to_be_visible()
+    expect(page.get_by_text(re.compile(r"Cold start of till took \d+(\.\d)? s"))).to_be_visible()
     (call,) = shop.machine.funker.ok("calls", "till", "--json").json
     assert call["run_ms"] < 1500 <= call["cold_ms"] <= call["queue_ms"]
 
@@ -252,7 +252,7 @@ def test_the_time_of_an_app_goes_into_its_start(
     shop: Shop, enter: Enter, token: str, till: str
 ) -> None:
     page = enter(shop, token, till)
-    expect(page.locator(".spent li").first).to_contain_text("Starting", timeout=120_000)
+    expect(page.locator(".spent li").first).to_contain_text("Cold starts", timeout=120_000)
     expect(page.locator(".spent")).to_contain_text("--min 1 keeps one replica awake")
 
 
@@ -264,7 +264,7 @@ def test_a_preview_is_one_line_that_opens(shop: Shop, enter: Enter, token: str) 
     )
     shop.machine.funker.ok("deploy", "-f", source / "funker.yaml", "--environment", "preview/42")
     page = enter(shop, token)
-    expect(page.get_by_role("row").filter(has_text="stall")).to_contain_text("Goes in 14 days")
+    expect(page.get_by_role("row").filter(has_text="stall")).to_contain_text("Expires in 14 days")
     page.get_by_role("button", name="stall/preview/42").click()
     expect(page.locator(".row .name")).to_have_count(2)
     page.get_by_role("link", name="pay").click()

@@ -113,12 +113,15 @@ class Gateway:
     """A gateway's process, and requests to it."""
 
     def __init__(self, environment: Mapping[str, str], **settings: float) -> None:
-        """`settings` shorten constants for tests: `{"request_reader.REQUEST_S": 1}`."""
+        """`settings` shorten constants for tests: `{"parser.READ_TIMEOUT_S": 1}`."""
         self.port = free_port()
         # Reading a constant first fails if the constant has moved.
         changes = "".join(f"{name}; {name} = {value}; " for name, value in settings.items())
-        modules = "client_connection, http_front, request_reader, server, streamed_answers"
-        code = f"from funker.gateway import {modules}; {changes}server.main()"
+        code = (
+            "from funker.gateway import server, sockets; "
+            "from funker.gateway.http import connection, listener, parser; "
+            f"from funker.gateway.response import streaming; {changes}server.main()"
+        )
         self.process = Popen(
             [sys.executable, "-W", "error", "-c", code],
             env={**environment, "FUNKER_HTTP": f"127.0.0.1:{self.port}"},
@@ -183,7 +186,7 @@ def function(hub: Hub, serve: Callable[..., Served]) -> Callable[..., Served]:
 
 @pytest.fixture
 def start(hub: Hub, environment: dict[str, str]) -> Iterator[Callable[..., Gateway]]:
-    """Start a gateway: start(FUNKER_…="…", **{"request_reader.REQUEST_S": 1})."""
+    """Start a gateway: start(FUNKER_…="…", **{"parser.READ_TIMEOUT_S": 1})."""
     started: list[Gateway] = []
 
     def begin(**settings: Any) -> Gateway:

@@ -125,7 +125,7 @@ def test_an_answer_is_framed_for_its_client(gateway, path, rule, first, answer, 
 
 def test_an_error_says_what_is_wrong_with_an_answer(gateway):
     failed = gateway("/function/web/raw?" + quote(OK + b"content-length: 2\r\n" * 2 + b"\r\nok"))
-    assert "no valid HTTP: Duplicate Content-Length" in failed.json()["message"]
+    assert "not valid HTTP: Duplicate Content-Length" in failed.json()["message"]
 
 
 def test_an_answer_that_ends_with_a_reset_never_looks_complete(gateway):

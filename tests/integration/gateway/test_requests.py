@@ -287,7 +287,7 @@ def test_invalid_requests_do_no_harm(
 ) -> None:
     function(ADD, **EIGHT)
     report(hub, add={})
-    gateway = start(**{"request_reader.REQUEST_S": 1})
+    gateway = start(**{"parser.READ_TIMEOUT_S": 1})
     good = (
         b"POST /function/add/x?y HTTP/1.1\r\nHost: a\r\nContent-Type: application/json"
         b"\r\nX-Call-Id: b\r\nTransfer-Encoding: chunked\r\nConnection: close, te"
@@ -317,7 +317,7 @@ def test_invalid_requests_do_no_harm(
 
 
 def test_a_request_that_arrives_too_slowly_is_refused(start: Callable[..., Gateway]) -> None:
-    gateway = start(**{"request_reader.REQUEST_S": 1})
+    gateway = start(**{"parser.READ_TIMEOUT_S": 1})
     head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
     for begin in (b"", head[:-2], head):
         with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
@@ -338,7 +338,7 @@ def test_an_upload_may_take_long_if_it_makes_progress(
     start: Callable[..., Gateway], function: Callable[..., Served]
 ) -> None:
     function("def handle(body): return len(body)", **EIGHT)
-    gateway = start(**{"request_reader.REQUEST_S": 1, "request_reader.PROGRESS": 1000})
+    gateway = start(**{"parser.READ_TIMEOUT_S": 1, "parser.MIN_BODY_PROGRESS_BYTES": 1000})
     head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Type: image/png\r\n"
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
         client.sendall(head + b"Content-Length: 30000\r\n\r\n")
@@ -353,7 +353,7 @@ def test_a_pipelined_request_does_not_time_out(
     start: Callable[..., Gateway], function: Callable[..., Served], news: News
 ) -> None:
     served = function(SLOW, **EIGHT)
-    gateway = start(**{"request_reader.REQUEST_S": 1})
+    gateway = start(**{"parser.READ_TIMEOUT_S": 1})
     go = served.directory / "go"
     body = json.dumps({"until": str(go)}).encode()
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
@@ -390,7 +390,7 @@ def test_an_unread_answer_is_abandoned(
     start: Callable[..., Gateway], function: Callable[..., Served]
 ) -> None:
     function("def handle(): return b'x' * 15_000_000", **EIGHT)
-    gateway = start(**{"client_connection.STALLED_S": 1})
+    gateway = start(**{"connection.WRITE_TIMEOUT_S": 1})
     with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
         client.sendall(b"GET /function/add HTTP/1.1\r\nHost: a\r\n\r\n")
         until(lambda: b"200 OK" in client.recv(20, socket.MSG_PEEK), within=30)
@@ -401,7 +401,7 @@ def test_an_unread_answer_is_abandoned(
 
 @pytest.mark.release
 def test_the_number_of_connections_is_limited(start: Callable[..., Gateway]) -> None:
-    gateway = start(**{"server.MOST": 20})
+    gateway = start(**{"sockets.MAX_CONNECTIONS": 20})
     idle = [socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) for _ in range(30)]
     assert [client.recv(1) for client in idle[20:]] == [b""] * 10
     for client in idle:
@@ -429,7 +429,7 @@ def test_shutdown_ends_slow_requests_with_an_error(
     start: Callable[..., Gateway], function: Callable[..., Served], news: News
 ) -> None:
     function(SLOW, **EIGHT)
-    gateway = start(**{"http_front.GOODBYE_S": 0.1})
+    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 0.1})
     connection = gateway.connect()
     connection.request("GET", "/function/add")
     news.wait()

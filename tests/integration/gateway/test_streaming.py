@@ -138,7 +138,7 @@ def test_a_stream_must_match_its_announced_length(
 def test_comments_keep_a_quiet_event_stream_open(
     start: Callable[..., Gateway], parts: Served, tmp_path: Path, kind: str, last: bytes
 ) -> None:
-    gateway = start(**{"streamed_answers.QUIET_S": 0.05})
+    gateway = start(**{"streaming.HEARTBEAT_INTERVAL_S": 0.05})
     go = tmp_path / "go"
     connection = gateway.connect()
     query = f"kind={kind}&until={go}"

@@ -268,7 +268,11 @@ def test_a_websocket_may_pause_for_any_time(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    limits = {"request_reader.REQUEST_S": 1, "client_connection.STALLED_S": 1, "server.LOOK_S": 0.1}
+    limits = {
+        "parser.READ_TIMEOUT_S": 1,
+        "connection.WRITE_TIMEOUT_S": 1,
+        "server.TICK_INTERVAL_S": 0.1,
+    }
     gateway = start(**limits)
     await_visits(gateway)
     with _websocket(gateway) as chat, _websocket(gateway) as unread:
@@ -295,7 +299,7 @@ def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
         gateway.process.terminate()
         assert client.recv(1) == b""
     gateway.stop()
-    gateway = start(**{"http_front.GOODBYE_S": 1})
+    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 1})
     await_visits(gateway)
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -309,7 +313,7 @@ def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    gateway = start(**{"http_front.GOODBYE_S": PATIENCE})
+    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": PATIENCE})
     await_visits(gateway)
     with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -382,7 +386,7 @@ def test_an_answer_may_take_any_time_but_not_pause_too_long(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web(FUNKER_MAX_STREAM="1s")
-    gateway = start(**{"server.LOOK_S": 0.1})
+    gateway = start(**{"server.TICK_INTERVAL_S": 0.1})
     await_visits(gateway)
     pieces = [1] * 400  # one every 5 ms
     assert len(gateway(f"/function/web/long?{'+'.join(map(str, pieces))}").body) == 400
@@ -404,7 +408,7 @@ def test_a_client_may_read_slowly(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    gateway = start(**{"client_connection.STALLED_S": 1, "server.LOOK_S": 0.1})
+    gateway = start(**{"connection.WRITE_TIMEOUT_S": 1, "server.TICK_INTERVAL_S": 0.1})
     await_visits(gateway)
     with socket.socket() as client:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
@@ -441,7 +445,7 @@ def test_one_of_several_gateways_leaves_without_losing_a_request(
 ) -> None:
     web()
     leaving, staying = (
-        start(FUNKER_GATEWAYS="2", **{"http_front.HANDOVER_S": 5}) for _ in range(2)
+        start(FUNKER_GATEWAYS="2", **{"listener.SHUTDOWN_DELAY_S": 5}) for _ in range(2)
     )
     for gateway in (leaving, staying):
         await_visits(gateway)

@@ -330,9 +330,9 @@ def test_two_commands_at_once_fetch_once(repository):
     program = (
         "import sys\n"
         "from funker.images.source.git import open_source\n"
-        "from funker.progress_log import shown_by\n"
+        "from funker.progress_log import progress_handler\n"
         "tell = lambda line: print(line, flush=True)\n"
-        "with shown_by(tell):\n"
+        "with progress_handler(tell):\n"
         "    print(open_source(sys.argv[1]).name)\n"
     )
 

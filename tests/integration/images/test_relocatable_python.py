@@ -25,7 +25,7 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
 def test_the_directory_needs_no_other_program_or_library(python: list[str]) -> None:
     code = """
 import funker_runtime, http.client, json, sys, zmq
-from funker_runtime import front, replica_settings
+from funker_runtime import main_loop, settings
 from funker_runtime.handlers.web import server_handler
 with open("/proc/self/maps") as maps:
     mapped = {line.split()[5] for line in maps if "r-xp" in line and "/" in line}

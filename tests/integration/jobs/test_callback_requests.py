@@ -70,7 +70,7 @@ async def test_the_request_contains_the_function_s_answer() -> None:
         (b"HTTP/1.1 500 No\r\n\r\n", True, "status 500"),
         (b"HTTP/1.1 200 OK\r\nA: ", True, "doesn't speak HTTP"),
         (b"SSH-2.0-OpenSSH_9.2\r\n\r\n", False, "doesn't speak HTTP"),
-        (b"HTTP/1.1 200 OK\r\n", False, "didn't answer within"),
+        (b"HTTP/1.1 200 OK\r\n", False, "didn't respond within"),
     ],
 )
 async def test_a_hostile_server_only_causes_an_error(
@@ -93,7 +93,7 @@ async def test_a_slow_host_delays_only_its_own_requests(monkeypatch: pytest.Monk
         ]
         while len(heads) < callback_sender.MAX_PER_HOST:
             await asyncio.sleep(0)
-        with pytest.raises(FunctionError, match="are already waiting for an answer"):
+        with pytest.raises(FunctionError, match="are already waiting for a response"):
             await callbacks(a_call(url))
         await callbacks(a_call(f"http://localhost:{fast}"))
         for task in waiting:
@@ -103,7 +103,7 @@ async def test_a_slow_host_delays_only_its_own_requests(monkeypatch: pytest.Monk
 
 async def test_a_host_name_is_checked_by_its_address() -> None:
     async with server(b"") as (port, heads):
-        with pytest.raises(Unauthorized, match="takes a token"):
+        with pytest.raises(Unauthorized, match="requires a token"):
             await callback_sender.CallbackSender(AllowedHosts())(
                 a_call(f"http://localhost:{port}", caller="")
             )

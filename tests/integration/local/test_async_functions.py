@@ -207,7 +207,7 @@ def test_a_url_is_told_until_it_listens(
 ) -> None:
     url, told = web
     refused = ask("POST", "/async-function/order", {}, X_Callback_Url=f"{url}/done")
-    assert (refused.status, "takes a token" in refused.json()["message"]) == (400, True)
+    assert (refused.status, "requires a token" in refused.json()["message"]) == (400, True)
     token = create_key(machine.backend, "web", call=["order"], serve=[]).token
     headers = {"X_Callback_Url": f"{url}/done?a=b", "X_Call_Id": "mine"}
     ask("POST", "/async-function/order", {"n": 7}, Authorization=f"Bearer {token}", **headers)

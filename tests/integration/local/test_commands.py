@@ -166,7 +166,7 @@ def test_a_function_s_life_is_typed_as_on_a_swarm(up: User) -> None:
     header, row = done.stdout.splitlines()
     listed = dict(zip(header.split(), row.split(), strict=False))
     assert (listed["NAME"], listed["STATUS"]) == ("add", "ok")
-    assert (listed["CALLS/5MIN"], listed["MEDIAN"][-1]) == ("1", "s")
+    assert (listed["CALLS/5MIN"], listed["P50"][-1]) == ("1", "s")
     assert up("ls", "--json").stderr == ""
     assert up.ok("ls", "-q") == "add\n"
 
@@ -245,7 +245,11 @@ def test_a_misspelled_name_is_told_with_the_nearest(add: User, command: str) -> 
     ("words", "code", "said"),
     [
         (["deploy", "no-such"], 2, "no such directory: no-such"),
-        (["deploy", "--image", "add", "add"], 2, "image: the local backend has no such thing"),
+        (
+            ["deploy", "--image", "add", "add"],
+            2,
+            "image: the local backend doesn't support this option",
+        ),
         (["deploy", str(ADD), "--secret", "key"], 125, "there is no secret key"),
         (["deploy", str(ADD), "--limit-memory", "64m"], 2, "limit-memory: "),
         (["deploy", str(ADD), "--replicas", "-1"], 2, "--replicas"),

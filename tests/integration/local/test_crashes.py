@@ -220,7 +220,7 @@ def test_down_stops_the_processes_of_a_killed_controller(up: Any) -> None:
     # The caller gives up, so the replica keeps an answer for nothing.
     assert isinstance(answer(), RouterUnavailable)
     changes = up.down()
-    assert "cleared up after a controller that was killed" in changes[0]
+    assert "cleaned up after a controller that was killed" in changes[0]
     assert up.is_clear()
 
 

@@ -24,7 +24,7 @@ def test_each_process_tells_the_steps_of_a_call_by_its_id(machine: Machine) -> N
     controller = machine.state.agent_log.read_text()
     steps = [line.partition(id)[2] for line in controller.splitlines() if id in line]
     assert " of add: QUEUED → SENT" in steps
-    assert " of add: ANSWERED → over" in steps
+    assert " of add: COMPLETED → over" in steps
     assert "is started: slot 1 is empty" in controller
     assert "is stopped: 0 wanted" in controller
     assert "secret" not in done.stderr + replica + controller

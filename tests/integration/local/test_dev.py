@@ -31,12 +31,12 @@ def test_an_edit_is_served_and_a_broken_edit_leaves_the_last_good_version(comman
     assert command.call("word").stdout == "2\n"
 
     handler.write_text("def handle(:\n")
-    command.told(f"error: {handler}:1:12: invalid syntax", "the last good version answers calls")
+    command.told(f"error: {handler}:1:12: invalid syntax", "the last working version keeps serving")
     assert command.call("word").stdout == "2\n"
 
     handler.write_text("import nothing_of_this_name\n" + _handler(3))
     command.told("No module named 'nothing_of_this_name'")
-    command.told("the last good version answers calls", times=2)
+    command.told("the last working version keeps serving", times=2)
     assert command.call("word").stdout == "2\n"
 
     handler.write_text(_handler(4))
@@ -70,7 +70,7 @@ def test_changes_of_ignored_files_have_no_effect(command, source):
 def test_a_source_that_starts_out_broken_serves_once_it_is_fixed(command):
     source = command.write("def handle(:\n", "word")
     process = command.spawn("dev", source)
-    command.told("nothing answers calls yet; waiting for a change")
+    command.told("no version is serving yet; waiting for a change")
 
     (source / "handler.py").write_text(_handler(1))
 

@@ -72,7 +72,7 @@ def test_the_command_line_calls_with_the_key_that_it_is_given(up: Any, tmp_path:
     refused = up.funker("call", "mail", "x=1", "y=2", env=given)
     assert (refused.code, "the key shop may not call mail" in refused.stderr) == (4, True)
     missing = up.funker("call", "add", "x=1", "y=2", env={"FUNKER_KEY_FILE": str(tmp_path / "no")})
-    assert (missing.code, "is no key file" in missing.stderr) == (4, True)
+    assert (missing.code, "is not a key file" in missing.stderr) == (4, True)
 
 
 def test_the_history_says_which_right_a_key_lacks(up: Any, tmp_path: Path) -> None:

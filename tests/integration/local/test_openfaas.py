@@ -172,11 +172,11 @@ def test_nobody_is_given_the_router_s_secret(machine: Machine, ask: Callable[...
     image = machine.backend.find("add").image
     secret = "funker-router-key"
     config = {"name": "thief", "image": image, "secrets": [secret]}
-    with pytest.raises(CallError, match=f"there is no {secret} for you"):
+    with pytest.raises(CallError, match=f"the secret {secret} isn't available to this key"):
         machine.call("funker.fleet", do="deploy", config=config)
     wish = {"service": "thief", "image": image, "secrets": [secret]}
     status, text = ask("POST", "/system/functions", wish)
-    assert (status, f"there is no {secret} for you" in text) == (400, True)
+    assert (status, f"the secret {secret} isn't available to this key" in text) == (400, True)
     assert machine.state.records().keys() == {"add"}
 
 

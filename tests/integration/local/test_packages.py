@@ -328,7 +328,7 @@ def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(up: A
 def test_a_failed_installation_or_build_is_an_error(up: Any) -> None:
     write(up.sources / "app", {"package.json": {"dependencies": {"no": "file:./no.tgz"}}})
     write(up.sources / "app", {"handler.js": ""})
-    with pytest.raises(RequirementsFailed, match=r"package\.json asks for can't") as caught:
+    with pytest.raises(RequirementsFailed, match=r"package\.json can't") as caught:
         up.backend.prepare(read_source(up.sources / "app"))
     assert "no.tgz" in caught.value.output
     write(up.sources / "made", {"go.mod": "module made\n", "main.go": "package main\n"})

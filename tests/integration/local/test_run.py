@@ -190,7 +190,7 @@ def test_a_running_call_is_answered_even_when_run_is_stopped_twice(command, firs
     ) as caller:
         until(began.exists, within=30)
         process.send_signal(first)
-        command.told("Press Ctrl-C again to end them now")
+        command.told("Press Ctrl-C again to kill them")
         process.send_signal(second)
         with pytest.raises(subprocess.TimeoutExpired):
             caller.wait(4)  # seconds; a second Ctrl-C kills the call after two
@@ -211,7 +211,7 @@ def test_a_second_ctrl_c_doesnt_wait_for_the_call(command):
     ) as caller:
         until(began.exists, within=30)
         process.send_signal(signal.SIGINT)
-        command.told("Press Ctrl-C again to end them now")
+        command.told("Press Ctrl-C again to kill them")
         process.send_signal(signal.SIGINT)
 
         assert process.wait(30) == 130

@@ -161,7 +161,7 @@ def test_an_invalid_manifest_becomes_a_warning(machine: Any, text: str) -> None:
     manifest.write_text(text)
     machine.up()
     until(lambda: machine.backend.find("add").warnings, "a warning")
-    assert "a part of the function is gone" in machine.backend.find("add").warnings[0]
+    assert "the function's files are missing" in machine.backend.find("add").warnings[0]
     machine.deploy(ADD)
     assert machine.call(x=1, y=2) == 3
 

@@ -99,7 +99,7 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
             fields = {"do": "submit", "function": name, "value": {"data": "x" * LARGE}}
             decode_result(transport.run(build_jobs_call(fields)))
         decode_result(transport.run(build_jobs_call({"do": "submit", "function": "add"})))
-    words = "Due jobs don't start, as 8 others run or wait"
+    words = "Due jobs don't start, because 8 others run or wait"
     until(lambda: told.ls().count(words) == 2, "the words")
     assert f'function="add",kind="due",says="{words}"' in told.metrics()
     machine.funker.ok("scale", "shut0=1")
@@ -114,7 +114,7 @@ def test_functions_that_wait_for_each_other_are_told_of(told: Told) -> None:
         machine.deploy(CALLS % other, name, isolation="process")
         machine.until_free(name)
     answers = [machine.call_later(name, n=2) for name in ("order", "price")]
-    words = "order and price wait for each other"
+    words = "order and price wait for each other (deadlock)"
     until(lambda: words in told.ls(), "the words")
     assert "more replicas only postpone that" in told.ls()
     assert f'function="order",kind="circle",says="{words}"' in told.metrics()
@@ -133,7 +133,7 @@ def test_a_silent_process_is_told_of_and_a_restarted_one_isn_t(told: Told) -> No
     jobs = machine.controller()["jobs"]
     os.kill(jobs, signal.SIGSTOP)
     try:
-        words = "the jobs' process is silent, so jobs and schedules don't run"
+        words = "the job service isn't responding, so jobs and schedules don't run"
         until(lambda: words in told.metrics(), "the words")
         assert words in told.ls()
     finally:
@@ -149,7 +149,7 @@ def test_why_the_jobs_process_can_t_start_is_told(told: Told) -> None:
         file.unlink()
     machine.state.jobs.write_bytes(b"no database" * 1000)
     kill(machine.controller()["jobs"])
-    words = "the jobs' process can't start: "
+    words = "the job service can't start: "
     until(lambda: words in told.metrics(), "the words")
     assert words in told.ls()
     machine.state.jobs.unlink()

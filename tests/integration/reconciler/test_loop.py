@@ -255,7 +255,7 @@ async def test_the_router_hears_of_all_functions(said, router, fleet):
     await router.until("mul", wanted=1, running=0, image="mul:7", problem="no suitable node")
     await said.hears("no suitable node")  # this comes after the router has answered
     assert said.lines == [
-        "sees 1 function: shop_add",
+        "found 1 function: shop_add",
         "mul is new: 1 replica wanted",
         "mul: no suitable node",
     ]
@@ -356,15 +356,15 @@ async def test_a_number_set_by_hand_is_reverted_and_a_refused_number_is_reported
 async def test_a_dead_router_is_reported_once_and_the_next_one_gets_everything(said, router, fleet):
     await router.until("shop_add", wanted=2)
     router.kill()
-    assert "no router answers" in await said.hears("no router")
+    assert "no router responds" in await said.hears("no router")
     fleet.put(name="mul", wanted=1, running=1)  # life goes on meanwhile
     await said.hears("mul is new")
     router.start()
-    await said.hears("the router answers again")
+    await said.hears("the router is reachable again")
     await said.hears("the router has restarted")
     await router.until("shop_add", wanted=2)
     await router.until("mul", wanted=1)
-    assert sum("no router answers" in line for line in said.lines) == 1
+    assert sum("no router responds" in line for line in said.lines) == 1
 
 
 async def test_an_engine_that_is_away_is_missed_once(said, router, fleet):
@@ -376,7 +376,7 @@ async def test_an_engine_that_is_away_is_missed_once(said, router, fleet):
         await asyncio.sleep(0.3)
     fleet.put(name="mul", wanted=1, running=1)
     fleet.fail(None)
-    await said.hears("the engine answers again")
+    await said.hears("the engine is reachable again")
     await router.until("mul", wanted=1)
     assert sum("can't reach" in line for line in said.lines) == 1
 
@@ -388,7 +388,7 @@ async def test_a_link_with_another_key_is_not_heard(router):
     link = Link(router.control, Keys(router=router.keys().router, public=public, secret=secret))
     running = asyncio.create_task(Reconciler(Fleet(), link, no_trials).run())
     with sayings.attached():
-        assert "has another key" in await sayings.hears("no router answers")
+        assert "has another key" in await sayings.hears("no router responds")
     running.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await running

@@ -44,8 +44,8 @@ from tests.warm_python import Popen
 
 QUIET = "def handle(**kwargs): return kwargs"
 #: The limits after which the router gives up a silent peer, and a disconnected caller.
-LOST = "funker.router.core.state.liveness:LOST_S"
-RETURN = "funker.router.core.state.liveness:Peer.return_s"
+LOST = "funker.router.core.state.liveness:LOST_AFTER_S"
+RETURN = "funker.router.core.state.liveness:Peer.reconnect_grace_s"
 
 
 @pytest.fixture
@@ -209,7 +209,7 @@ def test_without_the_right_keys_there_is_no_answer(hub, which):
     hub.learn()
     stranger = Keys(hub.keys.router, *zmq.curve_keypair())
     if which == "another router":
-        stranger = hub.keys._recycle_if_due(router=zmq.curve_keypair()[0])
+        stranger = hub.keys._replace(router=zmq.curve_keypair()[0])
     guest = hub.stranger(None if which == "none" else stranger)
     guest.try_to_send(Ping(number=1), Query(number=2, what="status"))
     guest.happens(
@@ -744,7 +744,7 @@ def test_the_control_socket_hears_questions_and_no_calls(hub):
     error = guest.receive(Error)
     assert (error.code, error.message) == (
         "protocol_error",
-        "CALL isn't heard on the control socket",
+        "CALL isn't accepted on the control socket",
     )
 
 

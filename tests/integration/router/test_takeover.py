@@ -37,14 +37,14 @@ os.environ["FUNKER_LISTEN"] = f"tcp://{own}:{public}"
 os.environ["FUNKER_CONTROL"] = f"tcp://{own}:{control}"
 standby.CONTROL_PORT = control
 standby.Forwarder = functools.partial(standby.Forwarder, own, public)
-replies = standby.replies
-standby.replies = lambda *asked: (reply._replace(own=own) for reply in replies(*asked))
+replies = standby.probe_ports
+standby.probe_ports = lambda *asked: (reply._replace(own=own) for reply in replies(*asked))
 standby.all_routers = lambda: ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
 if "SILENCE_S" in os.environ:
-    takeover.SILENCE_S = takeover.MUTE_S = float(os.environ["SILENCE_S"])
+    takeover.UNREACHABLE_TIMEOUT_S = takeover.HUNG_TIMEOUT_S = float(os.environ["SILENCE_S"])
 server.main()
 """
-WAITS, SERVES = "this router waits", "serving"
+WAITS, SERVES = "this one is on standby", "serving"
 
 
 class Routers:

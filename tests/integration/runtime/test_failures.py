@@ -177,7 +177,7 @@ def test_a_crash_reports_the_signal_and_the_last_output(served, do, keywords, ho
 @pytest.mark.parametrize("do", ["ignore_everything", "stop"])
 def test_a_call_beyond_its_time_out_is_killed(served, do):
     started = time.monotonic()
-    with pytest.raises(funker.FunctionTimeout, match=r"time-out of 0\.4 s") as caught:
+    with pytest.raises(funker.FunctionTimeout, match=r"timeout of 0\.4 s") as caught:
         served.function(timeout=0.4)(do=do)
     assert time.monotonic() - started >= 0.4
     assert caught.value.output_tail == f"about to {do}\n"

@@ -135,7 +135,7 @@ def test_an_error_s_status_is_a_response_over_http_and_else_an_error(server, pee
     served = server()
     result = outcome(peer(served), http={**HTTP, "path": "/fail"}, body=b"")
     assert (result.http["status"], result.body) == (500, b"no luck")
-    with pytest.raises(funker.FunctionError, match="answered with status 500: no luck"):
+    with pytest.raises(funker.FunctionError, match="responded with status 500: no luck"):
         served.function()("fail")
 
 
@@ -143,7 +143,7 @@ def test_an_error_s_status_is_a_response_over_http_and_else_an_error(server, pee
     ("path", "code", "message"),
     [
         ("/die", "function_crashed", "exited with status 3"),
-        ("/silent", "function_error", "the server gave no answer"),
+        ("/silent", "function_error", "the server sent no response"),
         ("/large", "payload_too_large", "the limit is 1000000"),
     ],
 )

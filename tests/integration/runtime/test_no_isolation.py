@@ -222,9 +222,9 @@ def test_a_crash_ends_exactly_the_calls_that_it_had(shared):
 
 
 #: After a timeout, the caller gets the error by these limits even if the handler hasn't stopped.
-DEATH = "funker_runtime.replica:DEATH_S"
-STOP = "funker_runtime.isolation.no_isolation:STOP_S"
-STUCK = "funker_runtime.isolation.recycling:STUCK_S"
+DEATH = "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S"
+STOP = "funker_runtime.isolation.no_isolation:STOP_TIMEOUT_S"
+STUCK = "funker_runtime.isolation.recycling:STUCK_TIMEOUT_S"
 
 
 @pytest.mark.parametrize(("slots", "do"), [("1", "sleep"), ("1", "loop"), ("3", "loop")])
@@ -232,7 +232,7 @@ def test_a_timeout_stops_the_call_and_keeps_the_process(shared, news, slots, do)
     command = without_limits("funker_runtime", DEATH, STOP, STUCK)
     served = shared(HANDLER, command=command, FUNKER_SLOTS=slots)
     pid = served()[1]
-    with pytest.raises(funker.FunctionTimeout, match=r"its time-out of 0.5 s"):
+    with pytest.raises(funker.FunctionTimeout, match=r"its timeout of 0.5 s"):
         served.function(timeout=0.5)(do=do, seconds=NEVER_S)
     assert news.wait() == f"{do}ing"
     assert served()[1] == pid
@@ -241,7 +241,7 @@ def test_a_timeout_stops_the_call_and_keeps_the_process(shared, news, slots, do)
 def test_a_timeout_reaches_the_caller_while_the_call_can_t_be_stopped(shared):
     command = without_limits("funker_runtime", DEATH, STUCK)
     served = shared(HANDLER, command=command, FUNKER_SLOTS="3")
-    with pytest.raises(funker.FunctionTimeout, match=r"its time-out of 0.5 s"):
+    with pytest.raises(funker.FunctionTimeout, match=r"its timeout of 0.5 s"):
         served.function(timeout=0.5)(do="sleep", seconds=NEVER_S)
 
 

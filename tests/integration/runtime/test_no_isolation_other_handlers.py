@@ -112,7 +112,7 @@ def test_a_process_too_large_from_the_start_isn_t_replaced_all_the_time(server):
     served = server(FUNKER_MAX_MEMORY="10000000")
     told(served, "a")
     time.sleep(5)
-    assert served.stderr().count("takes over") <= 1
+    assert served.stderr().count("recycling the process") <= 1
 
 
 @pytest.mark.parametrize(

@@ -162,7 +162,9 @@ def test_the_call_of_a_killed_caller_is_cancelled(serve, environment, news, is_g
 
 
 def test_an_interrupted_caller_cancels_its_call_itself(serve, environment, news, is_gone):
-    served = serve(SLOW, command=without_limits("funker_runtime", "funker_runtime.slot:GONE_S"))
+    served = serve(
+        SLOW, command=without_limits("funker_runtime", "funker_runtime.slot:RECONNECT_GRACE_S")
+    )
     assert is_gone(signal_caller(served, environment, news, signal.SIGINT))
 
 

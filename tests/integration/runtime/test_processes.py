@@ -275,9 +275,9 @@ def test_sigterm_lets_calls_end_and_takes_no_more(replica, peer, news, tmp_path,
 def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(replica, is_gone):
     command = without_limits(
         "funker_runtime",
-        "funker_runtime.replica:DEATH_S",
-        "funker_runtime.replica:ROUTER_S",
-        "funker_runtime.isolation.process_isolation:_END_S",
+        "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S",
+        "funker_runtime.replica:DRAIN_TIMEOUT_S",
+        "funker_runtime.isolation.process_isolation:_SHUTDOWN_TIMEOUT_S",
     )
     served = replica(command=command, TMPDIR="", FUNKER_SLOTS="4")
     processes = Tree(served).all()

@@ -266,9 +266,9 @@ def script(serve, tmp_path):
 
 
 def test_a_script_for_an_interpreter_that_is_not_there_cannot_be_loaded(script):
-    with pytest.raises(funker.InitFailed, match=r"is for /nowhere/sh, which isn't there$"):
+    with pytest.raises(funker.InitFailed, match=r"interpreter /nowhere/sh, which is missing$"):
         script("#!/nowhere/sh -e\necho hi")()
-    with pytest.raises(funker.InitFailed, match=r"is for no-such-ruby, which isn't there$"):
+    with pytest.raises(funker.InitFailed, match=r"interpreter no-such-ruby, which is missing$"):
         script("#!/usr/bin/env -S no-such-ruby -w\nputs 1")()
     with pytest.raises(funker.InitFailed, match=r"end in "):
         script("#!/bin/sh\r\necho hi\r\n")()

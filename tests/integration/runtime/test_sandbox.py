@@ -177,7 +177,7 @@ class TestOnLinux:
             print(cleanup.clean(setup, worker, other, {kept: own}, soon))
             os.waitpid(worker, 0)
             print(children() == [str(kept)], os.kill(kept, 0), oct(os.stat(own).st_mode))
-            print(cleanup.end((), soon), children())
+            print(cleanup.kill_children((), soon), children())
             """
         )
         assert out.split("\n") == ["", "True None 0o40700", "0 []", ""]

@@ -37,7 +37,7 @@ FINE = "def handle(**kwargs): return kwargs"
     ],
 )
 def test_callers_learn_why_a_handler_can_t_be_loaded(serve, code, variables, message, traceback):
-    command = without_limits("funker_runtime", "funker_runtime.replica:FAILED_S")
+    command = without_limits("funker_runtime", "funker_runtime.replica:LOAD_FAILURE_DELAY_S")
     served = serve(code, command=command, **variables)
     for _ in range(2):
         with pytest.raises(funker.InitFailed) as caught:

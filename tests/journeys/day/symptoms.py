@@ -32,7 +32,7 @@ NO_ROUTER = "router_unavailable"
 UNVERIFIED = "unverified"
 
 #: The hint of `replica_lost`. Error pages and errors in plain text have the hint, but not the code.
-_LOST_HINT = "The function may have run. Call it again"
+_LOST_HINT = "The function may have run. Retry only"
 _GATEWAY_STOPS = "the gateway is shutting down"
 _BROKEN = (ConnectionError, ConnectionClosed, InvalidMessage, http.client.IncompleteRead)
 
@@ -75,7 +75,7 @@ def of_command(exit_code: int, output: str) -> str:
         return WRONG
     if found := re.search(r"^error: ([a-z]+_[a-z_]+): (.*)", output, re.MULTILINE):
         return _of_code(found[1], found[2])
-    return UNVERIFIED if "doesn't answer pings" in output else f"exit {exit_code}"
+    return UNVERIFIED if "doesn't reply to pings" in output else f"exit {exit_code}"
 
 
 def of_tool_error(text: str) -> str:

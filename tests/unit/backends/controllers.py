@@ -140,18 +140,18 @@ class SwarmController(Controller):
 
     def replaced(self) -> Iterator[tuple[object, str, object]]:
         yield stack, "_image", _image
-        yield stack, "for_nodes", lambda _engine, image, *_: image
+        yield stack, "reference_for_nodes", lambda _engine, image, *_: image
         yield stack, "_placement", lambda *_: Placement()
         yield rolling_update, "prepare", _nothing
-        yield stack, "_try_ports", _nothing
-        yield stack, "_make", self._make
+        yield stack, "_check_ports", _nothing
+        yield stack, "_apply_stack", self._make
         yield stack, "_remove_caddy", _nothing
         yield builtin_registry, "up", self._add_registry
         yield jobs_node, "label_node", _nothing
         yield jobs_node, "problem", lambda _: None
         yield readiness, "wait", _nothing
-        yield readiness, "jobs_answer", lambda *_: True
-        yield readiness, "all_gateways", _nothing
+        yield readiness, "job_service_responds", lambda *_: True
+        yield readiness, "wait_for_gateways", _nothing
         yield components, "address", lambda *_: ""
 
     def _make(self, _: object, wanted: Mapping[str, Any], *__: object) -> list[str]:
@@ -218,9 +218,9 @@ class LocalController(Controller):
         return Local()
 
     def replaced(self) -> Iterator[tuple[object, str, object]]:
-        yield agent_api, "ask", self._ask
+        yield agent_api, "send_request", self._ask
         yield lifecycle, "_start", self._start
-        yield lifecycle, "_end_agent", self._end
+        yield lifecycle, "_stop_agent", self._end
         yield lifecycle, "wait_for_router", _nothing
         yield lifecycle, "_wait_for_https", lambda _: 443
 

@@ -83,7 +83,7 @@ def test_a_deploy_without_replicas_doesn_t_wait() -> None:
     rollout = Rollout(replicas=0)
     done = deploy(spec(replicas=0), rollout, store(), network="")
     assert rollout.steps == ["write"]
-    assert done.warnings == ("add has no replicas, so its calls get no answer",)
+    assert done.warnings == ("add has no replicas, so its calls get no response",)
 
 
 @pytest.mark.parametrize(("scale", "told"), [(ScalePolicy(), True), (None, False)])
@@ -94,7 +94,7 @@ def test_a_deploy_ends_the_pinning(scale: Any, told: bool) -> None:
         store(),
         network="",
     )
-    assert any("is scaled by load again" in warning for warning in done.warnings) is told
+    assert any("is autoscaled again" in warning for warning in done.warnings) is told
 
 
 BROKEN = {"traceback": "Traceback ..."}
@@ -107,7 +107,12 @@ BROKEN = {"traceback": "Traceback ..."}
         ("updated", NoNodeFits("x", hint="Add one."), 3, "Add one. The version of add that was"),
         ("created", DeployFailed("x"), 3, "add was removed again."),
         ("created", NoNodeFits("x"), 3, "add was removed again."),
-        ("created", DeployFailed("x", **BROKEN), 2, "It stays and tries again; `funker rm add`"),
+        (
+            "created",
+            DeployFailed("x", **BROKEN),
+            2,
+            "It stays deployed and keeps retrying; `funker rm add`",
+        ),
         ("unchanged", DeployFailed("x"), 2, "Nothing was changed."),
     ],
 )
@@ -175,7 +180,7 @@ def test_an_error_says_if_the_old_version_could_not_be_restored() -> None:
 def test_an_error_never_claims_that_an_untried_version_serves() -> None:
     with pytest.raises(DeployFailed) as caught:
         deploy(spec(), Rollout(DeployFailed("x")), store(), network="")
-    assert caught.value.hint == "add is again what it was before."
+    assert caught.value.hint == "add was restored to its previous state."
 
 
 def test_another_user_s_change_stays_after_a_failed_deploy() -> None:

@@ -136,7 +136,7 @@ def test_a_key_is_stored_under_one_name_until_it_is_removed(store: LabelledStore
     ann, ben = Key("ann", "a" * 40, call=("add",)), Key("ben", "b" * 40, expires=1.5)
     keys.add(ben)
     keys.add(ann)
-    with pytest.raises(NameTaken, match="there is a key ann already"):
+    with pytest.raises(NameTaken, match="a key ann already exists"):
         keys.add(Key("ann", "c" * 40))
     assert keys.all() == [ann, ben]
     keys.remove("ann")

@@ -106,7 +106,7 @@ def test_verbose_tells_the_call_s_id_and_who_answered(typed, up):
     code, out, err = typed("call", "add", "x=1", "y=2", "-v")
     (made,) = json.loads(typed("calls", "--json")[1])
     assert (code, out) == (0, "3\n")
-    assert err == f"call {made['id']} of add, answered by add.1\n"
+    assert err == f"call {made['id']} of add, served by add.1\n"
 
 
 @pytest.mark.parametrize(

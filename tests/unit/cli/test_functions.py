@@ -30,7 +30,7 @@ def test_a_wide_table_and_json_have_the_functions_urls(typed, up):
     up.specs["echo"] = up.specs["echo"].changed(http_host="shop.localhost", http_path="/cart")
     urls = ["http://add.localhost:8080", "http://shop.localhost:8080/cart"]
     header, *rows = (line.split() for line in typed("ls", "-o", "wide")[1].splitlines())
-    assert " ".join(header) == "NAME REPLICAS CALLS/5MIN MEDIAN 95% URL IMAGE AGE STATUS"
+    assert " ".join(header) == "NAME REPLICAS CALLS/5MIN P50 P95 URL IMAGE AGE STATUS"
     assert [row[5] for row in rows] == urls
     everywhere = "http://127.0.0.1:8080/function/"
     assert [item["urls"] for item in json.loads(typed("ls", "--json")[1])] == [
@@ -87,7 +87,7 @@ def test_ls_shows_live_state_where_a_controller_is_up(typed, up):
     warning = err.removeprefix(BACKEND + "warning: add: 1 of 2 calls failed: TypeError: ")
     assert warning.endswith("; `funker calls add --failed` lists them\n")
     header, add, echo = (line.split() for line in out.splitlines())
-    assert header == ["NAME", "REPLICAS", "CALLS/5MIN", "MEDIAN", "95%", "STATUS"]
+    assert header == ["NAME", "REPLICAS", "CALLS/5MIN", "P50", "P95", "STATUS"]
     assert add[:5] == ["add", "1/1", "2", "4ms", "1.5s"]
     assert " ".join(add[5:]).startswith("1 of 2 calls failed: TypeError: ")
     assert echo == ["echo", "1/1", "0", "-", "-", "ok"]
@@ -100,7 +100,7 @@ def test_ls_shows_live_state_where_a_controller_is_up(typed, up):
 def test_ls_without_a_controller_says_nothing_of_it(typed, memory):
     code, out, err = typed("ls")
     assert (code, err) == (0, BACKEND)
-    assert "MEDIAN" not in out
+    assert "P50" not in out
     (added, _) = json.loads(typed("ls", "--json")[1])
     assert (added["calls"], added["routed"], added["running"]) == (None, None, 1)
 
@@ -133,7 +133,7 @@ def test_ls_marks_what_needs_attention_and_warns_once(typed, tell):
         "warning: echo: its grace is short",
         (
             "warning: echo: its replicas don't join the controller, so callers reach them "
-            "directly; `funker inspect echo` says more"
+            "directly; `funker inspect echo` shows details"
         ),
     ]
 
@@ -227,7 +227,7 @@ def test_inspect_warns_of_what_is_wrong(typed, tell, monkeypatch):
     code, out, err = typed("inspect", "add")
     assert code == 0
     assert err.splitlines() == [
-        "warning: add: the function can't answer calls: no module x",
+        "warning: add: the function can't serve calls: no module x",
         "warning: add: short",
         "warning: add: the runtime is outdated: deploy the function again",
     ]
@@ -256,7 +256,7 @@ def test_nodes_are_listed_with_what_runs_there(typed, memory):
     code, out, _ = typed("nodes")
     assert code == 0
     header, node = out.splitlines()
-    assert header.split() == ["NAME", "STATE", "ROLE", "FUNCTIONS", "CONTROLLER", "LACKS"]
+    assert header.split() == ["NAME", "STATE", "ROLE", "FUNCTIONS", "CONTROLLER", "MISSING"]
     assert node.split()[:3] == ["node1", "ready", "leader"]
     told = typed("nodes", "-o", "json")[1]
     assert json.loads(told)[0]["functions"] == dict.fromkeys(memory.specs, 1)

@@ -128,7 +128,7 @@ def test_a_key_is_removed_although_its_jobs_cannot_be_listed(
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        (["create", "shop"], "would have no rights"),
+        (["create", "shop"], "would have no permissions"),
         (["create", "shop", "--call", "a/b"], '"a/b" can\'t be a pattern'),
         (["create", "shop", "--call", "*", "--expires", "soon"], "isn't a duration"),
         (["create", "funker-mine", "--call", "*"], "the controller's own"),

@@ -72,7 +72,7 @@ def test_the_log_knows_calls_that_no_controller_remembers(typed, memory, tell, l
     assert typed("logs", "add", "--call", ID) == (0, "one\n", "")  # no controller is up
     code, out, err = typed("logs", "add", "--call", "0123")
     assert (code, out) == (2, "")
-    assert "0123 fits 2 calls" in err
+    assert "0123 matches 2 calls" in err
     tell(records=[])
     assert typed("logs", "add", "--call", OTHER[:14]) == (0, "other\n", "")
     code, out, err = typed("logs", "add", "--call", "abc")
@@ -134,7 +134,7 @@ def test_the_beginning_of_an_id_will_do_where_it_is_one_call_s(typed, tell):
     assert typed("logs", "add", "--call", "0123456789ABC")[0] == 0
     code, out, err = typed("logs", "add", "--call", "0123")
     assert (code, out) == (2, "")
-    assert "0123 fits 2 calls: 0123456789ab, 0123456789ab" in err
+    assert "0123 matches 2 calls: 0123456789ab, 0123456789ab" in err
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_the_beginning_of_an_id_will_do_where_it_is_one_call_s(typed, tell):
         ("abc", "call abc of add isn't on record", "`funker calls add` lists the calls on record."),
         (
             "f" * 32,
-            f"the call {'f' * 32} is one of echo, not of add",
+            f"the call {'f' * 32} belongs to echo, not to add",
             f"`funker logs echo --call {'f' * 32}`",
         ),
     ],

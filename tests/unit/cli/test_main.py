@@ -104,7 +104,7 @@ def test_the_version_is_one_line(typed):
         (
             ["logs", "add", "--call", "a", "-f"],
             "--call and --follow exclude each other",
-            "--call always prints the whole output.",
+            "--call always prints the complete output.",
         ),
         (
             ["call", "add", "--router", "host:port"],

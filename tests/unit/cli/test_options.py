@@ -72,7 +72,11 @@ def test_a_function_s_process_may_stay(deploy, memory):
             "--isolation process",
         ),
         (["--writable", "srv", "--isolation", "process"], '"srv" isn\'t an absolute path', ""),
-        (["--isolation", "none", "--max-memory", "1k"], "max-memory: 1024 bytes are too few", "6m"),
+        (
+            ["--isolation", "none", "--max-memory", "1k"],
+            "max-memory: 1024 bytes is below the minimum",
+            "6m",
+        ),
         (
             ["--writable", "/srv", "--isolation", "none"],
             "writable: with isolation `none`",
@@ -119,7 +123,7 @@ def test_a_deploy_lets_go_and_says_so(typed, deploy, memory):
     typed("scale", "add=8")
     code, _, err = deploy()
     assert code == 0
-    assert "add was pinned to a number of replicas, and is scaled by load again" in err
+    assert "add was pinned to a number of replicas, and is autoscaled again" in err
     assert (memory.find("add").pinned, memory.find("add").wanted) == (False, 8)
 
 
@@ -127,6 +131,6 @@ def test_nothing_is_changed_if_one_of_them_has_no_policy(typed, deploy, memory):
     deploy()
     code, _, err = typed("scale", "add=3", "echo=auto")
     assert code == 2
-    assert "echo has a fixed number of replicas, and no policy" in err
+    assert "echo has a fixed number of replicas, and no scaling policy" in err
     assert "Deploy it without `--replicas`" in err
     assert memory.find("add").wanted == 1

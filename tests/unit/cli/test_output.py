@@ -103,5 +103,5 @@ def test_warnings_are_coloured_on_a_terminal_that_wants_it(
     screen = open_screen(monkeypatch, no_colour=no_colour)
     tell({}, snapshot_age_s=99.0)
     assert typed("ls")[0] == 0
-    assert "the reconciler is silent" in screen.getvalue()
+    assert "the reconciler isn't responding" in screen.getvalue()
     assert ("\x1b[" in screen.getvalue()) is coloured

@@ -279,7 +279,7 @@ def test_who_was_faster_is_not_overwritten(typed, shop, monkeypatch):
     change("timeout: 5s", "timeout: 6s")
     code, _, err = typed("deploy")
     assert code == 1
-    assert "thumb was changed by somebody else since this deploy began" in err
+    assert "thumb was changed by another command since this deploy began" in err
     assert shop.deployed()["thumb"].timeout == 77
 
 
@@ -305,7 +305,7 @@ def test_what_was_given_up_stays_so(typed, shop):
     assert shop.deployed()["thumb"].timeout == 5
     code, _, err = typed("deploy")
     assert code == 0
-    assert "thumb stays as it is: this is its version 2, which was given up" in err
+    assert "thumb was not changed: this is its version 2, which was rolled back" in err
     assert shop.deployed()["thumb"].timeout == 5
     code, out, _ = typed("deploy", "--dry-run")
     assert (code, out.splitlines()[0]) == (0, "! thumb  (left as it is)")
@@ -320,7 +320,7 @@ def test_versions_are_listed_and_compared(typed, shop):
     lines = typed("versions", "thumb")[1].splitlines()
     assert [line.split()[0] for line in lines] == ["VERSION", "3", "2", "1"]
     assert "back to 1; slow" in lines[1]
-    assert "given up" in lines[2]
+    assert "rolled back" in lines[2]
     assert json.loads(typed("versions", "thumb", "--json")[1])[1]["given_up"]
     assert typed("diff", "thumb")[:2] == (0, "timeout: 7s → 5s\n")
     assert typed("diff", "thumb", "1", "2")[:2] == (0, "timeout: 5s → 7s\n")
@@ -420,7 +420,7 @@ def test_a_rollback_while_a_new_version_is_tried_takes_that_back(typed, shop, ve
     assert shop.deployed()["thumb"].timeout == left
     assert canary_of("thumb") not in shop.deployed()
     change("timeout: 5s", f"timeout: {tried}s")
-    assert "which was given up" in typed("deploy")[2]
+    assert "which was rolled back" in typed("deploy")[2]
     assert shop.deployed()["thumb"].timeout == left
 
 

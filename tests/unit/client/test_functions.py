@@ -137,7 +137,7 @@ def test_an_answers_bytes_become_the_handlers_value(
 def test_an_answer_that_contradicts_its_content_type_is_a_protocol_error(
     content_type: str, body: bytes
 ) -> None:
-    with pytest.raises(ProtocolError, match="the answer isn't valid "):
+    with pytest.raises(ProtocolError, match="the result isn't valid "):
         decode_value(content_type, body)
 
 

@@ -84,7 +84,7 @@ def test_the_symptom_of_an_unexpected_response(status, body, symptom) -> None:
         (125, "error: router_unavailable: no answer", "router_unavailable"),
         (125, "error: the swarm has no leader", symptoms.UNAVAILABLE),
         (1, "error: till: can't be loaded", "exit 1"),
-        (1, "error: till runs, but doesn't answer pings after 15s", symptoms.UNVERIFIED),
+        (1, "error: till runs, but doesn't reply to pings after 15s", symptoms.UNVERIFIED),
     ],
 )
 def test_the_symptom_of_an_unexpected_exit_code(exit_code, output, symptom) -> None:

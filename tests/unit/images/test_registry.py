@@ -33,7 +33,7 @@ def breaks():
 def test_a_pull_that_the_engine_retries_in_vain_is_given_up():
     silence = threading.Event()
     messages = says("Downloading"), says("Retrying in 5 seconds")
-    with pytest.raises(PullError, match=r"no answer for 0\.1 s"):
+    with pytest.raises(PullError, match=r"no response for 0\.1 s"):
         pull("shop", docker=an_engine(*messages, then=silence.wait), idle_timeout_s=0.1)
     silence.set()
 

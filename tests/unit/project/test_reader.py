@@ -302,7 +302,7 @@ def test_an_environment_has_no_function_that_it_shares_with_production(
     there = project(STAGING.replace("SHARED", "shared: [thumb]"), environment="staging")
     (resize,) = there.functions
     assert resize.name == "resize-staging"
-    with pytest.raises(FileError, match="thumb is production's here"):
+    with pytest.raises(FileError, match="thumb is shared with production"):
         there.names_of(["thumb"])
 
 

@@ -123,7 +123,7 @@ def test_a_clients_keys_are_read_from_its_file(key_file: Path) -> None:
         (CLIENT_KEY.replace(CLIENT, CLIENT[:39]).encode(), "CLIENT_PUBLIC of 40 characters"),
         (CLIENT_KEY.replace(CLIENT, "'" * 40).encode(), "CLIENT_PUBLIC of 40 characters"),
         (CLIENT_KEY.replace(CLIENT, "#" * 40).encode(), "CLIENT_PUBLIC of 40 characters"),
-        (b"ROUTER_PUBLIC=\xff\n", "no key file"),
+        (b"ROUTER_PUBLIC=\xff\n", "not a key file"),
     ],
 )
 def test_an_invalid_key_file_raises_an_error_with_the_reason(
@@ -137,7 +137,7 @@ def test_an_invalid_key_file_raises_an_error_with_the_reason(
 
 
 def test_a_directory_is_an_invalid_key_file(tmp_path: Path) -> None:
-    with pytest.raises(Unauthorized, match="no key file"):
+    with pytest.raises(Unauthorized, match="not a key file"):
         client_keys({"FUNKER_KEY_FILE": str(tmp_path)})
 
 

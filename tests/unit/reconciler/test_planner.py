@@ -65,11 +65,11 @@ def watched() -> Watched:
 
 
 def test_the_first_look_is_reported_in_a_single_line(watched: Watched) -> None:
-    assert watched.sees(add(), add(name="mul")) == ["sees 2 functions: add, mul"]
+    assert watched.sees(add(), add(name="mul")) == ["found 2 functions: add, mul"]
     assert watched.sees(add(), add(name="mul"), seconds=60) == []
     many = Watched().sees(*(add(name=f"f{n:02}") for n in range(20)))
-    assert many == ["sees 20 functions: f00, f01, f02, f03, f04, f05, f06, f07, ..."]
-    assert Watched().sees() == ["sees no functions"]
+    assert many == ["found 20 functions: f00, f01, f02, f03, f04, f05, f06, f07, ..."]
+    assert Watched().sees() == ["found no functions"]
 
 
 def test_each_change_is_said_once(watched: Watched) -> None:
@@ -140,7 +140,7 @@ def test_a_problem_that_comes_and_goes_is_reported_once(watched: Watched) -> Non
     for _ in range(20):
         said += watched.sees(bad, seconds=2) + watched.sees(add(), seconds=RESOLVED_AFTER_S - 1)
     assert said == ["add: no suitable node"]
-    assert watched.sees(add(), seconds=RESOLVED_AFTER_S) == ["add: all problems are solved"]
+    assert watched.sees(add(), seconds=RESOLVED_AFTER_S) == ["add: all problems are resolved"]
     assert watched.sees(bad, seconds=5) == ["add: no suitable node"]
 
 
@@ -160,7 +160,7 @@ def test_problems_known_to_the_router_are_reported_too(watched: Watched) -> None
     ]
     healed = {"epoch": "1", "functions": {"add": {"failing": None}}}
     assert watched.sees(add(), status=healed, seconds=RESOLVED_AFTER_S) == [
-        "add: all problems are solved"
+        "add: all problems are resolved"
     ]
 
 

@@ -386,7 +386,7 @@ def test_an_answer_over_the_limit_is_an_error_and_one_at_the_limit_is_sent() -> 
     [refusal] = life.sees(Returned("application/json", b"x" * (MAX_BODY + 1)))
     hint = refusal.message.hint
     assert "`funker call --stream`" in hint
-    message = "the answer has 101 bytes, the limit is 100"
+    message = "the result has 101 bytes, the limit is 100"
     assert refusal == error("payload_too_large", message, hint=hint)
     assert life.state is State.HOLDING
     life = Life(State.RUNNING)
@@ -425,14 +425,14 @@ def test_a_process_that_dies_without_an_answer_has_crashed() -> None:
     assert life.sees(Died("was killed by SIGABRT", "last words")) == [
         error(
             "function_crashed",
-            "the function's process was killed by SIGABRT before it answered",
+            "the function's process was killed by SIGABRT before it returned a result",
             output_tail="last words",
         )
     ]
     assert life.state is State.HOLDING
 
 
-TOO_LONG = "ran longer than its time-out of"
+TOO_LONG = "ran longer than its timeout of"
 TOO_LATE = "the caller's deadline passed while it ran"
 
 
@@ -466,7 +466,7 @@ def test_a_call_fails_on_time_even_if_its_worker_can_t_die() -> None:
     actions = without_beats(life.waits(1 + WORKER_EXIT_TIMEOUT_S))
     assert actions == [
         Kill(),
-        error("function_timeout", "ran longer than its time-out of 1 s"),
+        error("function_timeout", "ran longer than its timeout of 1 s"),
     ]
     life.hears(Ack(id=ID))
     assert without_beats(life.waits(WORKER_EXIT_TIMEOUT_S)) == [Exit(0)]

@@ -73,7 +73,7 @@ SESSION = "5e55" * 8
 ANN, BOB = b"ann", b"bob"
 ONE, TWO, THREE = "01" * 16, "02" * 16, "03" * 16
 JUST = 1e-6
-BEFORE_IT_ANSWERED = "the function's process was killed by SIGKILL before it answered"
+BEFORE_IT_ANSWERED = "the function's process was killed by SIGKILL before it returned a result"
 
 
 class Life:

@@ -66,7 +66,7 @@ def test_any_number_of_bad_releases_can_be_taken_back() -> None:
 
 @pytest.mark.parametrize("steps", [(), (1,), (1, 1), (1, 2, "back")])
 def test_without_a_good_version_there_is_an_error(steps: Any) -> None:
-    with pytest.raises(NoVersion, match="no version to go back to"):
+    with pytest.raises(NoVersion, match="no version to roll back to"):
         rollback_target("add", history(*steps))
 
 
@@ -98,7 +98,7 @@ def test_a_version_is_found_by_its_number() -> None:
     assert rollback_target("add", versions, 1).spec == spec(1)
     with pytest.raises(NoVersion, match="no version 7") as caught:
         rollback_target("add", versions, 7)
-    assert caught.value.hint == "There are 3, 2, 1."
+    assert caught.value.hint == "Available versions: 3, 2, 1."
 
 
 def test_a_version_given_up_is_found_until_the_next_deploy() -> None:

@@ -62,12 +62,12 @@ def said(status: FunctionStatus, **about: Any) -> tuple[str, str]:
         ({"queued": 1, "waiting_s": 2.0}, "1 call waits", "slow"),
         (
             {"queued": 1, "waiting_s": 2.0, "wanted": 0, "running": 0},
-            "1 call waits, as the function is stopped",
+            "1 call waits, because the function is stopped",
             "slow",
         ),
         (
             {"queued": 12, "waiting_s": 2.0, "scaling": {"max": 20, "limit": "max"}},
-            "12 calls wait, as --max is 20",
+            "12 calls wait, because --max is 20",
             "slow",
         ),
     ],
@@ -91,7 +91,7 @@ def test_failed_jobs_are_counted() -> None:
         (HealthReport("due", "shop", "", 31.0), "Due jobs don't start"),
         (
             HealthReport("due", "shop", "512 others run", 31.0),
-            "Due jobs don't start, as 512 others run",
+            "Due jobs don't start, because 512 others run",
         ),
         (HealthReport("due", "shop", "", 26.0), ""),
         (HealthReport("due", "price", "", 31.0), ""),
@@ -106,9 +106,9 @@ def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(
 @pytest.mark.parametrize(
     ("circle", "words"),
     [
-        (["order", "shop"], "shop and order wait for each other"),
-        (["order", "price", "shop"], "shop, order and 1 more wait for each other"),
-        (["shop"], "shop waits for itself"),
+        (["order", "shop"], "shop and order wait for each other (deadlock)"),
+        (["order", "price", "shop"], "shop, order and 1 more wait for each other (deadlock)"),
+        (["shop"], "shop waits for itself (deadlock)"),
     ],
 )
 def test_functions_that_wait_for_each_other_need_no_more_replicas(
@@ -127,7 +127,7 @@ def test_functions_that_wait_for_each_other_need_no_more_replicas(
         (Latency(True, slower_since=3), "Slow since version 3"),
         (
             Latency(True, spent={"": 1, "+queue": 9}),
-            "Slow, as calls wait for a free replica",
+            "Slow, because calls wait for a free replica",
         ),
         (Latency(True, 3, spent={"": 1, "price": 9}), "Slow since version 3"),
     ],
@@ -155,8 +155,8 @@ def test_causes_are_named_before_what_they_cause() -> None:
         "price": [("Slow since version 3", "")],
         "stock": [(f"5 % fail: {ERROR}", "")],
         "checkout": [
-            ("5 % fail, because stock does", "stock"),
-            ("Slow, because price is", "price"),
+            ("5 % fail because of stock", "stock"),
+            ("Slow because of price", "price"),
         ],
         # The time of this function hasn't changed, and its error is its own.
         "report": [("5 % fail: ZeroDivisionError", "")],

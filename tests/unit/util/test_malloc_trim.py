@@ -21,8 +21,8 @@ blocks = [b"x" * 64 * size for size in [1024] * 1600]
 last = blocks.pop()
 del blocks
 kept = megabytes()
-malloc_trim.PAUSE_S = 0.01
-malloc_trim.give_back()
+malloc_trim.TRIM_INTERVAL_S = 0.01
+malloc_trim.start_trimming()
 give_up = time.monotonic() + 30
 while megabytes() > kept - 90 and time.monotonic() < give_up:
     time.sleep(0.01)

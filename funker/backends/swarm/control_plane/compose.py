@@ -123,7 +123,8 @@ def _service(
 ) -> dict[str, Any]:
     _check_keys(service, *_CONTAINER_KEYS, "networks", "deploy", "ports")
     deploy = service.get("deploy") or {}
-    _check_keys(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy", "placement",
+    _check_keys(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy",
+        "placement",
           "update_config", "resources")  # fmt: skip
     return {
         "Name": f"{stack}_{short_name}",

@@ -261,7 +261,10 @@ class TaskWatch:
             {state_of(task) for task in new if state_of(task) not in _UP_STATES}
         )
         suffix = f" ({', '.join(pending_states)})" if pending_states else ""
-        return f"{self.name}: {min(len(self.up_slots), self.desired)} of {self.desired} replicas up{suffix}"
+        return (
+            f"{self.name}: {min(len(self.up_slots), self.desired)} "
+            f"of {self.desired} replicas up{suffix}"
+        )
 
     def _raise_if_failed(
         self, new: Sequence[Task], now: float, *, has_stopping_tasks: bool
@@ -291,7 +294,8 @@ class TaskWatch:
         if now - self.last_progress_at > PROGRESS_TIMEOUT_S:
             last_error = next(reversed(self.failures.values()), "")
             raise DeployFailed(
-                f"only {len(self.up_slots)} of {self.desired} replicas of {self.name} came up, and none "
+                f"only {len(self.up_slots)} of {self.desired} "
+                f"replicas of {self.name} came up, and none "
                 f"in {PROGRESS_TIMEOUT_S:g}s{': ' + last_error if last_error else ''}",
                 hint=f"See `docker service ps --no-trunc {self.name}`.",
             )

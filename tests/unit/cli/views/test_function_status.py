@@ -19,7 +19,7 @@ def test_a_controller_that_doesn_t_answer_is_a_warning(typed, tell):
     tell(RouterUnavailable("no router answers"))
     code, out, err = typed("ls")
     assert code == 0
-    assert err.startswith(f"{BACKEND}warning: the controller doesn't answer: no router answers: ")
+    assert err.startswith(f"{BACKEND}warning: the controller isn't responding: no router answers: ")
     assert out.splitlines()[0].split() == ["NAME", "REPLICAS", "STATUS", "IMAGE", "AGE"]
 
 
@@ -29,13 +29,16 @@ def test_a_controller_that_doesn_t_answer_is_a_warning(typed, tell):
         ({"snapshot_age_s": 2.0}, ""),
         (
             {"snapshot_age_s": 61.4},
-            "the reconciler is silent, so replicas neither start nor stop (for 1m1s)",
+            "the reconciler isn't responding, so replicas neither start nor stop (for 1m1s)",
         ),
-        ({"snapshot_age_s": None, "uptime_s": 40.0}, "the reconciler is silent"),
+        ({"snapshot_age_s": None, "uptime_s": 40.0}, "the reconciler isn't responding"),
         ({"snapshot_age_s": None, "uptime_s": 1.0}, ""),
         ({}, ""),
         ({"gateway_age_s": 4.9}, ""),
-        ({"gateway_age_s": 200.0}, "the gateway is silent, so functions have no URLs (for 3m20s)"),
+        (
+            {"gateway_age_s": 200.0},
+            "the gateway isn't responding, so functions have no URLs (for 3m20s)",
+        ),
     ],
 )
 def test_who_is_silent_is_told_of(typed, tell, about, words):

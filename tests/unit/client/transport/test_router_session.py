@@ -60,7 +60,7 @@ from tests.unit.steps import lines_run
 ID, OTHER_ID, THIRD_ID = "1d" * 16, "0d" * 16, "3d" * 16
 DEADLINE_S_ = 60.0
 JUST = 1e-6
-TOO_LARGE = "the answer has 3 bytes, the limit is 2"
+TOO_LARGE = "the result has 3 bytes, the limit is 2"
 
 
 class Caller:
@@ -838,7 +838,7 @@ def test_a_question_keeps_pings_going_until_it_is_given_up() -> None:
     (answer,) = answers(caller.lives(0.2))
     assert isinstance(answer.outcome, Error)
     assert (answer.number, answer.outcome.code) == (7, "router_unavailable")
-    assert "didn't answer" in answer.outcome.message
+    assert "didn't reply" in answer.outcome.message
     assert caller.session.wakeup() == float("inf")
 
 

@@ -120,14 +120,14 @@ def test_a_part_that_contradicts_its_content_type_is_a_protocol_error(
     content_type: str, items: bool
 ) -> None:
     decoder = ChunkDecoder(Part(id=ID, content_type=content_type, items=items))
-    with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
+    with pytest.raises(ProtocolError, match="a chunk of the result can't be decoded"):
         decoder.feed(framed(b"\xff"))
 
 
 def test_an_answer_that_ends_within_a_character_is_a_protocol_error() -> None:
     decoder = ChunkDecoder(FIRST)
     assert decoder.feed(framed("grü".encode()[:-1])) == ["gr"]
-    with pytest.raises(ProtocolError, match="a part of the answer can't be read"):
+    with pytest.raises(ProtocolError, match="a chunk of the result can't be decoded"):
         decoder.put()
 
 

@@ -63,7 +63,7 @@ def test_metrics_include_calls_times_and_replicas() -> None:
     assert told["funker_replicas", "add", "free"] == 2
     assert told["funker_queue_length", "add"] == 3
     assert told["funker_refused_total",] == 5
-    silent = "the jobs' process is silent, so jobs and schedules don't run"
+    silent = "the job service isn't responding, so jobs and schedules don't run"
     assert told["funker_problem", "", "jobs", silent] == 1
     stopped = "Can't run its schedule: add is stopped"
     assert told["funker_problem", stopped, "add", "schedule"] == 1

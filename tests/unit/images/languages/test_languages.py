@@ -156,7 +156,7 @@ def test_each_language_is_recognised_by_its_files(
         ("main.rb", "handler.rb", "--command 'ruby main.rb'"),
         ("server.go", "go.mod", "`go mod init NAME`"),
         ("lib.rs", "Cargo.toml", "`cargo init`"),
-        ("Shop.java", "pom.xml", "Handler.java, or say how it is run: --command 'java Shop.java'"),
+        ("Shop.java", "pom.xml", "Handler.java, or set its command: --command 'java Shop.java'"),
     ],
 )
 def test_a_directory_in_another_language_gets_a_hint(

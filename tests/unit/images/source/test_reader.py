@@ -160,7 +160,7 @@ def test_a_link_out_of_the_directory_stands_for_what_is_there(tmp_path: Path) ->
 def test_a_program_whose_first_line_ends_as_on_windows_is_refused(tmp_path: Path) -> None:
     write(tmp_path, {"handler": "#!/bin/sh\r\necho 1\r\n"})
     (tmp_path / "handler").chmod(0o755)
-    with pytest.raises(SourceError, match=r"handler:1: .* no system has a program /bin/sh"):
+    with pytest.raises(SourceError, match=r"handler:1: .* look for the interpreter /bin/sh"):
         check_syntax(read_source(tmp_path, name="add"))
 
 
@@ -183,11 +183,11 @@ def test_a_single_file_may_have_any_encoding(tmp_path: Path, encoded: str) -> No
 @pytest.mark.parametrize(
     ("block", "problem"),
     [
-        ("# dependencies = [\n", "is no TOML"),
+        ("# dependencies = [\n", "isn't valid TOML"),
         ('# dependencies = "six"\n', "list of strings"),
         ("# dependencies = [1]\n", "list of strings"),
-        ('# dependencies = ["--index-url=http://x"]\n', "is no requirement"),
-        ('# dependencies = ["six\\n-r /etc/passwd"]\n', "is no requirement"),
+        ('# dependencies = ["--index-url=http://x"]\n', "isn't a requirement"),
+        ('# dependencies = ["six\\n-r /etc/passwd"]\n', "isn't a requirement"),
         ("# x = 1\n# ///\n\n# /// script\n# x = 1\n", "two blocks"),
     ],
 )

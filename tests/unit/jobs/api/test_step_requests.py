@@ -78,7 +78,7 @@ async def test_a_replica_whose_call_was_given_up_changes_nothing(order, since):
         order.store.remove([order.id])
     before = order.job, steps.of_job(order.store, order.id)
     for request, fields in HANDLER_REQUESTS:
-        with pytest.raises(StepRefused, match="isn't the present call"):
+        with pytest.raises(StepRefused, match="isn't the current call"):
             await order.ask(request, **fields)
     assert (order.job, steps.of_job(order.store, order.id)) == before
 

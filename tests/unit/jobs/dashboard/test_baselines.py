@@ -66,7 +66,7 @@ def test_neither_a_removed_function_nor_a_slow_version_makes_the_next_one_slow(
 def test_what_one_reading_can_t_compare_the_next_ones_do(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("funker.jobs.dashboard.baselines.BUDGET_S", 0.0)
+    monkeypatch.setattr("funker.jobs.dashboard.baselines.LOAD_BUDGET_S", 0.0)
     kept, names = RollupStore(store), ["add", "mail", "shop"]
     for ago in range(9, 0, -1):
         same = minute(ago, ms=30 if ago > 5 else 500)

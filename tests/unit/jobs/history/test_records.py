@@ -86,7 +86,7 @@ def test_old_records_are_removed_and_so_are_too_many(
     assert history.remove_old(NOW - 100) == 1
     assert found(history) == ["b3", "b2", "b1", "b0"]
     assert history.remove_old(NOW - 100) == 0
-    monkeypatch.setattr("funker.jobs.history.records.MAX_BYTES", 700)
+    monkeypatch.setattr("funker.jobs.history.records.MAX_RECORD_BYTES", 700)
     assert history.remove_old(NOW - 100) == 2
     assert found(history) == ["b3", "b2"]
 
@@ -104,7 +104,7 @@ def test_contents_have_room_of_their_own(
     ids = ["a1" * 16, "a2" * 16, "a3" * 16]
     assert history.payload_samples(ids).keys() == {*ids[:2]}
     assert history.payload_samples(ids)[ids[0]].input == "\0 größe"
-    monkeypatch.setattr("funker.jobs.history.records.MAX_CONTENTS", 4500)
+    monkeypatch.setattr("funker.jobs.history.records.MAX_SAMPLE_BYTES", 4500)
     assert history.remove_old(0.0) == 1
     assert history.payload_samples(ids).keys() == {ids[1]}
     assert found(history) == ["a2", "a1"]

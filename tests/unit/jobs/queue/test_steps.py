@@ -73,7 +73,7 @@ def test_a_sleep_ends_after_a_duration_at_a_time_or_at_a_tick(
 
 
 def test_a_sleep_without_a_time_is_refused(store: Store, job: Job) -> None:
-    with pytest.raises(SpecError, match="'soon' is no duration, time or schedule"):
+    with pytest.raises(SpecError, match="'soon' is not a duration, time or schedule"):
         steps.begin(store, job, NOW, name="nap", run="a", kind="sleep", until="soon")
 
 
@@ -192,7 +192,10 @@ def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
     ("kind", "outcome"),
     [
         ("sleep", {"state": State.DONE, "value": None}),
-        ("wait", {"state": State.DEAD, "failure": {"message": "nobody has answered 'it' in time"}}),
+        (
+            "wait",
+            {"state": State.DEAD, "failure": {"message": "timed out waiting for the signal 'it'"}},
+        ),
     ],
 )
 def test_a_sleep_or_wait_ends_at_its_first_deadline(

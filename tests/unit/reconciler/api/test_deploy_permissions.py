@@ -73,7 +73,7 @@ def test_a_deployer_replaces_only_the_secrets_of_deployers() -> None:
     for given in (["new"], ["new", "db"]):
         assert [secret.source for secret in deploy(running, secrets=given).secrets] == ["new", "db"]
     for secret in ("stripe", "source=db,target=elsewhere"):
-        with pytest.raises(SpecError, match=r"secrets: there is no \w+ for you"):
+        with pytest.raises(SpecError, match=r"secrets: the secret \w+ isn't available to this key"):
             deploy(running, secrets=[secret])
 
 

@@ -353,7 +353,7 @@ def test_a_function_is_listed_while_its_image_is_built(
     (_, told) = fleet.ask("ls")
     assert (told["name"], told["image"], told["env"]) == ("sub", "sub:1", {"A": "b"})
     assert (told["replicas"], told["running"]) == (1, 0)
-    assert "under way" in fleet.ask("inspect", name="sub")["problem"]
+    assert "in progress" in fleet.ask("inspect", name="sub")["problem"]
     assert fleet.ask("rm", name="sub") == {}
     with pytest.raises(FunctionNotFound):
         fleet.ask("inspect", name="sub")
@@ -406,7 +406,7 @@ def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
         assert asked.wait(PATIENCE)
         fleet.deploy(env={"A": "b"})
         pulled.set()
-        with pytest.raises(Overtaken, match="deployed again"):
+        with pytest.raises(Overtaken, match="redeployed"):
             first.result(PATIENCE)
 
 

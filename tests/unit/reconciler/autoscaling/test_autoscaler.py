@@ -95,7 +95,7 @@ class Swarm:
 
 def test_waiting_calls_start_replicas_with_a_message_for_growth_and_for_shrinking() -> None:
     swarm = Swarm(add())
-    assert swarm.passes(5) == ["sees 1 function: add"]
+    assert swarm.passes(5) == ["found 1 function: add"]
     swarm.figures["add"] = {"queued": 58, "inflight": 2, "busy": 2, "free": 0}
     assert swarm.passes(5) == [
         "add: 2 → 10 replicas: 2 calls run and 58 wait, as its replicas start"
@@ -272,7 +272,7 @@ def test_a_function_with_exiting_replicas_is_reported_once_and_started_rarely() 
     assert said == [
         "add: replicas end: exit code 127",
         "add: 3 → 4 replicas: 4 calls wait",
-        "add: its replicas exit before they are ready: one starts now and then",
+        "add: its replicas exit before they are ready: retrying with backoff",
         "add: 4 → 0 replicas: its replicas exit before they are ready: one starts after 5 s",
     ]
     swarm.put(failing="", problem="", image="add:2", wanted=1)  # it is repaired

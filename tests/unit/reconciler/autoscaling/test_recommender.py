@@ -39,7 +39,9 @@ class Watched:
         for _ in range(round(seconds / 0.5)):
             self.now += 0.5
             ready = figures.get("ready", self.wanted)
-            stats = Stats(**{"room": 1000, **figures, "wanted": self.wanted, "ready": ready})
+            stats = Stats(
+                **{"start_capacity": 1000, **figures, "wanted": self.wanted, "ready": ready}
+            )
             decision = decide(stats, self.policy, self.history, self.now)
             self.wanted = decision.wanted
         return decision
@@ -47,7 +49,7 @@ class Watched:
 
 def test_requests_that_slow_each_other_down_are_no_reason_for_more_replicas() -> None:
     slow = {"arrivals": 3000.0, "service_s": 0.2, "inflight": 64, "slots": 100}
-    decision = Watched().sees(visits=True, one_shot=False, **slow)
+    decision = Watched().sees(uses_leases=True, one_shot=False, **slow)
     assert decision.wanted == 1
     assert decision.reason.startswith("64 requests at a time")
 
@@ -117,13 +119,13 @@ def test_calls_that_may_not_run_need_no_replicas() -> None:
 
 def test_a_function_grows_at_once_as_far_as_replicas_may_start() -> None:
     watched = Watched(wanted=2)
-    assert watched.sees(waiting=58, inflight=2, room=8).wanted == 10
-    assert watched.sees(waiting=58, inflight=2, ready=2, room=0).wanted == 10
-    assert watched.sees(waiting=50, inflight=10, ready=10, room=8).wanted == 18
+    assert watched.sees(waiting=58, inflight=2, start_capacity=8).wanted == 10
+    assert watched.sees(waiting=58, inflight=2, ready=2, start_capacity=0).wanted == 10
+    assert watched.sees(waiting=50, inflight=10, ready=10, start_capacity=8).wanted == 18
 
 
 def test_the_first_replica_waits_for_no_room() -> None:
-    assert Watched(ZERO, wanted=0).sees(waiting=5, room=0).wanted == 1
+    assert Watched(ZERO, wanted=0).sees(waiting=5, start_capacity=0).wanted == 1
 
 
 def test_a_function_shrinks_only_after_the_window_of_its_largest_target() -> None:
@@ -137,8 +139,8 @@ def test_a_function_shrinks_only_after_the_window_of_its_largest_target() -> Non
 
 def test_replicas_wanted_by_a_past_burst_arent_started() -> None:
     watched = Watched(wanted=2)
-    assert watched.sees(waiting=60, room=8).wanted == 10
-    assert watched.sees(30, room=8).wanted == 10
+    assert watched.sees(waiting=60, start_capacity=8).wanted == 10
+    assert watched.sees(30, start_capacity=8).wanted == 10
 
 
 def test_nothing_goes_while_a_new_version_comes() -> None:
@@ -147,7 +149,7 @@ def test_nothing_goes_while_a_new_version_comes() -> None:
     assert watched.sees().wanted == 1
 
 
-@pytest.mark.parametrize("figures", [{}, {"ready": 0, "failing": True, "ending": True}])
+@pytest.mark.parametrize("figures", [{}, {"ready": 0, "failing": True, "exiting": True}])
 def test_the_idle_time_begins_after_a_rollout(figures: dict[str, Any]) -> None:
     watched = Watched(ZERO, wanted=1)
     for _ in range(10):
@@ -206,7 +208,7 @@ def test_a_function_with_exiting_replicas_tries_a_single_one_ever_more_rarely() 
     watched = Watched(wanted=5)
     pauses, seen = [], 0.0
     for _ in range(7):
-        found = watched.sees(waiting=9, ready=0, failing=True, ending=True)
+        found = watched.sees(waiting=9, ready=0, failing=True, exiting=True)
         assert (found.wanted, found.cause) == (0, "failing")
         seen = watched.now
         while watched.sees(waiting=9, ready=0).wanted == 0:
@@ -234,7 +236,7 @@ def test_the_maximum_is_said_to_be_the_limit_while_calls_wait() -> None:
 
 def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() -> None:
     watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
-    found = watched.sees(SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_each=0.45)
+    found = watched.sees(SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_per_call=0.45)
     assert found.limit == "machine"
     assert "keep 2 cores busy" in found.saturated
     assert "--max" not in found.saturated
@@ -242,7 +244,9 @@ def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() ->
 
 def test_the_engine_is_the_limit_when_it_starts_as_many_replicas_as_it_can() -> None:
     watched = Watched(wanted=10)
-    found = watched.sees(SATURATED_AFTER_S + 1, waiting=50, ready=1, room=0, recycle_s=2.0)
+    found = watched.sees(
+        SATURATED_AFTER_S + 1, waiting=50, ready=1, start_capacity=0, recycle_s=2.0
+    )
     assert (found.limit, found.wanted) == ("engine", 10)
     assert "(4.5/s)" in found.saturated
     assert "--isolation process" in found.saturated
@@ -265,7 +269,7 @@ figures = st.fixed_dictionaries(
         "failing": st.booleans(),
         "updating": st.booleans(),
         "cores": st.integers(1, 16),
-        "room": st.integers(0, 64),
+        "start_capacity": st.integers(0, 64),
     }
 )
 policies = st.builds(
@@ -296,7 +300,7 @@ def test_the_number_is_within_the_policy_and_enough_for_all_calls(
         if not each["failing"]:
             assert found.wanted >= min(before, needed)
         if found.wanted > before:
-            assert found.wanted - before <= max(each["room"], not before)
+            assert found.wanted - before <= max(each["start_capacity"], not before)
         if not found.wanted and before:
             assert not policy.min
             assert not runnable
@@ -306,7 +310,7 @@ def test_the_number_is_within_the_policy_and_enough_for_all_calls(
 def test_more_load_never_means_fewer_replicas(
     policy: ScalePolicy, less: dict[str, Any], waiting: int, inflight: int, arrivals: float
 ) -> None:
-    less |= {"failing": False, "room": 1000, "calls": CallPolicy(), "last_call_s": 0.0}
+    less |= {"failing": False, "start_capacity": 1000, "calls": CallPolicy(), "last_call_s": 0.0}
     more = less | {
         "waiting": less["waiting"] + waiting,
         "inflight": less["inflight"] + inflight,
@@ -320,7 +324,7 @@ def test_more_load_never_means_fewer_replicas(
 def test_at_constant_load_the_number_settles(
     policy: ScalePolicy, constant: dict[str, Any], wanted: int
 ) -> None:
-    constant |= {"room": 3, "updating": False}
+    constant |= {"start_capacity": 3, "updating": False}
     watched = Watched(policy, wanted)
     watched.sees(STABILIZATION_WINDOW_S + policy.idle + 60, **constant)
     at_rest = watched.wanted

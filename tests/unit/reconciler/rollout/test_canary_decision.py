@@ -75,7 +75,7 @@ def test_a_failing_canary_without_a_comparison_is_withdrawn_in_the_end() -> None
     canaries = Canaries()
     heard(canaries, (0, 0), (0, 0))
     assert heard(canaries, (PROMOTION_CALLS, 25), (5, 0), now=CANARY_TIMEOUT_S) == [
-        AbortCanary("add", "25 of 50 calls failed, 0 of 5 in the present version")
+        AbortCanary("add", "25 of 50 calls failed, 0 of 5 in the current version")
     ]
 
 
@@ -90,7 +90,7 @@ def test_a_decision_that_failed_is_made_again() -> None:
     canaries = Canaries()
     heard(canaries, (0, 0), (0, 0))
     assert heard(canaries, (3, 3), (0, 0)) == [
-        AbortCanary("add", "3 of 3 calls failed, 0 of 0 in the present version")
+        AbortCanary("add", "3 of 3 calls failed, 0 of 0 in the current version")
     ]
     assert heard(canaries, (3, 3), (0, 0)) == []
     canaries.reevaluate("add")

@@ -193,7 +193,7 @@ def test_a_missing_part_of_the_controller_is_named_instead_of_missing_replicas()
     desk = Desk()
     desk.called(function="funker.jobs", deadline_ms=1000)
     ended = error(desk.lives(1.1, ANN))
-    assert "a part of the controller" in ended.message
+    assert "a controller component" in ended.message
     assert "replicas" not in ended.message + ended.hint
 
 
@@ -1618,7 +1618,7 @@ def test_the_open_calls_of_a_caller_are_limited() -> None:
     desk.called()
     said = desk.called(id=OTHER_ID)
     assert errors(said) == [(ANN, "queue_full", True)]
-    assert "of yours" in error(said).message
+    assert "calls in progress" in error(said).message
     assert "wait for some" in error(said).hint
     assert desk.called(BOB, id=OTHER_ID) == []
 

@@ -71,7 +71,7 @@ def test_json_values_can_be_lines_but_nothing_else_than_json() -> None:
     head, body = whole(answer("application/x-ndjson"))
     assert ("items" in head, body) == (False, b'{"n":1}\n"x"\n')
     assert whole(answer("application/vnd.a+json"))[1] == b'[{"n":1},"x"]'
-    with pytest.raises(TypeError, match="of type text/event-stream are str or bytes"):
+    with pytest.raises(TypeError, match="of type text/event-stream must be str or bytes"):
         whole(answer("text/event-stream"))
 
 
@@ -85,7 +85,7 @@ def test_an_answer_without_parts_is_an_empty_array(kind: str, body: bytes) -> No
 
 
 def test_parts_are_all_of_one_kind() -> None:
-    with pytest.raises(TypeError, match="began with text/plain, and goes on with dict: make all"):
+    with pytest.raises(TypeError, match="began with text/plain, but continues with dict: make all"):
         whole(lambda: iter(["a", {}]))
 
 
@@ -113,7 +113,7 @@ def test_an_answer_is_refused_for_its_size_and_not_for_being_made_in_parts(count
 
 def test_a_part_has_the_limit_of_an_answer() -> None:
     call = {"content_type": JSON, "outlet": (None, None, 10), "stream": True}
-    with pytest.raises(TooLarge, match="a part of the answer has 11 bytes, the limit is 10"):
+    with pytest.raises(TooLarge, match="a chunk of the result has 11 bytes, the limit is 10"):
         handlers.invoke(lambda: iter([["x" * 7]]), call, b"")
 
 

@@ -237,7 +237,7 @@ def circular() -> list[Any]:
 def test_the_error_for_an_invalid_answer_lists_the_valid_types(answer: object) -> None:
     with pytest.raises(
         TypeError,
-        match=r"^the answer can't be sent \(.*\): return JSON values, str or bytes, or yield them$",
+        match=r"^the result can't be sent \(.*\): return JSON values, str or bytes, or yield them$",
     ):
         invoke(lambda: answer, JSON, b"{}")
 

@@ -30,9 +30,9 @@ def test_without_limits_a_process_is_never_replaced() -> None:
     ("replacement", "figures", "said"),
     [
         (made(max_calls=10), {"calls": 9}, ""),
-        (made(max_calls=10), {"calls": 10}, "this one has had 10 calls"),
+        (made(max_calls=10), {"calls": 10}, "it has handled 10 calls"),
         (made(max_memory=1 << 20), {"memory": (1 << 20) - 1}, ""),
-        (made(max_memory=1 << 20), {"memory": 5 << 20}, "this one uses 5 MiB"),
+        (made(max_memory=1 << 20), {"memory": 5 << 20}, "it uses 5 MiB"),
         (made(), {"stopped_at": 100.0 - STUCK_TIMEOUT_S / 2}, ""),
         (made(), {"stopped_at": 100.0 - STUCK_TIMEOUT_S}, "a stopped call still runs"),
     ],

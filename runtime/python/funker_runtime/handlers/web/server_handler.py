@@ -267,7 +267,8 @@ class Server(SubprocessHandler):
         if self.wait_for(seconds=PROBE_INTERVAL_S):
             if not self._is_loaded and self._configured_port not in (0, self._port):
                 print(
-                    f"funker: port {self._configured_port} is taken on this machine, perhaps by the "
+                    f"funker: port {self._configured_port} is "
+                    "taken on this machine, perhaps by the "
                     f"function's current version. So PORT and FUNKER_SERVER_PORT are {self._port}: "
                     "the server has to listen there, and not on a hard-coded port.",
                     file=sys.stderr,

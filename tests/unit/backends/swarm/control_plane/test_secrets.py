@@ -101,7 +101,7 @@ def test_another_database_than_the_stored_one_is_an_error(engine: Any) -> None:
         == ensure_store_secret(engine, "")
         == found
     )
-    with pytest.raises(SpecError, match="isn't what the secret funker-store says"):
+    with pytest.raises(SpecError, match="differs from the secret funker-store"):
         ensure_store_secret(engine, "postgresql://funker:two@db/jobs")
     with pytest.raises(SpecError, match="PostgreSQL"):
         ensure_store_secret(engine, "sqlite:///jobs.db")

@@ -71,7 +71,7 @@ def test_no_router_is_an_error_that_says_how_to_get_one() -> None:
 
 
 def test_a_relay_that_ends_is_an_error_of_its_own() -> None:
-    with pytest.raises(RouterUnavailable, match="it has ended"):
+    with pytest.raises(RouterUnavailable, match="it has exited"):
         asked(lambda _: None)
 
 

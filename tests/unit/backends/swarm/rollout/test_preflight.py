@@ -80,7 +80,7 @@ def test_without_any_relay_no_version_passes(tried, then):
 
 def test_a_replica_that_exits_without_an_error_has_not_passed(tried, monkeypatch):
     monkeypatch.setattr(replica_readiness, "_FIRST_PONG_TIMEOUT_S", 0.5)
-    with pytest.raises(DeployFailed, match="doesn't answer pings"):
+    with pytest.raises(DeployFailed, match="doesn't reply to pings"):
         tried(ABSENT, then=("complete", ""))
 
 

@@ -84,7 +84,7 @@ def test_the_bytes_of_all_queues_together_are_bounded() -> None:
     one: Queue[str] = Queue(limit=10, budget=budget)
     two: Queue[str] = Queue(limit=10, budget=budget)
     one.push("a", "A", 2 * MIB)
-    with pytest.raises(QueueFull, match="would have 2 MiB, but only 1 MiB of 3 MiB"):
+    with pytest.raises(QueueFull, match="would need 2 MiB, but only 1 MiB of 3 MiB"):
         two.push("b", "B", 2 * MIB)
     assert len(two) == 0
     one.remove("a")
@@ -97,7 +97,7 @@ def test_a_single_queue_leaves_room_for_others() -> None:
     hog: Queue[int] = Queue(limit=100, budget=budget)
     for n in range(4):
         hog.push(str(n), n, MIB)
-    with pytest.raises(QueueFull, match="would have 5 MiB, but only 4 MiB of 8 MiB"):
+    with pytest.raises(QueueFull, match="would need 5 MiB, but only 4 MiB of 8 MiB"):
         hog.push("e", 5, MIB)
     assert hog.size == 4 * MIB
     for n in range(10):  # each queue takes half of the rest, so the next queue still finds room

@@ -258,4 +258,4 @@ def test_a_function_is_blamed_for_its_own_errors_and_http_statuses_alone() -> No
     status = FunctionStatus()
     log.add_to({"add": status}, 1.0)
     assert (status.calls, status.errors, status.faults) == (6, 3, 2)
-    assert (status.recent.errors, status.recent.error) == (4, "answered with status 502")
+    assert (status.recent.errors, status.recent.error) == (4, "responded with status 502")
