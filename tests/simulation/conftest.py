@@ -1,5 +1,7 @@
-"""Hypothesis without a deadline for each example, since CI machines stall at times, and with the
-same examples each time, except for a release.
+"""Hypothesis settings for the simulations.
+
+There is no per-example deadline, because CI machines sometimes stall. Examples are deterministic,
+except in release runs.
 """
 
 from __future__ import annotations

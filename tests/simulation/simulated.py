@@ -1,4 +1,4 @@
-"""Shared by the simulations: a clock with chance, and a replica's workers."""
+"""Shared simulation helpers: a virtual clock with seeded randomness, and a replica's workers."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""The autoscaler with one-shot replicas, and an engine that starts only a few at a time.
+"""Simulates the autoscaler with one-shot replicas and an engine with a limited start rate.
 
-Like a real engine, this one shares its cores between all starts: about 0.57 CPU seconds each, so
-3.5 a second on 2 cores, however many are starting. The figures are measured as in the router.
+Like a real engine, the simulated one shares its cores between all starting containers. Each start
+costs about 0.57 CPU seconds, so 2 cores complete 3.5 starts per second at any concurrency. Load
+metrics are measured as in the router.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Functions that call each other, on the real router, with more callers than slots.
+"""Simulates deadlocks on the real router: functions call each other and run out of slots.
 
-Each call runs a plan: it works, and calls other functions, one after another or at the same time.
-Handlers may call again after an error, and replicas may get lost. In any world each call ends, and
-nothing stands still for longer than the router needs to notice.
+Each call follows a plan: it does some work and calls other functions, sequentially or concurrently.
+Handlers may retry after an error, and replicas may be lost. In every scenario each call ends, and
+no deadlock lasts longer than the router needs to detect it.
 """
 
 from __future__ import annotations

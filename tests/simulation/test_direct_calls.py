@@ -1,11 +1,11 @@
-"""Direct calls between callers and replicas: two real state machines over a bad network.
+"""Simulates direct calls: the real caller and replica state machines on an unreliable network.
 
-Everything is simulated, the clock included. Connections delay messages, and lose messages when they
-break. Replicas are killed and replaced, sometimes at the same address, or get SIGTERM at any
-moment. Handlers answer, raise, crash or hang. In any world:
+Everything else is simulated, including the clock. Connections delay messages, and lose them when
+they break. Replicas are killed and replaced, sometimes at the same address, or get SIGTERM at any
+moment. Handlers return, raise, crash or hang. Invariants:
 
 - Each call has exactly one outcome, at the latest shortly after its deadline.
-- No call starts twice unless it is idempotent, and each answer belongs to its call.
+- No call starts twice unless it is idempotent, and each result belongs to its call.
 - A call reported as certainly not started has never started.
 """
 

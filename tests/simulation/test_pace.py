@@ -1,4 +1,4 @@
-"""Whether functions are called slow: never by chance, and soon after a bad deploy."""
+"""Simulates latency regression detection: no false alarms, and fast detection of a bad deploy."""
 
 from __future__ import annotations
 

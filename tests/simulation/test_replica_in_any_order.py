@@ -1,4 +1,4 @@
-"""A replica keeps its promises for all events in any order."""
+"""Property tests: the replica state machine keeps its invariants for any event order."""
 
 from __future__ import annotations
 

@@ -1,20 +1,20 @@
-"""Callers, routers and replicas against each other: three state machines over a bad network.
+"""Simulates the real caller, router and replica state machines on an unreliable network.
 
-Everything is simulated, the clock included. Connections delay, freeze and break with messages on
-their way, and either end may notice at once or not at all. Routers are killed, restarted and
-suspended, and sometimes two run at once. Their messages leave a moment after each decision.
-Replicas, one-shot or with several slots, are killed, terminated, crash, hang, fail to load, and get
-direct calls in between. In some worlds the autoscaler chooses their number. Callers cancel, and
-die. Calls have retries if allowed. In any world:
+Everything else is simulated, including the clock. Connections delay, freeze and break with messages
+in flight, and either end may detect that immediately or never. Routers are killed, restarted and
+suspended, and sometimes two run at once. They send their messages shortly after each decision.
+Replicas, one-shot or with several slots, are killed, terminated, crash, hang, fail to load, and
+also receive direct calls. In some scenarios the autoscaler sets the replica count. Callers cancel
+calls and crash. Calls are retried if allowed. Invariants:
 
 - Each call has exactly one outcome, at the latest shortly after its deadline.
-- No call starts twice unless it is idempotent, and each answer belongs to its call.
-- A call reported as certainly not started never starts, neither before nor later. So its caller may
-  try another way.
+- No call starts twice unless it is idempotent, and each result belongs to its call.
+- A call reported as certainly not started never starts, before or after the report, so its caller
+  may safely retry it.
 - No call starts more often, or earlier, than its function's policy allows.
-- In the end no router and no replica has anything left of any call.
+- At the end, no router or replica holds state for any call.
 
-If the network is sound and only routers die, each call is answered and runs once.
+If the network is reliable and only routers crash, each call runs once and returns its result.
 """
 
 from __future__ import annotations

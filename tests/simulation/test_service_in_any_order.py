@@ -1,4 +1,4 @@
-"""A platform function keeps its promises for all events in any order."""
+"""Property tests: a built-in function's session keeps its invariants for any event order."""
 
 from __future__ import annotations
 

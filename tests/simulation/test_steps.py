@@ -1,4 +1,4 @@
-"""The store's rules for steps, with handlers that crash, repeat themselves and wake up late."""
+"""Simulates job steps in the store, with handlers that crash, repeat requests and resume late."""
 
 from __future__ import annotations
 

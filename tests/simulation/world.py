@@ -1,7 +1,7 @@
-"""A simulated world of callers, routers, replicas and a reconciler.
+"""A simulated cluster of callers, routers, replicas and a reconciler.
 
 Their state machines are the real ones. The network, the handlers, the engine and the clock are
-simulated, all from a single seed. The tests decide what happens to the world.
+simulated, all from a single seed. The tests choose which events and faults occur.
 """
 
 from __future__ import annotations

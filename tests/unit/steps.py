@@ -1,4 +1,4 @@
-"""Counts the steps of code. Unlike time, the count doesn't depend on other processes."""
+"""Counts executed lines of Python: a cost measure that, unlike time, is independent of load."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The docs match the clone."""
+"""The docs match the repository: links, protocol fields and built-in function requests."""
 
 import re
 from pathlib import Path

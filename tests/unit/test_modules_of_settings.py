@@ -1,4 +1,4 @@
-"""A setting is named by its row, its field, and the few modules that obey it."""
+"""Only a few modules refer to each setting: its table row, its field and its implementation."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""No test fails because a busy machine was slow: none bounds a measured duration from above.
+"""No test may assert an upper bound on a measured duration, which is flaky on a busy machine.
 
-Assert which limit ended the wait instead, by the error or by the order of events, and disable the
-competing limits with `tests.limits`. A state machine's unit test checks the exact number.
+Instead, assert which timeout ended the wait, by the error or by the order of events, and disable
+the competing timeouts with `tests.limits`. A state machine's unit test checks the exact value.
 """
 
 from __future__ import annotations

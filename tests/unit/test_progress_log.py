@@ -1,4 +1,4 @@
-"""The steps that commands announce."""
+"""The progress messages that commands print or log."""
 
 from __future__ import annotations
 

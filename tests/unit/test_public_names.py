@@ -1,4 +1,4 @@
-"""What `import funker` offers, and what it costs."""
+"""The public names of `funker`, and which modules importing it loads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of users that resemble Funker's own."""
+"""User-chosen names don't collide with Funker's reserved names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The double for users' tests: same answers and same errors as real functions, nothing running."""
+"""`funker.testing`: the in-process test double has the results and errors of real functions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The order of all time limits that depend on each other, in seconds."""
+"""Timeouts that depend on each other are in the right order. All values are in seconds."""
 
 from __future__ import annotations
 

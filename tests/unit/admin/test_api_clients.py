@@ -1,4 +1,4 @@
-"""Every request that a typed client builds is valid for the built-in function that gets it."""
+"""Every request that a typed client builds is valid for the built-in function that receives it."""
 
 import inspect
 

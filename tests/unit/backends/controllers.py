@@ -1,4 +1,4 @@
-"""A controller on each backend that `funker up` configures, without an engine or a process."""
+"""Test doubles that run `funker up` on each backend without an engine or real processes."""
 
 from __future__ import annotations
 

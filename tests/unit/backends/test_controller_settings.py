@@ -1,7 +1,7 @@
-"""Compares what options of `funker up` make of the controller with a record, on both backends.
+"""Golden tests of the controller configuration that `funker up` produces on both backends.
 
-The processes restart if their variables change, and users rely on what an earlier `up` has stored.
-To add a case, write its commands into `tests/vectors/controller_settings.txt`, and run
+The processes restart if their variables change, and users rely on the settings that an earlier `up`
+stored. To add a case, write its commands into `tests/vectors/controller_settings.txt`, and run
 `python -m tests.unit.backends.test_controller_settings`, which fills in the rest.
 """
 

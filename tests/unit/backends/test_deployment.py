@@ -1,4 +1,4 @@
-"""The steps of a deploy, and its undoing after a failure."""
+"""The steps of a deploy, and the rollback after a failure."""
 
 from __future__ import annotations
 

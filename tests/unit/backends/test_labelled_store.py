@@ -1,4 +1,4 @@
-"""Versions, contents and keys, stored in memory and in the local backend's files."""
+"""Storing versions, project file contents and keys, in memory and in the local backend's files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The text and the call in a line of a replica's log."""
+"""Parsing the text and the call ID from a replica's log line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restarts for a new secret value or key: what a failure undoes, and in which order."""
+"""Restarts after a secret or key change: what a failure rolls back, and in which order."""
 
 import pytest
 

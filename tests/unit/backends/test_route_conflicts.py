@@ -1,4 +1,4 @@
-"""Which function has an address that several functions want."""
+"""Route conflicts: which function gets an address that several functions claim."""
 
 from __future__ import annotations
 

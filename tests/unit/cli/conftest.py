@@ -1,4 +1,4 @@
-"""The command line in this process, over a backend in memory."""
+"""Fixtures that run the CLI in-process against an in-memory backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A backend for tests of the command line, with callables in this process as functions."""
+"""An in-memory backend for CLI tests, whose functions are in-process callables."""
 
 # ruff: noqa: ARG002 - it takes what a backend is given, and needs little of it
 

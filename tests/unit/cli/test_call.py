@@ -1,4 +1,4 @@
-"""`funker call`: single calls, and many calls with their figures."""
+"""`funker call`: single calls, and repeated calls with their statistics."""
 
 from __future__ import annotations
 

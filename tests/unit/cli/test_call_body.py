@@ -1,4 +1,4 @@
-"""The body from the words after `funker call NAME`, and an answer as text."""
+"""Building a body from the arguments of `funker call NAME`, and formatting the result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`funker calls`, and which function a name means to a router."""
+"""`funker calls`, and resolving function names through the router."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Example calls, made from a function's source."""
+"""Generating example calls from a function's source."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An error as lines and an exit code."""
+"""Mapping errors to messages, hints and exit codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The options that `deploy`, `run` and `dev` share, and their fields."""
+"""The options that `deploy`, `run` and `dev` share, and the config fields that they set."""
 
 from __future__ import annotations
 

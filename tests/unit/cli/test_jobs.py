@@ -1,4 +1,4 @@
-"""`funker submit`, `jobs` and `ls` while the jobs' process is away."""
+"""`funker submit`, `jobs` and `ls` while the job service is unavailable."""
 
 from __future__ import annotations
 

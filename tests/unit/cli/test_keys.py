@@ -1,4 +1,4 @@
-"""`funker keys` over the backend in memory."""
+"""`funker keys`, against the in-memory backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command line without an engine: words in, bytes, lines and exit codes out."""
+"""The CLI entry point without an engine: argument parsing, output and exit codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`funker open`, and the page's host name, over the backend in memory."""
+"""`funker open` and the dashboard's host name, against the in-memory backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tables, YAML and times for people."""
+"""Human-readable output: tables, YAML and times."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An action for many functions at once."""
+"""Running an action on many functions in parallel."""
 
 from __future__ import annotations
 

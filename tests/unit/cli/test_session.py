@@ -1,4 +1,4 @@
-"""Which backend a command uses. Only the session knows which backend was chosen."""
+"""How the CLI session selects the backend for a command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`funker up` and `down` over the backend in memory."""
+"""`funker up` and `down`, against the in-memory backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a call passes on to the calls that its function makes."""
+"""Propagating the trace context and the parent call to nested calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The settings of callers: where the router is, how much to send, how long to wait."""
+"""Caller settings: router address, maximum body size and timeouts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker of fault campaigns, on small ledgers."""
+"""The invariant checker of fault injection campaigns, run on small call ledgers."""
 
 from __future__ import annotations
 

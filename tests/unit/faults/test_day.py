@@ -1,4 +1,4 @@
-"""How a working day is judged."""
+"""The working-day fault test: classifying errors, and deciding which ones a fault explains."""
 
 from __future__ import annotations
 

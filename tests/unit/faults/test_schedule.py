@@ -1,4 +1,4 @@
-"""Schedules of faults: the same for the same seed, and within the limits of a campaign."""
+"""Fault schedules are deterministic for a seed and stay within the campaign's limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The gateway's socket."""
+"""The gateway's listening socket: address validation and TCP_NODELAY."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pulls that get stuck, from the messages of an engine."""
+"""Detecting stalled image pulls from the engine's progress messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Images that get another runtime."""
+"""Upgrading the runtime in an existing image."""
 
 from __future__ import annotations
 

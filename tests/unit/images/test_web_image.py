@@ -1,4 +1,4 @@
-"""Images of web servers."""
+"""Detecting web server images and adding the runtime to them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The report about a node's volume."""
+"""Inspecting and initializing the job store on a node's volume."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the jobs' process notices of itself."""
+"""The job service's self-monitoring: store errors and stalled jobs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From a model's arguments to the body of a call, and from its outcome to a tool result."""
+"""Converting MCP tool arguments to a call body, and the call's outcome to a tool result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Handlers as tools: their schemas, and what a model is told about wrong arguments."""
+"""MCP tool schemas generated from handlers, and the errors for invalid arguments."""
 
 from __future__ import annotations
 

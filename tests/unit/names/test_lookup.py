@@ -1,4 +1,4 @@
-"""Which function a name means."""
+"""Resolving full and short names to functions."""
 
 from __future__ import annotations
 

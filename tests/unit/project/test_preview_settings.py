@@ -1,4 +1,4 @@
-"""What a preview takes from production's settings in funker.yaml, and what it doesn't."""
+"""Which production settings in funker.yaml a preview inherits."""
 
 from __future__ import annotations
 

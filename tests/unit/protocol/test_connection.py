@@ -1,4 +1,4 @@
-"""A client's connection to a bare socket in place of a router."""
+"""A client's connection, tested against a bare socket that stands in for the router."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Cutting text in UTF-8 between its characters."""
+"""Truncating UTF-8 text at character boundaries."""
 
 from __future__ import annotations
 

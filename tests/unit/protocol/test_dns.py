@@ -1,4 +1,4 @@
-"""Questions to the network's DNS, and parsing the answers."""
+"""Sending DNS queries and parsing the responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parts of an answer in a stream of bytes, which messages may cut anywhere."""
+"""Framing the chunks of a result in a byte stream that may be split at any position."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a key allows."""
+"""Key permissions: name patterns, expiry and serialization."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The choice among several routers."""
+"""Discovering the active router among several."""
 
 from __future__ import annotations
 

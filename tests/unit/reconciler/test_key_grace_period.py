@@ -1,4 +1,4 @@
-"""The keys of removed functions that a new router still accepts."""
+"""The grace period in which a new router still accepts the keys of removed functions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the reconciler decides to do and to report."""
+"""The commands and reports that the reconciler's planner produces."""
 
 from __future__ import annotations
 

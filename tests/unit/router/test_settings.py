@@ -1,4 +1,4 @@
-"""The router's environment."""
+"""Reading the router's settings from environment variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The relay's stream: messages as bytes, and back, however they are cut."""
+"""Encoding and decoding the relay's byte stream, which may be split at any position."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log's thread on a machine without CPU time for it."""
+"""The log writer thread loses no lines when it is starved of CPU time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The life of a replica, transition by transition: events, and the actions after them."""
+"""The replica state machine, transition by transition: events and the resulting actions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replica and its router: messages, and the effects of a router's outages."""
+"""A replica's messages to the router, and its behaviour during router outages."""
 
 from __future__ import annotations
 

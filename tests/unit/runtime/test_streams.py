@@ -1,4 +1,4 @@
-"""A streamed answer between its worker and the front."""
+"""Passing a streamed result from a worker to the replica's main process, with backpressure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calls of a platform function, whatever happens to its router."""
+"""How a built-in function's session handles calls, including during router failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings as people write them."""
+"""Exporting a spec as settings in the form that users write."""
 
 from __future__ import annotations
 

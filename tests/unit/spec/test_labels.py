@@ -1,4 +1,4 @@
-"""Policies as labels of a service, and back."""
+"""Converting policies to service labels and back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A spec as the variables of its replicas."""
+"""Converting a spec to the environment variables of its replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Limits of calls as users write them."""
+"""Parsing the resource limits of calls."""
 
 from __future__ import annotations
 

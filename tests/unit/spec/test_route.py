@@ -1,4 +1,4 @@
-"""Addresses, as people write them in options, stack files and URLs."""
+"""Parsing route addresses as users write them in options, stack files and URLs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Compares the results of options with a record: variables, labels, files and the service.
+"""Golden tests of the variables, labels, files and service that function options produce.
 
 A replica restarts if its variables change, so an upgrade of Funker must not change them. To add a
 case, write its options into `tests/vectors/function_settings.json`, and run

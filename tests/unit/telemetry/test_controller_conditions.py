@@ -1,4 +1,4 @@
-"""The sentences about the controller."""
+"""The conditions reported for the controller's components."""
 
 from __future__ import annotations
 

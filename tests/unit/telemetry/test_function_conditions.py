@@ -1,4 +1,4 @@
-"""The sentences about functions, from the router's status and from how functions were before."""
+"""The conditions reported for functions, derived from the router's status and from baselines."""
 
 from __future__ import annotations
 

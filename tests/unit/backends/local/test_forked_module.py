@@ -1,4 +1,4 @@
-"""A fork that fails."""
+"""Cleanup of file descriptors after a failed fork."""
 
 from __future__ import annotations
 

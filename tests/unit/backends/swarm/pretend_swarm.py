@@ -1,6 +1,7 @@
-"""A swarm of two nodes for unit tests: the engine's API for services and tasks, in this process.
+"""A fake two-node swarm for unit tests: the engine's service and task API, served in-process.
 
-A job's tasks are complete at once, and all other tasks run. `troubles` changes that for a node.
+The tasks of a swarm job complete immediately, and all other tasks keep running. Tests can override
+the task state and error for each node.
 """
 
 from __future__ import annotations

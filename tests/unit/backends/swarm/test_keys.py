@@ -1,4 +1,4 @@
-"""Keys in the labels of services. No engine."""
+"""Function keys stored in service labels. No engine."""
 
 from __future__ import annotations
 

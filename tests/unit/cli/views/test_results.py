@@ -1,4 +1,4 @@
-"""How the parts of an answer are printed."""
+"""Printing the chunks of a streamed result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Coroutines that make many calls at once leave time for other tasks."""
+"""Admission control: many concurrent async calls don't starve other tasks on the event loop."""
 
 from __future__ import annotations
 

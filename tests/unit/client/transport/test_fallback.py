@@ -1,4 +1,4 @@
-"""When a call goes through the router, and when directly."""
+"""When a call goes through the router, and when it falls back to a direct call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams that lose a message at the worst moment."""
+"""Edge cases of message loss in streamed results and uploads."""
 
 from __future__ import annotations
 

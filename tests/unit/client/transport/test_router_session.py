@@ -1,4 +1,4 @@
-"""A caller's session with its router, rule by rule."""
+"""The state machine of a caller's session with the router."""
 
 from __future__ import annotations
 

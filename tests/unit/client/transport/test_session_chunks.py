@@ -1,4 +1,4 @@
-"""A caller's session with streamed answers and uploads."""
+"""Streamed results and uploads in a caller's session with the router."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading streamed answers."""
+"""Reading streamed results with the sync and async stream readers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page's files fit together."""
+"""The dashboard's static files: module preloading and allowed script sources."""
 
 from __future__ import annotations
 

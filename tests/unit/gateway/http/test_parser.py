@@ -1,4 +1,4 @@
-"""The rules of RFC 9112 for requests, against raw bytes in pieces of every size."""
+"""Parsing HTTP requests according to RFC 9112, with the input split into chunks of every size."""
 
 from __future__ import annotations
 

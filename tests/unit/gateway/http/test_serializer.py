@@ -1,4 +1,4 @@
-"""The bytes of responses, by the rules of RFC 9112."""
+"""Serializing HTTP responses according to RFC 9112."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of a WebSocket or a long answer when the router ends its visit."""
+"""What happens to a WebSocket or a long-running response when the router ends its lease."""
 
 from __future__ import annotations
 

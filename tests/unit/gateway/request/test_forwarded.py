@@ -1,4 +1,4 @@
-"""What functions learn about their clients."""
+"""Forwarded headers and trusted proxies: the client information that functions receive."""
 
 from __future__ import annotations
 

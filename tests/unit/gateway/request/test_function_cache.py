@@ -1,4 +1,4 @@
-"""Which functions get their requests from the gateway itself."""
+"""The function cache: which functions the gateway proxies requests to directly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests as calls."""
+"""Converting HTTP requests to calls."""
 
 from __future__ import annotations
 

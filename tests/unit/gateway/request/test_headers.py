@@ -1,4 +1,4 @@
-"""Which headers of a request reach a function, and which token the gateway takes for itself."""
+"""Which request headers are forwarded to a function, and which token the gateway strips."""
 
 from __future__ import annotations
 

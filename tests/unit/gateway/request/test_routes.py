@@ -1,4 +1,4 @@
-"""Which function a request is for."""
+"""Routing requests to functions by host name and path."""
 
 from __future__ import annotations
 

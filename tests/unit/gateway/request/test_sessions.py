@@ -1,4 +1,4 @@
-"""The sign-in cookie: its attributes, and the requests in which it is valid."""
+"""The session cookie: its attributes, and the requests for which it is valid."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Outcomes as responses."""
+"""Converting call outcomes to HTTP responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the gateway answers in a function's place, and what it adds for pages of other sites."""
+"""Responses that the gateway serves without calling the function, and CORS headers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Cookies and redirects of functions that share a host name."""
+"""Rewriting the cookies and redirects of functions that share a host name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The end of a streamed response."""
+"""A streamed response ends with an error if the gateway shuts down."""
 
 from __future__ import annotations
 

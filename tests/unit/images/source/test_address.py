@@ -1,4 +1,4 @@
-"""Addresses of sources, which must never reach git as a command."""
+"""Parsing source addresses, including protection against argument injection into git."""
 
 from __future__ import annotations
 

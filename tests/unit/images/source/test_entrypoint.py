@@ -1,4 +1,4 @@
-"""Finding what a source runs."""
+"""Detecting the entrypoint of a source."""
 
 from __future__ import annotations
 

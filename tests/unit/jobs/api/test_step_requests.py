@@ -1,4 +1,4 @@
-"""Who may begin, fail, answer and list the steps of a job."""
+"""Step requests and their authorization: beginning, failing, completing and listing steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Errors, leases and messages of a shared database."""
+"""Errors, leases and notifications of a shared database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stores of other versions, and files that aren't stores."""
+"""Schema migrations, and rejecting newer, damaged or invalid databases."""
 
 from __future__ import annotations
 

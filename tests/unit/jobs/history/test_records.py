@@ -1,4 +1,4 @@
-"""The history of calls on a real disk."""
+"""Storing, querying and pruning call records in a real database."""
 
 from __future__ import annotations
 

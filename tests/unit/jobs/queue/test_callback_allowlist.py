@@ -1,4 +1,4 @@
-"""The URLs that the callbacks of jobs may call."""
+"""SSRF protection: the URLs that job callbacks may call."""
 
 from __future__ import annotations
 

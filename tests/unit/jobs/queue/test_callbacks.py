@@ -1,4 +1,4 @@
-"""Jobs that report the end of another job."""
+"""Callbacks: jobs that deliver the outcome of another job."""
 
 from __future__ import annotations
 

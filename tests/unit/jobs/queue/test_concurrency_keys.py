@@ -1,4 +1,4 @@
-"""Shares take turns, and debounced jobs replace each other, on SQLite and PostgreSQL."""
+"""Fair scheduling across concurrency keys, and debouncing, on SQLite and PostgreSQL."""
 
 from __future__ import annotations
 

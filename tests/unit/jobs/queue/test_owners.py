@@ -1,4 +1,4 @@
-"""The jobs of a key, on SQLite and PostgreSQL."""
+"""Job ownership by key, and ownership transfers, on SQLite and PostgreSQL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state of a job after its call."""
+"""Whether a job finishes or is retried after each outcome of its call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs in JSON."""
+"""Serializing jobs to JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queries about jobs, on SQLite and PostgreSQL."""
+"""The job store's queries and state transitions, on SQLite and PostgreSQL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queries that share a transaction."""
+"""Batching store queries into one transaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Due runs of schedules."""
+"""Computing which runs of a cron schedule are due, including missed runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs of schedules, on a real store."""
+"""Creating jobs from schedules, on a real store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a key for deploys may set, for every setting in the table."""
+"""Which settings a deploy key may change, for every row of the settings table."""
 
 from __future__ import annotations
 

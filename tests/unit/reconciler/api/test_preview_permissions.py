@@ -1,4 +1,4 @@
-"""What a key for previews may deploy."""
+"""What a preview key may deploy."""
 
 from __future__ import annotations
 

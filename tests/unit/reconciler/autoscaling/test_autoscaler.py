@@ -1,4 +1,4 @@
-"""What the reconciler does and reports about functions with a scaling policy."""
+"""The autoscaler's scaling commands and reports for functions with a scaling policy."""
 
 from __future__ import annotations
 

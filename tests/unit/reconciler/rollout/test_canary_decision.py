@@ -1,4 +1,4 @@
-"""When a canary gets all calls or none, and when a regression is reported."""
+"""When a canary is promoted or aborted, and when a regression is reported."""
 
 from __future__ import annotations
 

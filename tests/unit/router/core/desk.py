@@ -1,4 +1,4 @@
-"""A router with a clock, for the tests of `core`."""
+"""A test harness for `funker.router.core`: a router with a fake clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The phases of a call, and its retries: which calls, when, how often."""
+"""The phases of a call, and which calls are retried, when and how often."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The router passes streamed answers and bodies on, and doesn't restart their calls."""
+"""The router forwards streamed results and request bodies, and doesn't retry their calls."""
 
 from __future__ import annotations
 

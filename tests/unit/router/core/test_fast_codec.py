@@ -1,4 +1,4 @@
-"""The fast codec reads and writes the same headers as the codec."""
+"""The fast codec reads and writes the same headers as the regular codec."""
 
 from __future__ import annotations
 

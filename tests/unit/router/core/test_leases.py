@@ -1,4 +1,4 @@
-"""Slots of web servers, which gateways use themselves."""
+"""Leases: slots of web server replicas that the router lends to gateways."""
 
 from __future__ import annotations
 

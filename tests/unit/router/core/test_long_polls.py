@@ -1,4 +1,4 @@
-"""Questions that wait for another answer."""
+"""Long polls: queries that wait until their reply changes or they time out."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of each call in the router, transition by transition."""
+"""The lifecycle of a call in the router's state machine, transition by transition."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A router's notes on its hand-outs, for the next router."""
+"""The dispatch log file, which the next router reads after a failover."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A standby router: forwarded connections, and questions to the serving router."""
+"""A standby router: forwarding connections to the active router, and probing it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which annotations mean a file, and which mean text."""
+"""Which parameter annotations denote a file, and which denote text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The arguments in a request. Each row was checked with the released versions, too."""
+"""Binding a request to handler arguments. Each case was also checked against past releases."""
 
 from __future__ import annotations
 

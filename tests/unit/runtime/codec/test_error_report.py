@@ -1,4 +1,4 @@
-"""What callers get of exceptions."""
+"""How a handler's exceptions are reported to callers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which bodies are forms: `curl -d` labels everything as a form."""
+"""Detecting and parsing form bodies, given that `curl -d` labels every body as a form."""
 
 from __future__ import annotations
 

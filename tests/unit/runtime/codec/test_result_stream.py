@@ -1,4 +1,4 @@
-"""Answers from iterators, joined for callers without streams."""
+"""Joining the chunks of an iterator result for callers that don't support streaming."""
 
 from __future__ import annotations
 

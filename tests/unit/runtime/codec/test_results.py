@@ -1,4 +1,4 @@
-"""The content type of text."""
+"""Detecting the content type of a text result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The signal that ends an image's server."""
+"""Stopping a web server with its image's stop signal."""
 
 from __future__ import annotations
 

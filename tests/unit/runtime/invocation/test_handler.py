@@ -1,4 +1,4 @@
-"""Loading handlers, passing arguments, and encoding answers."""
+"""Loading handlers, passing arguments, and encoding results."""
 
 from __future__ import annotations
 

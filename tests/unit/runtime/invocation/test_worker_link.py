@@ -1,4 +1,4 @@
-"""Messages between the front and a worker, over a real pair of sockets."""
+"""Messages between a replica's main process and a worker, over a real socket pair."""
 
 from __future__ import annotations
 

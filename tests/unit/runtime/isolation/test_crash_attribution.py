@@ -1,4 +1,4 @@
-"""Whether a crash of the shared process counts, or may be a call's fault."""
+"""Whether a crash of the shared process is attributed to the process or to a call."""
 
 from __future__ import annotations
 

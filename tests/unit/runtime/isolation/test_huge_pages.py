@@ -1,4 +1,4 @@
-"""Which memory can be joined into huge pages."""
+"""Which memory ranges can be collapsed into huge pages."""
 
 from __future__ import annotations
 

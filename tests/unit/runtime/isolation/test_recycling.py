@@ -1,4 +1,4 @@
-"""When another process takes over the calls of `isolation: none`."""
+"""When the worker process is recycled under `isolation: none`."""
 
 from __future__ import annotations
 

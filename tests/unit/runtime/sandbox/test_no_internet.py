@@ -1,4 +1,4 @@
-"""Child processes of a function without sockets."""
+"""Child processes work in a sandbox that blocks sockets."""
 
 from __future__ import annotations
 

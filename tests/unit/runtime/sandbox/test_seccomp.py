@@ -1,4 +1,4 @@
-"""The filter for system calls, run by an interpreter in this file."""
+"""The seccomp filter, evaluated by a BPF interpreter in this file."""
 
 from __future__ import annotations
 

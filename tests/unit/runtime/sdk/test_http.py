@@ -1,4 +1,4 @@
-"""HTTP requests in handlers, and answers to them."""
+"""HTTP request and response objects in handlers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Functions for events."""
+"""Dispatching events to subscriber functions."""
 
 from __future__ import annotations
 

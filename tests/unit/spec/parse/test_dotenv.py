@@ -1,4 +1,4 @@
-"""The file `.env`: the same values as Docker Compose reads."""
+"""Parsing `.env` files with the same results as Docker Compose."""
 
 from __future__ import annotations
 

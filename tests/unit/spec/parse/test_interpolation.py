@@ -1,4 +1,4 @@
-"""Variables in files."""
+"""Variable interpolation in configuration files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The controller's processes on one machine. The tests start none."""
+"""The process definitions of the local controller. The tests start no processes."""
 
 from __future__ import annotations
 

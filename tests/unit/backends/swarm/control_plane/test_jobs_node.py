@@ -1,4 +1,4 @@
-"""Choosing the node with the jobs, and explaining why jobs wait. No engine."""
+"""Choosing the node for the job store, and explaining why jobs are pending. No engine."""
 
 from __future__ import annotations
 

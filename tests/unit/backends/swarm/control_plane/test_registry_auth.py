@@ -1,4 +1,4 @@
-"""The reconciler's login for registries. No engine."""
+"""Storing and replacing the reconciler's registry credentials. No engine."""
 
 from __future__ import annotations
 

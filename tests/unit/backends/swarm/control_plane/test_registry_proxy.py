@@ -1,4 +1,4 @@
-"""The forwarder to the swarm's own registry, from compose.registry.yaml."""
+"""The proxy for the built-in registry, defined in compose.registry.yaml."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a component's replicas go in an update, and when the next replica may stop."""
+"""Rolling updates of the controller: replica placement, and when the next replica may stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The controller's settings in a config of the swarm. No engine."""
+"""Storing the controller's settings in a swarm config. No engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recorded answers of an engine with containerd's image store (Docker 28.5.2)."""
+"""Parsing recorded responses of an engine with containerd's image store (Docker 28.5.2)."""
 
 from __future__ import annotations
 

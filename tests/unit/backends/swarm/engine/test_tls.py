@@ -1,4 +1,4 @@
-"""An engine with TLS, whose certificates are made as in Docker's guide."""
+"""Connecting to an engine over TLS, with certificates created as in Docker's guide."""
 
 from __future__ import annotations
 

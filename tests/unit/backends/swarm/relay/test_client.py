@@ -1,4 +1,4 @@
-"""Questions to the router through a relay."""
+"""Queries and calls to the router through a relay, including the loss of the relay."""
 
 from __future__ import annotations
 

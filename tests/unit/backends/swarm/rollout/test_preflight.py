@@ -1,4 +1,4 @@
-"""A lost relay doesn't let a broken version pass its trial."""
+"""A broken version fails its preflight even if the relay is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Trials of new versions, and updates without a trial. No engine."""
+"""Version updates of a service, with and without a preflight. No engine."""
 
 from __future__ import annotations
 

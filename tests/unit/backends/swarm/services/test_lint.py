@@ -1,4 +1,4 @@
-"""Advice for services with settings that lose or delay calls."""
+"""Lint warnings for services with settings that lose or delay calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes for a function, and nodes with its image. No engine."""
+"""Placement of functions: which nodes can run a function and have its image. No engine."""
 
 from __future__ import annotations
 

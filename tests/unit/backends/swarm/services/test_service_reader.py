@@ -1,4 +1,4 @@
-"""Reading services back as the specs that made them."""
+"""Reconstructing a function spec from its swarm service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A spec as a service. No engine."""
+"""Converting a function spec to a swarm service spec. No engine."""
 
 from __future__ import annotations
 

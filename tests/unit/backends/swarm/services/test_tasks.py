@@ -1,4 +1,4 @@
-"""Reading from tasks which replicas live, why others don't, and when a new version is up."""
+"""Deriving replica states, failure reasons and rollout progress from swarm tasks."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Services that exist for a moment: trials of versions and ports, checks, and jobs on each node.
+"""Temporary services: preflights of versions, port checks, other checks, and per-node jobs.
 
-Other releases and the reconciler find what a killed command has left by names and labels. So each
-service is compared with a record. After a wanted change, run
-`python -m tests.unit.backends.swarm.services.test_temporary_service`, which writes the record.
+Other releases and the reconciler find the leftovers of a killed command by name and label, so each
+service is compared with a golden file. After an intended change, regenerate the file with
+`python -m tests.unit.backends.swarm.services.test_temporary_service`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What callers may do, by key, token and name."""
+"""The router's access control, by key, token and caller name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reconciler's reports: read completely, or not at all."""
+"""Parsing the reconciler's snapshots, which are applied completely or not at all."""
 
 from __future__ import annotations
 

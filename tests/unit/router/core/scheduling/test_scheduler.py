@@ -1,4 +1,4 @@
-"""Replicas with several slots, limits of running calls, and the demand for more replicas."""
+"""Scheduling: replicas with several slots, concurrency limits, and the demand for replicas."""
 
 from __future__ import annotations
 

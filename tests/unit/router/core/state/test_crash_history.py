@@ -1,4 +1,4 @@
-"""Which crashes the router counts, and for how long they are a crash loop."""
+"""Which crashes the router counts, and when a crash loop begins and ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One heap of deadlines: what is due, and in which order."""
+"""The deadline heap: which items are due, and in which order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How much a function is called and how long that takes, against plain formulae over all events."""
+"""Call rate and duration estimates, compared with reference formulas over all events."""
 
 from __future__ import annotations
 

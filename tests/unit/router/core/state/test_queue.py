@@ -1,4 +1,4 @@
-"""Waiting calls: in order, and within limits."""
+"""The bounded FIFO queue of waiting calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log of calls: limited, newest first, with output that arrives later."""
+"""The bounded call log: ordering, totals, and output that arrives late."""
 
 from __future__ import annotations
 

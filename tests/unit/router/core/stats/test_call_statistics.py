@@ -1,4 +1,4 @@
-"""The calls of the last minutes, without older calls."""
+"""Call statistics over a sliding window of recent minutes."""
 
 from __future__ import annotations
 

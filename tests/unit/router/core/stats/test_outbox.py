@@ -1,4 +1,4 @@
-"""Ended calls on their way to the jobs process: sent when settled, kept until stored."""
+"""The outbox of call records for the job service: sent once final, kept until stored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replica in a container tells gateways its address, also while the router's name is missing."""
+"""A containerized replica reports its address to gateways, even if the router's DNS name fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether a port belongs to this session."""
+"""Detecting which ports the processes of the current Unix session listen on."""
 
 from __future__ import annotations
 
