@@ -1,1 +1,1 @@
-"""Benchmarks. Each figure stands beside the least that the engine or the network needs."""
+"""Benchmarks. Each result is shown with its floor: the minimum the engine or network needs."""

@@ -1,8 +1,8 @@
-"""Sixty calls at once of a function with two warm replicas: how long until the last answer?
+"""Measures the time to finish a burst of 60 concurrent calls to a function with two warm replicas.
 
-Each call uses up a container, so the engine's pace of starting containers sets the limit. The floor
-is the time for sixty starts at this pace, measured in the same run, before and after the bursts.
-Each burst calls a new function, so that the autoscaler has no history to learn from.
+Each call consumes a container, so the engine's container start rate is the limit. The floor is the
+time for 60 starts at this rate, measured in the same run, before and after the bursts. Each burst
+calls a new function, so that the autoscaler has no history to learn from.
 """
 
 from __future__ import annotations

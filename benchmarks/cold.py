@@ -1,10 +1,10 @@
-"""The first call of a function without replicas, beside the swarm's own start of a first replica.
+"""Measures a cold start, compared with the time that the swarm takes to start a first replica.
 
 The floor is a service with the same image and settings: the time from the request for one replica
-until its container starts. The call needs more time, because the controller must notice the demand
+until its container starts. The call takes longer, because the controller must detect the demand
 before it makes the same request, and the replica then loads Python, ZeroMQ and the handler. Each
-measurement uses a new service, and calls and starts take turns. The caller connects to the router
-beforehand.
+measurement uses a new service, and calls alternate with plain starts. The caller connects to the
+router beforehand.
 """
 
 from __future__ import annotations

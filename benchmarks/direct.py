@@ -1,9 +1,9 @@
-"""Direct calls on the function's own network, without a controller.
+"""Measures direct calls on the function's own network, without a controller.
 
-latency     a call of a warm replica, in turns with a bare ZeroMQ connection and round trip to an
-            equally fresh process, at the same pace
-load        16 callers on 4 replicas: the share of answered calls and the answers per second,
-            beside the original funker 0.0.1 under the same load
+latency     a call to a warm replica, alternating with a bare ZeroMQ connection and round trip to an
+            equally fresh process, at the same rate
+load        16 callers on 4 replicas: the success rate and the results per second, compared with the
+            original funker 0.0.1 under the same load
 """
 
 from __future__ import annotations

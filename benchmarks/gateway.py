@@ -1,11 +1,11 @@
-"""The cost of a call over HTTP, beside the same call over ZeroMQ and beside a bare HTTP server.
+"""Measures a call over HTTP, compared with the same call over ZeroMQ and a bare HTTP server.
 
 latency     a warm function with `isolation: process`, one caller at a time
-rate        many callers of the same function; then many callers of echo peers, which answer at
-            once, so that only the gateway and the router take time
+rate        many callers of the same function; then many callers of echo peers, which respond
+            immediately, so that only the gateway and the router take time
 
 The bare HTTP server is the gateway's own process with the same connections and settings, but it
-answers each request itself. Everything runs on this machine, the callers included.
+responds to each request itself. Everything runs on this machine, including the callers.
 """
 
 from __future__ import annotations

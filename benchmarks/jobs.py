@@ -1,10 +1,10 @@
-"""The cost of jobs: how many are stored per second, and how many are done.
+"""Measures job throughput: how many jobs are stored and completed per second.
 
-submits     stored jobs per second with many submissions at once, in turns with a bare writer to the
-            same disk, which commits after each insert
-jobs        jobs per second from submission to stored result, each in a fresh process, beside RQ,
-            which also forks for each job, and Celery with `max_tasks_per_child=1`; both use Redis
-            and one worker for each CPU
+submits     stored jobs per second with many concurrent submissions, alternating with a bare writer
+            to the same disk, which commits after each insert
+jobs        jobs per second from submission to stored result, each in a fresh process, compared with
+            RQ, which also forks for each job, and Celery with `max_tasks_per_child=1`; both use
+            Redis and one worker per CPU
 
 The benchmark installs RQ and Celery from the package index into a temporary virtual environment.
 """

@@ -1,9 +1,9 @@
-"""A warm call in each language, beside the same program run by hand.
+"""Measures a warm call in each language, compared with running the same program directly.
 
-Each program counts the bytes of its input. By hand, the benchmark starts the program, sends the
-input and reads the output. As a function, the program also has a fresh process for each call. Calls
-and runs by hand take turns. For handlers in Python and JavaScript, the interpreter starts before
-the call arrives, which gives them an advantage over the run by hand.
+Each program counts the bytes of its input. In a direct run, the benchmark starts the program, sends
+the input and reads the output. As a function, the program also gets a fresh process for each call.
+Calls alternate with direct runs. For handlers in Python and JavaScript, the interpreter starts
+before the call arrives, which gives them an advantage over the direct run.
 
 Skips languages whose tools aren't installed. Needs no engine.
 """

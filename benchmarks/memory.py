@@ -1,9 +1,9 @@
-"""The resources of a replica with `isolation: process`, by number of slots and after many calls.
+"""Measures a replica's resource usage with `isolation: process`, by slots and after many calls.
 
 slots       RSS and PSS of an idle replica with 1, 4 and 16 slots, summed over its processes
 calls       a replica before and after 100,000 calls: memory, descriptors, processes, directories
 
-With --backend local, replicas are processes of this machine.
+With --backend local, replicas are processes on this machine.
 """
 
 from __future__ import annotations

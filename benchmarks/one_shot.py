@@ -1,13 +1,14 @@
-"""A fresh process for every call: how many calls per second, and how long does one take?
+"""Measures throughput and latency when every call gets a fresh process.
 
-pace        16 callers of `add` with `isolation: process` on one replica, through a router, in turns
-            with a bare loop that forks, runs the handler, sends the answer and ends; beside
-            `container` on 8 replicas, the engine's own pace of starting containers, and the
-            original funker 0.0.1
-cost        the CPU time of each call in all processes involved, beside the loop's
-warm call   one caller: a call of a replica with `process`, beside a warm call with `container`
+pace        throughput of 16 callers of `add` with `isolation: process` on one replica, through a
+            router, alternating with a bare loop that forks, runs the handler, sends the result and
+            exits; compared with `container` on 8 replicas, the engine's container start rate, and
+            the original funker 0.0.1
+cost        the CPU time per call in all processes involved, compared with the loop's
+warm call   one caller: a call to a replica with `process`, compared with a warm call with
+            `container`
 
-With --backend local, containers are processes of this machine, and the engine and the original are
+With --backend local, containers are processes on this machine, and the engine and the original are
 left out.
 """
 

@@ -1,12 +1,12 @@
-"""The page in a browser: how soon and how often it says something, and what this costs.
+"""Measures the dashboard in a browser: load time, update rate and resource usage.
 
-first     from the request for the page until the functions are on the screen
-size      of all that the browser loads for this, compressed
-update    the browser's work for new figures of 1,000 functions, which get 500 calls a second
-pages     the router's work for ten open pages, beside one
+first     the time from the request for the dashboard until the functions are on the screen
+size      the compressed size of everything that the browser loads for this
+update    the browser's work to show new metrics of 1,000 functions, which get 500 calls per second
+pages     the router's work for ten open dashboards, compared with one
 
-Debian's Chromium looks at a local controller with its gateway. Echo peers stand for the functions'
-replicas, which would need more memory than this machine has.
+Debian's Chromium opens the dashboard of a local controller with its gateway. Echo peers stand in
+for the functions' replicas, which would need more memory than this machine has.
 """
 
 from __future__ import annotations

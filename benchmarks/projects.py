@@ -1,7 +1,7 @@
-"""Deploys a project of many functions again and again, beside `docker stack deploy`.
+"""Measures repeated deploys of a project with many functions, compared with `docker stack deploy`.
 
 The floor is Docker's own command for the same services, written by `funker config --compose`, from
-the same registry. All times include the start of the command.
+the same registry. All times include the command's startup.
 """
 
 from __future__ import annotations

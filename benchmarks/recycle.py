@@ -1,20 +1,20 @@
-"""The cost of a call for the engine: time to replace a replica, starts per second, memory.
+"""Measures the engine's cost per call: time to replace a replica, starts per second, and memory.
 
-A call ends its container, so the engine's own pace of replacing containers is the floor. The same
-run measures this pace, in turns with the function, for two services with the function's image,
-network and settings that do next to nothing: one sleeps for a moment, the other imports zmq and
-json.
+A container exits after its call, so the rate at which the engine replaces containers is the floor.
+The same run measures this rate, alternating with the function, for two services that have the
+function's image, network and settings but do almost nothing: one sleeps briefly, the other imports
+zmq and json.
 
     recycle          pool of 1: from the engine's event `die` to the next replica's first PONG
                      with state idle, seen from another container; floor: from `die` to `start`
-    starts           pool of 8 with callers that use up every idle replica at once: `start` events
-    memory           PSS of front and worker of an idle replica
+    starts           pool of 8 with callers that consume each idle replica at once: `start` events
+    memory           PSS of the main process and the worker of an idle replica
 
-With --backend local, the machine's pace of starting Python with zmq is the floor:
+With --backend local, the floor is the rate at which the machine starts Python with zmq:
 
-    recycle          from a replica's end until the next replica is idle; floor: from the start of
+    recycle          from a replica's exit until the next replica is idle; floor: from the start of
                      a process until it has imported zmq
-    starts           pool of 4: answers; floor: starts of processes that import zmq and end
+    starts           pool of 4: results; floor: starts of processes that import zmq and exit
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Prints and writes the figures of a benchmark, each beside its floor and its target.
+"""Prints and writes the measurements of a benchmark, each with its floor and its target.
 
 A benchmark is a module `benchmarks/NAME.py`, run by `scripts/bench NAME`:
 
@@ -16,18 +16,18 @@ A benchmark is a module `benchmarks/NAME.py`, run by `scripts/bench NAME`:
     if __name__ == "__main__":
         main("direct", measure)
 
-A floor is the least that the same machine needs for the job, measured in the same run, because
-absolute figures vary from machine to machine. Each figure is printed as soon as it is added.
-`--json FILE` writes all figures. `--check` exits with 1 if a target is missed (2 is a usage error).
-Benchmarks that draw a chart take its path from `report.plot` (`--plot FILE`).
+A floor is the minimum that the same machine needs for the task. It is measured in the same run,
+because absolute numbers vary between machines. Each measurement is printed as soon as it is added.
+`--json FILE` writes all measurements. `--check` exits with 1 if a target is missed (2 is a usage
+error). Benchmarks that draw a chart take its path from `report.plot` (`--plot FILE`).
 
 Each keyword argument of `main` becomes an option with this default, and `measure` gets the value
 under the same name:
 
     main("sustained", measure, seconds=300.0)        # --seconds 20
 
-With another value than the default, the output says that this isn't a full run. A tuple lists
-choices, the default first. A run with any of the choices is a full run:
+With a non-default value, the output notes that this isn't a full run. A tuple lists choices, the
+default first. A run with any of the choices is a full run:
 
     main("recycle", measure, backend=("swarm", "local"))        # --backend local
 """

@@ -1,13 +1,13 @@
-"""The router's own cost: calls per second, memory, and how one function slows down another.
+"""Measures the router's own cost: calls per second, memory, and fairness between functions.
 
 throughput  all six messages of a short call (CALL, RESULT, ACK, each in and out), with echo peers
-            instead of replicas, beside a bare forwarder in Python that moves the same messages
-            between the same peers
-memory      of a waiting call, and of an idle replica
-fairness    the latency of one function while 10,000 calls wait for another
+            instead of replicas, compared with a bare forwarder in Python that moves the same
+            messages between the same peers
+memory      per queued call, and per idle replica
+fairness    the latency of one function while 10,000 calls are queued for another
 
 Needs no engine. The router (or the forwarder) is one process, and all its peers are another (two
-for fairness). They use TCP on the loopback.
+for fairness). They use TCP on the loopback interface.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""How long calls wait in the queue while the autoscaler follows a changing load.
+"""Measures how long calls wait in the queue while the autoscaler follows a changing load.
 
-Two loads reach 60 % of the engine's pace of starting containers: a ramp, and a load that goes on
-and off. Each load first calls an autoscaled function, then a function with a fixed number of
-replicas, the autoscaler's average. `--plot FILE` draws calls, replicas and queue over time.
+Two loads peak at 60 % of the engine's container start rate: a ramp, and a load that switches on and
+off. Each load first calls an autoscaled function, then a function with a fixed number of replicas,
+the autoscaler's average. `--plot FILE` draws calls, replicas and queue length over time.
 """
 
 from __future__ import annotations

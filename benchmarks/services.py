@@ -1,9 +1,9 @@
-"""The cost of a call if one process handles call after call (`isolation: none`).
+"""Measures the cost of a call when one process handles all calls (`isolation: none`).
 
 Compares the CPU time of a call in all processes involved: caller, gateway, router and replica. The
 floors are a replica that only adds, behind the same router, and a fresh process for each call. An
-HTTP server as a function stands beside the same server without Funker. 16 callers at a time call
-over ZeroMQ and over HTTP, and the functions take turns. Needs no engine.
+HTTP server as a function is compared with the same server without Funker. 16 concurrent callers
+call over ZeroMQ and over HTTP, and the functions are measured alternately. Needs no engine.
 """
 
 from __future__ import annotations

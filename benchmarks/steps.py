@@ -1,6 +1,6 @@
-"""The processor time of a job's step beside that of a whole job, and of jobs that sleep.
+"""Measures the CPU time of a job step, compared with a complete job, and of sleeping jobs.
 
-The time is that of all processes of a controller on this machine, with `isolation: process`.
+The time is summed over all processes of a controller on this machine, with `isolation: process`.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The cost of streamed answers and bodies over HTTP.
+"""Measures the cost of streamed responses and request bodies over HTTP.
 
-late      the age of a part when the client receives it, with one part every 20 ms
-rate      small parts per second from a handler that yields as fast as it can
-file      a large file down and up, and the memory of the processes involved
+late      the age of a chunk when the client receives it, with one chunk every 20 ms
+rate      small chunks per second from a handler that yields as fast as it can
+file      download and upload of a large file, and the memory of the processes involved
 
-The floor is the gateway's own process, which makes the same parts itself. Needs no engine.
+The floor is the gateway's own process, generating the same chunks itself. Needs no engine.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Many calls through the router, for minutes: every call gets an answer, at the engine's own pace.
+"""Sustained load through the router: every call gets a result, at the engine's own start rate.
 
 answers     200 calls, 8 at a time, on 4 replicas
-sustained   16 callers on 8 replicas for 5 minutes: errors, and answers per second beside the
-            engine's starts per second of services that sleep, or import zmq and json, and end,
+sustained   16 callers on 8 replicas for 5 minutes: errors, and results per second, compared with
+            the engine's starts per second of services that sleep, or import zmq and json, and exit,
             measured in the same run, before and after
 original    the original funker 0.0.1 under the same load, for a shorter time
 """

@@ -1,6 +1,6 @@
-"""A tool's call over `/mcp` beside the same call over HTTP, and a warm run in the sandbox.
+"""Measures a tool call over `/mcp` against the same call over HTTP, and a warm sandbox run.
 
-One caller at a time takes turns between the ways, on this machine.
+One caller at a time alternates between these kinds of call, on this machine.
 """
 
 from __future__ import annotations

@@ -1,14 +1,15 @@
-"""The time for a call of a warm replica through the router, beside the least possible time.
+"""Measures the latency of a call to a warm replica through the router, compared with the minimum.
 
-Each call finds an idle replica, because the pool is larger than what one caller uses up at this
-pace. The floor is a message through a bare forwarder with two sockets, in place of the router, to a
-bare process that answers and ends. This process is as fresh as a replica. The overlay and the image
-(or the machine and the kind of socket), the pool and the pace are the same, and all connections are
-open beforehand. Both are measured with CURVE and without, but the local router always uses CURVE.
+Each call finds an idle replica, because the pool is larger than what one caller consumes at this
+rate. The floor is a message through a bare forwarder with two sockets, in place of the router, to a
+bare process that responds and exits. This process is as fresh as a replica. The overlay and the
+image (or the machine and the kind of socket), the pool and the call rate are the same, and all
+connections are open beforehand. Both are measured with and without CURVE, but the local router
+always uses CURVE.
 
-The callers take turns of several calls each. The first call of a turn follows a pause, during the
-turns of the others, and is reported separately: the router waits for a sign of life from a caller
-that was silent before it hands out the call, and any process is slower after a sleep.
+The callers alternate in turns of several calls each. The first call of a turn follows a pause,
+during the other callers' turns, and is reported separately: the router waits for a heartbeat from a
+caller that was silent before it dispatches the call, and any process is slower after a sleep.
 """
 
 from __future__ import annotations

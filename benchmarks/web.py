@@ -1,13 +1,12 @@
-"""A web app behind Funker, beside the same app behind other proxies and without any.
+"""Measures a web app behind Funker, compared with the same app behind other proxies and none.
 
-requests    per second, with wrk, over 16 and 64 connections; and the CPU time that a proxy takes
-            for each request
-files       1 GiB down and up, and how much memory the gateway takes for them
-WebSocket   how long a message takes to the app and back
+requests    per second, with wrk, over 16 and 64 connections; and the proxy's CPU time per request
+files       a download and an upload of 1 GiB, and the gateway's memory usage during them
+WebSocket   the round-trip time of a message to the app
 
 The proxies are HAProxy, Caddy and, if `traefik` and `of-watchdog` are on the PATH, Traefik and the
-watchdog of OpenFaaS. OF_WATCHDOG may name the watchdog, too. All take turns, and the medians count.
-wrk, the proxies and the app share all cores of this machine.
+OpenFaaS watchdog. OF_WATCHDOG can also name the watchdog. They are measured alternately, and the
+medians are reported. wrk, the proxies and the app share all cores of this machine.
 
 With --backend swarm, everything runs in containers on one overlay network, and only the requests
 are measured.

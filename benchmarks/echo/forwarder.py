@@ -1,10 +1,10 @@
-"""The least that a router in Python can do: pass each message on, unread.
+"""A minimal router in Python, which forwards each message without parsing it.
 
     python -m benchmarks.echo.forwarder URL CALLERS REPLICA…
 
 Each replica belongs to a caller. Messages from a replica go to its caller, and messages from a
-caller go to the caller's replicas in turn. When all of them have sent a message, the callers get a
-PONG and begin.
+caller go to the caller's replicas round-robin. Once every peer has sent a message, the callers
+receive a PONG and start.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The gateway's process, which answers requests for functions itself and makes no calls."""
+"""A gateway process that responds to function requests itself, without making calls."""
 
 from __future__ import annotations
 

@@ -1,15 +1,15 @@
-"""Callers and replicas that only speak the router's protocol, all in one process.
+"""Stub callers and replicas that implement only the router's protocol, all in one process.
 
     python -m benchmarks.echo.peers '{"url": …, "callers": 8, "replicas": {"f0": 64}}'
 
-Each caller and each replica has a connection and an identity of its own. All share one socket and
-one loop, because a process for each would take CPU time from the router. Replicas answer at once,
-without an ACCEPT, as real replicas do, or after `delay_s`. The process reads commands from stdin,
+Each caller and each replica has its own connection and identity. All share one socket and one loop,
+because a process for each would take CPU time from the router. Replicas send the result immediately
+(without an ACCEPT, like real replicas) or after `delay_s`. The process reads commands from stdin,
 one JSON object per line, and prints a line of JSON when a command is done:
 
     {"calls": n, "window": w}   make n calls, w at a time: {"seconds", "latencies_ms"}
     {"calls": n, "pause_s": s}  make one call at a time, with a pause before each
-    {"queue": n, "serve_s": s}  put n calls into the queue: {"queued": n}; after this answer, keep
+    {"queue": n, "serve_s": s}  put n calls into the queue: {"queued": n}; after this reply, keep
                                 n calls in the queue for s seconds
 """
 

@@ -1,4 +1,4 @@
-"""The gateway's process, which makes the parts of streamed answers itself."""
+"""A gateway process that generates the chunks of streamed responses itself."""
 
 from __future__ import annotations
 

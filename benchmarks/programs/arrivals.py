@@ -1,12 +1,12 @@
-"""Makes calls at random times, without waiting for earlier answers.
+"""An open-loop load generator: makes calls at random times, without waiting for earlier results.
 
     arrivals.py FUNCTION SHAPE RATE SECONDS
 
-SHAPE is the course of the rate. `ramp` rises from zero to RATE calls per second and falls back.
-`on-off` makes RATE calls per second for a quarter of SECONDS, none for the next quarter, and
+SHAPE is how the rate changes over time. `ramp` rises from zero to RATE calls per second and falls
+back. `on-off` makes RATE calls per second for a quarter of SECONDS, none for the next quarter, and
 repeats both. Arrivals are random (a Poisson process with this rate, thinned after Lewis and Shedler
 1979), but the same in each run. Prints {"began": Unix time, "arrivals": seconds after this time,
-"answered": calls with the right answer}.
+"answered": calls with the correct result}.
 """
 
 from __future__ import annotations

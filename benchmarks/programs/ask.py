@@ -1,4 +1,4 @@
-"""Asks the router in FUNKER_ROUTER for its status or for the last calls, and prints the reply.
+"""Queries the router in FUNKER_ROUTER for its status or the latest calls, and prints the reply.
 
 ask.py status
 ask.py calls FUNCTION LIMIT

@@ -1,12 +1,12 @@
-"""Makes a call for each line on stdin, over a lasting connection.
+"""Makes a call for each line on stdin, over a persistent connection.
 
     caller.py call FUNCTION
     caller.py web FUNCTION ADDRESS
     caller.py bare
 
-Prints the milliseconds of each call on a line. `call` calls the function, `web` calls it through
-the gateway at HOST:PORT, and `bare` sends a message to the forwarder and back. `call` and `bare`
-connect to FUNKER_ROUTER.
+Prints the latency of each call in milliseconds, one per line. `call` calls the function, `web`
+calls it through the gateway at HOST:PORT, and `bare` makes a round trip through the forwarder.
+`call` and `bare` connect to FUNKER_ROUTER.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     computing.py PID
 
 The output is a list, with PID's own generation first: {"cpu", "faults": of running processes,
-"ended": {"cpu", "faults"} of their children that ended and were waited for}. `cpu` is in seconds,
+"ended": {"cpu", "faults"} of their children that have exited and been reaped}. `cpu` is in seconds,
 in steps of 10 ms. `faults` are minor page faults: pages of memory that were looked up or copied.
 """
 

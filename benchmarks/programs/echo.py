@@ -1,4 +1,4 @@
-"""Returns one message over bare ZeroMQ, then ends, like a replica."""
+"""Echoes one message over bare ZeroMQ, then exits, like a replica."""
 
 from __future__ import annotations
 

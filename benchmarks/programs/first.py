@@ -1,8 +1,8 @@
-"""Calls a function once, after a call of a warm function has opened the connections.
+"""Calls a function once, after a call to a warm function has opened the connections.
 
     first.py WARM FUNCTION
 
-Prints the milliseconds of the call, or null without the right answer.
+Prints the latency in milliseconds, or null if the call didn't return the correct result.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The least that a fresh process for each call costs.
+"""Measures the minimum cost of a fresh process for each call.
 
     forks.py SECONDS [LOOPS]
 
-For each call, the program forks. The child reads the call, runs the handler, writes the answer and
-ends. Then the parent waits for the child. No sockets, no slots, no cleanup. Each of LOOPS processes
-makes one call after the other. Prints {"calls": answered calls, "seconds": total time,
+For each call, the program forks. The child reads the call, runs the handler, writes the result and
+exits. Then the parent reaps the child. There are no sockets, slots or cleanup. Each of LOOPS
+processes makes calls sequentially. Prints {"calls": completed calls, "seconds": total time,
 "cpu_seconds": CPU time, "faults": minor page faults}.
 """
 

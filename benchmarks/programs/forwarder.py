@@ -1,10 +1,10 @@
-"""The least that can replace a router: passes each message to a process that is ready.
+"""A minimal replacement for the router: forwards each message to a process that is ready.
 
     forwarder.py [CALLERS PEERS]
 
 Callers connect to the endpoint CALLERS (default: port 5571). Each `peer.py` connects to PEERS
-(default: port 5572), sends an empty message when ready, and gets one message. With a file in
-FUNKER_ROUTER_KEY_FILE, both sockets use CURVE.
+(default: port 5572), sends an empty message when ready, and receives one message. If
+FUNKER_ROUTER_KEY_FILE names a file, both sockets use CURVE.
 """
 
 from __future__ import annotations

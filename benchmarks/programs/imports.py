@@ -1,4 +1,4 @@
-"""Imports zmq, which every replica needs, and ends."""
+"""Imports zmq, which every replica needs, and exits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The least that storing a job costs: one insert per commit, as durable as in the job store.
+"""Measures the minimum cost of storing a job: one insert per commit, as durable as the job store.
 
     insert.py FILE SECONDS
 

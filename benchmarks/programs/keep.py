@@ -1,9 +1,10 @@
-"""Keeps processes running, like a function's replicas: starts a new process for each that ends.
+"""Keeps processes running, like a function's replicas: replaces each process that exits.
 
     keep.py NUMBER ARGUMENT...
 
-Runs NUMBER processes of this Python with these arguments. A process that fails isn't replaced. When
-stdin ends, the program kills all processes and prints the Unix times of all starts as a JSON list.
+Runs NUMBER processes of this Python with these arguments. A process that fails isn't replaced. At
+EOF on stdin, the program kills all processes and prints the Unix times of all starts as a JSON
+list.
 """
 
 from __future__ import annotations

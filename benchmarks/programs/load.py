@@ -1,12 +1,13 @@
-"""Many callers, each of which calls again after each answer.
+"""A closed-loop load generator: each of many callers calls again as soon as it has a result.
 
     load.py FUNCTION CALLERS SECONDS [CALLS]
 
-PYTHONPATH decides whether the program imports our funker or the original. After SECONDS, or after
-CALLS calls, no call starts. Callers that are still waiting GRACE seconds later count as stuck.
-Every call adds other numbers, so that the answer to another call is wrong. Prints {"began",
-"ended": Unix times of the first call and of SECONDS later, "answers": Unix times of right answers,
-"failed": {reason: calls}, "stuck": callers, "cpu_seconds": CPU time without the program's start}.
+PYTHONPATH decides whether the program imports our funker or the original. No call starts after
+SECONDS, or after CALLS calls. Callers that are still waiting GRACE seconds later count as stuck.
+Every call adds different numbers, so that the result of another call is detected as wrong. Prints
+{"began", "ended": Unix times of the first call and of SECONDS later, "answers": Unix times of
+correct results, "failed": {reason: calls}, "stuck": callers, "cpu_seconds": CPU time excluding
+startup}.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Calls a warm function, in turns with bare round trips to a fresh ZeroMQ process.
+"""Times calls to a warm function, alternating with bare round trips to a fresh ZeroMQ process.
 
     pace.py FUNCTION ECHO SAMPLES SETTLE
 
-Replica and process take one message each, and end. Before each measurement, the program waits until
-both are up again, and then SETTLE seconds for the machine to calm down. Prints {"call_ms": [...],
-"round_trip_ms": [...]}.
+The replica and the process each handle one message and exit. Before each measurement, the program
+waits until both are up again, and then SETTLE seconds for the machine's load to settle. Prints
+{"call_ms": [...], "round_trip_ms": [...]}.
 """
 
 from __future__ import annotations

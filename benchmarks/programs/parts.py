@@ -1,4 +1,4 @@
-"""Functions with streamed answers and bodies."""
+"""Functions with streamed results and request bodies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Returns one message from the forwarder, then ends.
+"""Echoes one message from the forwarder, then exits.
 
     peer.py [PEERS]
 

@@ -1,8 +1,8 @@
-"""Sends a request with a long answer or a long body.
+"""Sends a request with a long response or a long request body.
 
-    stream.py ticks ADDRESS COUNT PAUSE     receive lines with the time of their creation
-    stream.py down ADDRESS FILE             receive a file
-    stream.py up ADDRESS FILE               send a file
+    stream.py ticks ADDRESS COUNT PAUSE     receive lines that carry their creation time
+    stream.py down ADDRESS FILE             download a file
+    stream.py up ADDRESS FILE               upload a file
 
 Prints {"seconds", "bytes", "late_ms": the age of each line on arrival}. For `ticks`, "bytes" is the
 number of lines.

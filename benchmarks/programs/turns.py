@@ -1,10 +1,10 @@
-"""Lets several callers call in turns, at the same pace.
+"""Runs several callers in alternating turns, at the same call rate.
 
     turns.py CALLERS TURNS CALLS GAP
 
 CALLERS is JSON for `caller.py`: {NAME: {"arguments": [...], "environment": {...}}}. In each of
-TURNS turns, every caller makes CALLS calls, one every GAP seconds. A first, extra turn doesn't
-count. Prints {NAME: [[milliseconds of each call] for each turn]}.
+TURNS turns, every caller makes CALLS calls, one every GAP seconds. An extra warm-up turn isn't
+counted. Prints {NAME: [[milliseconds of each call] for each turn]}.
 """
 
 from __future__ import annotations

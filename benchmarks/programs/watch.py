@@ -1,10 +1,10 @@
-"""Uses up one replica after the other, and records when each new replica is idle.
+"""Consumes one replica after another, and records when each new replica becomes idle.
 
     watch.py FUNCTION SECONDS PAUSE
 
 The function must have one replica. When a replica reports that it is idle, the program waits PAUSE
-seconds and then calls the replica, which ends with the call. The first replica that is idle after
-SECONDS stays. Prints the Unix times at which replicas were first idle, as a JSON list.
+seconds and then calls the replica, which exits after the call. The first replica that is idle after
+SECONDS is left running. Prints the Unix times at which replicas were first idle, as a JSON list.
 """
 
 from __future__ import annotations

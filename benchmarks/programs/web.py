@@ -1,9 +1,9 @@
-"""Makes HTTP requests that cost the client next to nothing, one at a time per connection.
+"""Makes HTTP requests with minimal client overhead, one at a time per connection.
 
     web.py ADDRESS FUNCTION CONNECTIONS SECONDS
 
-Calls the function with x=1 and y=2 through the gateway at HOST:PORT. Prints {"answers", "seconds",
-"cpu_seconds": the program's own CPU time}. Ends on any status except 200.
+Calls the function with x=1 and y=2 through the gateway at HOST:PORT. Prints {"answers": responses,
+"seconds", "cpu_seconds": the program's own CPU time}. Exits on any status except 200.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""A small web app on Uvicorn that knows nothing of functions: website.py PORT [HOST].
+"""A small web app on Uvicorn that doesn't use Funker: website.py PORT [HOST].
 
 GET /           the server's process ID
-GET /?bytes=N   so many bytes
-PUT /           the length of the request's body
-WebSocket       repeats each message
+GET /?bytes=N   N bytes
+PUT /           the length of the request body
+WebSocket       echoes each message
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Makes as many requests as a server answers, with wrk: wrk.py URL CONNECTIONS SECONDS.
+"""Measures a server's maximum request rate with wrk: wrk.py URL CONNECTIONS SECONDS.
 
-Prints {"rate": answers per second, "busy": the share of one core that wrk used}. Fails if a request
-fails.
+Prints {"rate": responses per second, "busy": the fraction of one core that wrk used}. Fails if a
+request fails.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Starts what a benchmark measures, and removes everything after the run.
+"""The benchmark harness: starts the system under test, and removes everything after the run.
 
-swarm       services, programs and a router of their own, in the engine that the environment names
-events      start and end times of their containers
-local       functions and programs as processes of this machine, with a controller of their own
+swarm       services, programs and a dedicated router, on the engine set in the environment
+events      start and exit times of their containers
+local       functions and programs as processes on this machine, with a dedicated controller
 controller  the router's address and keys
-load        calls by many callers at once, and their results
-floors      the least that the engine can do, as services
+load        calls by many concurrent callers, and their results
+floors      minimal services that measure the engine's container start rate
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A client that costs next to nothing: long bodies and WebSocket messages over a bare socket."""
+"""A client with minimal overhead: large bodies and WebSocket messages over a bare socket."""
 
 from __future__ import annotations
 

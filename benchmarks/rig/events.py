@@ -1,4 +1,4 @@
-"""Records when containers start and end, and waits for changes without events."""
+"""Records when containers start and exit, and waits for changes that emit no event."""
 
 from __future__ import annotations
 

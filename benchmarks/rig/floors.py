@@ -1,7 +1,7 @@
-"""The least that the engine can do: start services that end by themselves.
+"""Measures the engine's container start rate, with services that exit by themselves.
 
-The services have the image and the settings of a function. The engine's pace of starting them is
-the floor.
+The services have the image and the settings of a function. The rate at which the engine starts them
+is the floor.
 """
 
 from __future__ import annotations

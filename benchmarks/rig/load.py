@@ -1,4 +1,4 @@
-"""A load of many callers at once, and the results of their calls."""
+"""Runs many concurrent callers, and collects the results of their calls."""
 
 from __future__ import annotations
 

@@ -1,13 +1,14 @@
-"""The local backend for benchmarks: a controller of its own, and bare processes for comparison.
+"""The local backend for benchmarks: a dedicated controller, and bare processes for comparison.
 
     with LocalRig() as rig:
         rig.function("add", replicas=1)
         rig.run("load.py", "add", 16, 20, env=rig.environment)
 
 Functions, bare processes and callers run on the same interpreter with the same modules, and with
-the variables that the agent gives to replicas. The controller is temporary, as with `funker run`,
-and never touches the user's controller. Leaving the block ends all processes. So does the death of
-this process, whatever the cause, except that a running program goes on until its own time limit.
+the environment variables that the agent sets for replicas. The controller is temporary, as with
+`funker run`, and never touches the user's controller. All processes are stopped when the block
+exits. They also stop if this process dies for any reason, except that a running program continues
+until its own time limit.
 """
 
 from __future__ import annotations
