@@ -1,4 +1,4 @@
-"""Prepares the clone for work: creates the virtualenv, finds or starts an engine, runs commands.
+"""Sets up the clone: creates the virtualenv, finds or starts an engine, and runs commands.
 
 Standard library only, because the scripts run before anything is installed.
 """

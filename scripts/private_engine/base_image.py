@@ -1,4 +1,4 @@
-"""The lab's base image, made from Debian because a bare machine may not reach a registry.
+"""The lab's base image, built from Debian because the machine may have no access to a registry.
 
 The image replaces `python:3-slim`. It has Python, pip, certificates and tini. In builds, `apt-get`
 and `pip install` work as they do on the machine.

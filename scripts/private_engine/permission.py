@@ -1,8 +1,8 @@
 """Decides what the scripts may change on this machine, and installs missing packages.
 
 Only root may install Debian packages, and installing never removes other packages. If the machine
-has an engine that isn't a lab's, the lab installs and changes nothing, unless the caller passes
-`--private-engine` or sets CI=true: a CI job has the machine to itself.
+has an engine that doesn't belong to a lab, the lab installs and changes nothing, unless the caller
+passes `--private-engine` or sets CI=true (a CI job has the machine to itself).
 """
 
 from __future__ import annotations

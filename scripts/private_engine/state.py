@@ -1,4 +1,4 @@
-"""The lab's state: a JSON file, written before the lab makes anything.
+"""The lab's state: a JSON file, written before the lab creates anything.
 
 Each lab has a slot, a small number. All names and addresses derive from the slot, so that labs in
 different directories never collide: bridge `funkerK`, subnet 10.77.K.0/24, namespace `funkerK-nN`.

@@ -1,11 +1,11 @@
 """Generates the pages of docs/reference/ from the code, for `scripts/reference`.
 
-sources          where the code has the texts for the pages
+sources          the modules that contain the texts for the pages
 pages            lists and writes the pages
-command_line     the command `funker`
+command_line     the `funker` command
 python_names     the packages `funker` and `funker.testing`
-labels           labels of a service
+labels           service labels
 variables        environment variables
-errors           errors of calls, and exit statuses
-rows, markdown   tables in docstrings, and on the pages
+errors           call errors and exit statuses
+rows, markdown   parse tables in docstrings, and write them as Markdown
 """

@@ -1,4 +1,4 @@
-"""The page on the command `funker`, with every command, argument and option."""
+"""Generates the reference page for the `funker` CLI: every command, argument and option."""
 
 from __future__ import annotations
 

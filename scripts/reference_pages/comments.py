@@ -1,4 +1,4 @@
-"""Reads the comments on constants: `#:` on the lines before, or anything behind."""
+"""Extracts the comments of constants: `#:` on the preceding lines, or any trailing comment."""
 
 from __future__ import annotations
 

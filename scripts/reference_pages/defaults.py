@@ -1,4 +1,4 @@
-"""Finds the defaults of variables in the code's syntax:
+"""Finds the defaults of environment variables by matching these patterns in the source:
 
 environ.get("NAME") or DEFAULT
 environ.get("NAME", DEFAULT)

@@ -1,4 +1,4 @@
-"""The page on errors of calls, and on exit statuses."""
+"""Generates the reference page for call errors and exit statuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page on a service's labels."""
+"""Generates the reference page for service labels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page on `funker` and `funker.testing`: public names with signatures and docstrings."""
+"""Generates the reference page for `funker` and `funker.testing`: signatures and docstrings."""
 
 from __future__ import annotations
 

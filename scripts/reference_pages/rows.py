@@ -1,8 +1,8 @@
-"""Tables in docstrings, such as
+"""Parses tables in docstrings, such as
 
 FUNKER_QUEUE_LIMIT   calls that wait for one function (16384)
 funker.http.public, .host, .path
-                     a meaning may begin on the next line, and go on for several
+                     a description may start on the next line, and span several lines
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Where the code has the texts for the reference. Moving one of the sources only changes this file.
+"""Lists the modules that contain the reference's texts. If one moves, only this file changes.
 
-Modules are named as in imports.
+Modules are given by their import names.
 """
 
 from __future__ import annotations

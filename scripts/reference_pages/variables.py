@@ -1,4 +1,4 @@
-"""The page on environment variables, grouped by reader."""
+"""Generates the reference page for environment variables, grouped by what reads them."""
 
 from __future__ import annotations
 
