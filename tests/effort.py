@@ -1,7 +1,7 @@
-"""How many cases a test tries.
+"""Sets the number of cases that a test runs in each test tier.
 
-`scripts/test` and `scripts/test full` try the same few cases each time. `scripts/test release`
-tries more, with new seeds. To leave a whole test for that tier, mark it `release`.
+`scripts/test` and `scripts/test full` run the same few cases each time. `scripts/test release`
+runs more, with new seeds. To run a test only in that tier, mark it `release`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Starts Funker's programs without some of their time limits.
+"""Starts Funker's programs with some of their timeouts disabled.
 
-A test shows which limit ends a wait by setting the competing limits to `NEVER_S`. If the program
-waits for one of those, the test's patience runs out.
+A test shows which timeout ends a wait by setting the competing timeouts to `NEVER_S`. If the
+program waits for one of those, the test times out.
 """
 
 from __future__ import annotations

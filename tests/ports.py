@@ -1,10 +1,10 @@
-"""Free ports for the servers of tests. Parallel tests never get the same port.
+"""Allocates free ports for test servers. Parallel tests never get the same port.
 
 A replica that restarts frees its port for a moment. Nothing else takes the port meanwhile:
 
-- The kernel doesn't, because all ports are below its range for outgoing connections.
-- Other processes of tests don't, of this run or another: each has locked a block of ports.
-- Other tests of the same process don't, because a port is reused only after all others.
+- The kernel doesn't, because all ports are below its ephemeral port range.
+- Other test processes, of this run or another, don't, because each has locked its own port block.
+- Other tests in the same process don't, because a port is reused only after all others.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads the controller of a swarm of several nodes, and makes other versions of its image."""
+"""Inspects the controller of a multi-node swarm, and builds other versions of its image."""
 
 from __future__ import annotations
 

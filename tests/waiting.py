@@ -1,4 +1,4 @@
-"""Waits that fail the test when its patience runs out."""
+"""Wait helpers that fail the test on timeout."""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
-"""Starts Python programs for tests, as forks of a process that has loaded Funker.
+"""Starts Python programs for tests, as forks of a process that has preloaded Funker.
 
-Importing modules takes most of the time until a program works, and the tests start thousands. A
-fork has the modules already. Otherwise the process is like any child: with its own ID, environment,
+Imports take most of a program's startup time, and the tests start thousands of programs. A fork
+already has the modules. Otherwise the process is like any child, with its own PID, environment,
 command line, files and exit status.
 
-Forks hide faults of imports and of the interpreter's exit. So plain `scripts/test` and
-`scripts/test release` start each program as users do. The local backend always does so with its
-replicas.
+Forks hide bugs in imports and in interpreter shutdown, so plain `scripts/test` and
+`scripts/test release` start each program as users do. The local backend always starts its replicas
+that way.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The runtimes under test, one entry for each (docs/internals/runtimes.md).
 
-A new runtime needs an entry here, and a function in its language with the acts of
+A new runtime needs an entry here, and a function in its language that implements the actions of
 `acts/python/handler.py`. Fields that differ from the defaults below are documented differences.
 """
 

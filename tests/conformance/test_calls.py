@@ -1,4 +1,4 @@
-"""Calls that succeed: arguments, answers, callers, and how often a call runs."""
+"""Successful calls: arguments, results, callers, and how often a call runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`isolation: container`: one call, and the replica ends."""
+"""`isolation: container`: the replica handles one call and exits."""
 
 from __future__ import annotations
 

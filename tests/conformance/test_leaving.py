@@ -1,4 +1,4 @@
-"""A leaving replica loses no call, and keeps no caller waiting."""
+"""Graceful shutdown: a draining replica loses no call, and leaves no caller waiting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replica and its router: joining, restarts and silences, and calls meanwhile."""
+"""A replica and its router: registration, restarts, unresponsive peers, and calls meanwhile."""
 
 from __future__ import annotations
 

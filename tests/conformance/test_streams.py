@@ -1,4 +1,4 @@
-"""Streamed answers and bodies, with every runtime."""
+"""Streamed results and request bodies, with every runtime."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log and the limits of a call."""
+"""Logging and limits of a call."""
 
 from __future__ import annotations
 

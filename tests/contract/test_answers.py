@@ -1,4 +1,4 @@
-"""Successful calls: arguments, answers, and isolation between calls."""
+"""Successful calls: arguments, results, and isolation between calls."""
 
 from __future__ import annotations
 

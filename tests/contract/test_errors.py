@@ -1,4 +1,4 @@
-"""Each failing call raises the right type of error, and the next call gets its answer."""
+"""Each failing call raises the right type of error, and the next call succeeds."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""No way to change a function lets a broken or unverified version replace one that works.
+"""No change to a function lets a broken or unverified version replace a working one.
 
-The table is: each change, each fault, and a function that is awake or asleep. Every run tries a
-diagonal of it, and `scripts/test release` all of it.
+The test matrix combines each kind of change, each fault, and a function that is running or scaled
+to zero. Every run tests a diagonal of the matrix, and `scripts/test release` tests all of it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Follows the steps of a page like a reader, in one directory and one shell."""
+"""Runs the steps of a manual page as a reader would, in one directory and one shell."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The manual's settings for other people's proxies, in front of a real gateway."""
+"""The manual's configurations for third-party reverse proxies, in front of a real gateway."""
 
 from __future__ import annotations
 

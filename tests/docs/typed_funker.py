@@ -1,6 +1,6 @@
-"""The `funker` command in a reader's shell. A process that has already loaded `funker` runs it.
+"""The `funker` command in the docs tests' shell. Delegates to a process with `funker` preloaded.
 
-See `tests/warm_python.py`. This program only has to start fast and to pass on signals.
+See `tests/warm_python.py`. This program only has to start fast and to forward signals.
 """
 
 import json

@@ -1,6 +1,6 @@
-"""What handlers do every day: processes, locks, memory that they share, files, servers.
+"""Common handler workloads: processes, locks, shared memory, files and servers.
 
-`handle(act, **values)` does one of these things; none of them is a trace or does harm.
+`handle(act, **values)` runs one of them. None leaves state behind or is harmful.
 """
 
 import multiprocessing

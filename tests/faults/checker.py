@@ -1,13 +1,13 @@
 """Checks a ledger against Funker's guarantees, given the injected faults. Does no I/O.
 
-- Each call has exactly one outcome. An answer is correct and comes from a finished run.
-- Only idempotent calls run twice. If an error says that the call did not start, no run exists.
+- Each call has exactly one outcome. A result is correct and comes from a finished run.
+- Only idempotent calls run twice. If an error reports that the call did not start, no run exists.
 - Each error needs a fault of the right kind, at the right time, on the same replica or node. A
   fault explains one error for each call that it may have hit: one call, or one per slot. A killed
-  replica may also have held outcomes for callers that were away.
+  replica may also have held outcomes for callers that were disconnected.
 - Idempotent calls are retried. Their errors also need a recent fault of the controller or the
-  engine: direct calls aren't retried, nor are calls through a router that doesn't know the function
-  yet.
+  engine: direct calls aren't retried, nor are calls through a router that hasn't loaded the
+  function's settings yet.
 - With `soon`, each call ends within this many seconds after the last fault.
 """
 

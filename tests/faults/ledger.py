@@ -1,7 +1,7 @@
 """The ledger: files in which callers and functions record each call, one line of JSON per event.
 
-Each line is appended with a single system call. A killed process therefore leaves only whole lines,
-and loses none.
+Each line is appended with a single system call. A killed process therefore leaves only complete
+lines, and loses none.
 """
 
 from __future__ import annotations

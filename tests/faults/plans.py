@@ -1,4 +1,4 @@
-"""The plans of campaigns: functions, load and kinds of faults."""
+"""The plans of fault injection campaigns: functions, load and kinds of faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Under load and a schedule of faults, no call is lost, runs twice or gets a wrong answer."""
+"""Under load and a schedule of faults, no call is lost, runs twice or gets a wrong result."""
 
 from __future__ import annotations
 

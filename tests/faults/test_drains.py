@@ -1,4 +1,4 @@
-"""Stopping replicas under full load and during long calls costs no call."""
+"""No call is lost when replicas are drained under full load or during long calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No step of a job runs twice, whoever is killed."""
+"""No step of a job runs twice, whichever process is killed."""
 
 from __future__ import annotations
 

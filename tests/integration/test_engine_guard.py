@@ -1,7 +1,7 @@
-"""The tests and the scripts leave a swarm alone that they didn't create.
+"""The tests and the scripts never modify a swarm that they didn't create.
 
-The user's engine is played by a server that records each request. The scripts run as users run
-them.
+A fake server that records each request stands in for the user's engine. The scripts run as users
+run them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Deploys the apps of `websites/` as people do, and kills processes, on each backend."""
+"""Deploys the apps in `websites/` as users do, and kills processes, on each backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people write or send takes effect, or is refused with the reason."""
+"""Settings and input from users either take effect or are rejected with a reason."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A project runs twice on one backend: in production, and in an environment with a suffix.
 
-Functions answer with the name of their environment.
+Functions return the name of their environment.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A shop has production, staging, and previews that CI deploys with a key for nothing else."""
+"""A shop has production, staging, and previews that CI deploys with a key limited to previews."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Well-known web apps behind Funker, used in a browser as people use them.
+"""Well-known web apps behind Funker, tested end to end in a browser.
 
 Installing them takes minutes, so these tests run only for a release.
 """

@@ -1,4 +1,4 @@
-"""A model's code stays in the sandbox, and functions with `--no-internet` stay off networks."""
+"""A language model's code stays in the sandbox, and `--no-internet` blocks network access."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""After an upgrade from an older release, functions, keys, jobs and waiting calls go on."""
+"""Functions, keys, jobs and waiting calls survive an upgrade from an older release."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""People open web apps in a browser: apps that sleep, that can't start, and below /function/."""
+"""Web apps in a browser: apps that are scaled to zero, can't start, or are under /function/."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Web apps that know nothing of Funker behave as they do by themselves.
+"""Unmodified web apps behave the same behind Funker as they do standalone.
 
-Each test is a row of a table, and each app a column. `websites/` has the apps.
+Every test runs against every app. The apps are in `websites/`.
 """
 
 from __future__ import annotations

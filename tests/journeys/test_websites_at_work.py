@@ -1,4 +1,4 @@
-"""Web apps lose no request while they sleep, scale and change, and while parts of Funker fail."""
+"""Web apps lose no request during scale to zero, scaling, updates, or failures of components."""
 
 from __future__ import annotations
 

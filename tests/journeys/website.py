@@ -1,4 +1,4 @@
-"""A visitor of a website at its own host name: a browser's requests, and many customers at once."""
+"""A client for a website at its own host name: browser-like requests, and concurrent load."""
 
 from __future__ import annotations
 

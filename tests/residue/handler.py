@@ -1,8 +1,8 @@
-"""A function that tries to leave a trace in every way that its author could think of.
+"""A function that tries to leak state to later calls, through every known channel.
 
-`handle(channel, act)`: with "leave" it leaves one, with "find" it looks for it in another call and
-says what it found. What can't be left raises, which is answered as text. A channel whose
-name has a line in docs/security.md is known to be open.
+`handle(channel, act)`: "leave" writes state to the channel. "find", in another call, looks for that
+state and returns what it found. If the write raises an OSError, the error is returned as text. A
+channel that is listed in docs/security.md is known to be open.
 """
 
 import array

@@ -1,4 +1,4 @@
-"""Calls that mean harm, or are written badly. `handle()` says what files it finds."""
+"""Malicious or badly written calls. `handle()` without arguments lists the files it finds."""
 
 import atexit
 import contextlib

@@ -1,4 +1,4 @@
-"""A socket between a client and an engine, which tests can close while the engine goes on."""
+"""A socket proxy between a client and an engine, which tests can close while the engine runs."""
 
 from __future__ import annotations
 

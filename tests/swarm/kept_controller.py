@@ -1,7 +1,7 @@
-"""Keeps the swarm's controller running from one file of tests to the next.
+"""Keeps the swarm's controller running from one test file to the next.
 
-A start and a removal take ten seconds. Tests that can use a controller of earlier tests have the
-mark `controller`. All other tests begin without a controller.
+Starting and removing a controller takes ten seconds. Tests that can reuse the controller of earlier
+tests are marked `controller`. All other tests start without a controller.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The swarm backend on a real engine: deploys, errors, finding, logs, removal and the relay."""
+"""The swarm backend on a real engine: deploys, errors, lookup, logs, removal and the relay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls through the router of a real swarm. Dead replicas and a dead router cost no call."""
+"""Calls through the router of a real swarm. No call is lost when replicas or the router die."""
 
 from __future__ import annotations
 

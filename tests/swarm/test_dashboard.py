@@ -1,4 +1,4 @@
-"""The page on a swarm: at which host names it is, and what it says of functions and calls."""
+"""The dashboard on a swarm: its host names, and what it shows about functions and calls."""
 
 from __future__ import annotations
 

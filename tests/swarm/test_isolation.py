@@ -1,4 +1,4 @@
-"""`isolation: process` in a container: ordinary work, traces of calls, and harmful calls."""
+"""`isolation: process` in a container: ordinary work, state leaks, and malicious calls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys on a swarm: where the swarm stores them, and which functions they open."""
+"""Keys on a swarm: where the swarm stores them, and which functions they give access to."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""After the loss of a node, the second router takes over, and the jobs wait for their disk."""
+"""After the loss of a node, the standby router takes over, and jobs wait for their store's disk."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """After changes by other clients, the reconciler corrects each function, and logs this once.
 
-The functions are services whose replicas answer no calls, because the tests check only the number
-of replicas. The reconciler gets its numbers from a router without calls, which the tests start. The
-controller isn't up, because its own reconciler would sometimes be faster.
+The functions are services whose replicas handle no calls, because the tests check only the number
+of replicas. The reconciler gets its metrics from an idle router, which the tests start. The
+controller isn't running, because its own reconciler would sometimes act first.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Deploys images of web servers that know nothing of Funker."""
+"""Deploys images of ordinary web servers that weren't written for Funker."""
 
 from __future__ import annotations
 

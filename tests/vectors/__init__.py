@@ -1,4 +1,4 @@
-"""The test vectors of the wire protocol, read as the README beside them says."""
+"""Loads the test vectors of the wire protocol, in the format that README.md here describes."""
 
 from __future__ import annotations
 

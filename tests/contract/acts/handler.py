@@ -1,4 +1,4 @@
-"""A function that answers, fails, sleeps or crashes, as its argument `act` says."""
+"""A function that returns, fails, sleeps or crashes, depending on its argument `act`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A web server that starts with the fault in $WORLD/fault, unless its version is spared."""
+"""A web server that starts with the fault in $WORLD/fault, unless its version is exempt."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The function under load: records each run, sleeps, and answers."""
+"""The function under load: records each run, sleeps, and returns a result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command line at a router's address, with its key and without Docker."""
+"""The CLI connects to a router by address and key, without Docker."""
 
 from __future__ import annotations
 

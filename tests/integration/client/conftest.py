@@ -1,4 +1,4 @@
-"""Fixtures: a router's process that can stop and start, and replicas."""
+"""Fixtures: a router process that tests can stop and start, and replicas."""
 
 from __future__ import annotations
 

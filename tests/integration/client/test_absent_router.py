@@ -1,4 +1,4 @@
-"""Calls without a direct way wait for a router until their deadline, unless none will come."""
+"""Calls without a direct route wait for a router until their deadline, unless none is expected."""
 
 from __future__ import annotations
 

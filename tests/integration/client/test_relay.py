@@ -1,4 +1,4 @@
-"""The relay's process, over pipes."""
+"""The relay process, tested over pipes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Debian's Chromium, driven by Playwright, at the page of a live controller."""
+"""Debian's Chromium, driven by Playwright, on the dashboard of a live controller."""
 
 from __future__ import annotations
 

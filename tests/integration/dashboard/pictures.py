@@ -1,4 +1,4 @@
-"""Draws the pictures of the page in `docs/`: `python -m tests.integration.dashboard.pictures`."""
+"""Takes the dashboard screenshots in `docs/`: `python -m tests.integration.dashboard.pictures`."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""A shop whose checkout has become slow, on a local controller.
+"""A sample shop whose checkout has become slow, on a local controller.
 
-`price` got slow with its version 3, and `checkout` waits for `price`. `invoice` fails since its
-version 2, with its jobs, and `stock` fails now and then. The minutes before the present are written
-into the jobs' store, as if the shop had been open since yesterday.
+`price` became slow in its version 3, and `checkout` waits for `price`. `invoice` and its jobs have
+been failing since its version 2, and `stock` fails intermittently. Per-minute rollups are
+backfilled into the job store, as if the shop had been running since yesterday.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The page in a browser, as people use it."""
+"""End-to-end tests of the dashboard in a browser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Somebody is on call, and follows each problem until it is over: by commands, and on the page."""
+"""An on-call engineer follows each incident until it is resolved, in the CLI and the dashboard."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A gateway's process in front of a real router and real replicas."""
+"""A gateway process in front of a real router and real replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules of RFC 9112 for answers and connections, with raw bytes at both ends of a gateway."""
+"""RFC 9112's rules for responses and connections, with raw bytes at both ends of a gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Caddy's questions about host names."""
+"""The endpoint that Caddy queries before it gets a certificate for a host name (on-demand TLS)."""
 
 from __future__ import annotations
 

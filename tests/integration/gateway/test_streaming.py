@@ -1,4 +1,4 @@
-"""Streamed answers and bodies over HTTP."""
+"""Streamed responses and request bodies over HTTP."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Spans, as a collector receives them."""
+"""Tracing: the spans that a collector receives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that the gateway sends straight to a function's web server."""
+"""The reverse proxy: requests that the gateway sends directly to a function's web server."""
 
 from __future__ import annotations
 

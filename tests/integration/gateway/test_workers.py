@@ -1,4 +1,4 @@
-"""The gateway's processes begin together and end together."""
+"""The gateway's processes start together and exit together."""
 
 from __future__ import annotations
 

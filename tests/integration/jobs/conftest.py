@@ -1,4 +1,4 @@
-"""A local controller with a router, replicas and the jobs' process."""
+"""A local controller with a router, replicas and the job service."""
 
 from tests.integration.local.conftest import machine, up
 

@@ -1,4 +1,4 @@
-"""Callbacks to URLs, also of hostile servers."""
+"""Callbacks to URLs, including those of malicious servers."""
 
 from __future__ import annotations
 

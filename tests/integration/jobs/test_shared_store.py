@@ -1,4 +1,4 @@
-"""Several processes that run the jobs of a PostgreSQL database."""
+"""Several processes run jobs from one shared PostgreSQL database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs while their disk fails."""
+"""Jobs during disk failures of the job store."""
 
 from __future__ import annotations
 

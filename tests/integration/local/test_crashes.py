@@ -1,4 +1,4 @@
-"""After `kill -9` of any process, the next call is answered and nothing remains."""
+"""After `kill -9` of any process, the next call succeeds and nothing is left behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Created keys: used by another process, expired and removed."""
+"""User-created keys: use by another process, expiry and removal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The gateway's answers match its description in `/openapi.json`."""
+"""The gateway's responses match its description in `/openapi.json`."""
 
 from __future__ import annotations
 

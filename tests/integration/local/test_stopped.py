@@ -1,4 +1,4 @@
-"""`funker ls` and the metrics say what has stopped, and nothing about a restart."""
+"""`funker ls` and the metrics report stalled components and work, but not a mere restart."""
 
 from __future__ import annotations
 

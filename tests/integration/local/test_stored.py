@@ -1,4 +1,4 @@
-"""State directories of other releases: functions serve, and no field is lost."""
+"""State directories written by other releases: functions keep serving, and no field is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A router's process, and replicas that join the router."""
+"""A router process, and replicas that register with the router."""
 
 from __future__ import annotations
 

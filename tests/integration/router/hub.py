@@ -1,4 +1,4 @@
-"""A router's process, and peers with bare sockets."""
+"""A router process, and peers with bare sockets."""
 
 from __future__ import annotations
 

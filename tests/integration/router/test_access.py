@@ -1,4 +1,4 @@
-"""What strangers and owners of other keys try at a router, over real connections."""
+"""Access control at a router, over real connections: unauthenticated peers and other keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Oversized messages harm only their own call, at either end of the router."""
+"""An oversized message affects only its own call, on either side of the router."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A router on another node gets the notes of the previous router from the anchor there."""
+"""A router on another node fetches the previous router's dispatch log from that node's anchor."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several routers as processes, each on its own loopback address, and which of them serves."""
+"""Failover between router processes, each on its own loopback address: which one is active."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Everyday work of handlers succeeds with `isolation: process`, and ends with the call."""
+"""Common handler workloads succeed with `isolation: process`, and are cleaned up after the call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kinds of handlers, their arguments and their answers."""
+"""Kinds of handlers, their arguments and their results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HTTP requests in handlers of each language, and answers with status and headers."""
+"""HTTP requests in handlers of each language, and responses with status and headers."""
 
 from __future__ import annotations
 

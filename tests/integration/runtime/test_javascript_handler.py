@@ -1,4 +1,4 @@
-"""JavaScript handlers: how Node.js starts, and every way to fail."""
+"""JavaScript handlers: how Node.js starts, and every failure mode."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Hostile and broken calls with `isolation: process`.
+"""Malicious and broken calls with `isolation: process`.
 
-The replica survives, the caller gets the error, and the next call finds no traces.
+The replica survives, the caller gets the error, and the next call finds no leftover state.
 """
 
 from __future__ import annotations

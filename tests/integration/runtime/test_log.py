@@ -1,4 +1,4 @@
-"""A replica's log for programs: lines of JSON, each with the id of its call."""
+"""A replica's structured log: JSON lines, each with the ID of its call."""
 
 from __future__ import annotations
 

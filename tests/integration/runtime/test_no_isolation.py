@@ -1,4 +1,4 @@
-"""`isolation: none`: one process has call after call, many at once."""
+"""`isolation: none`: one process handles all calls, many of them concurrently."""
 
 from __future__ import annotations
 

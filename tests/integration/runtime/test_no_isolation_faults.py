@@ -1,4 +1,4 @@
-"""Failures in a process for all calls: each caller sees only the failures of its own call."""
+"""Failures with `isolation: none`: each caller sees only the failures of its own call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The output of handlers: logged at once, reported with errors, and never in the way."""
+"""The output of handlers is logged immediately, is included in errors, and never blocks a call."""
 
 from __future__ import annotations
 

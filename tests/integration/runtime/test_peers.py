@@ -1,4 +1,4 @@
-"""Peers that break the rules or vanish get a typed error, and other callers notice nothing."""
+"""Peers that violate the protocol or vanish get a typed error; other callers are unaffected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`isolation: process`: a fresh process for each call, and the end of all processes."""
+"""`isolation: process`: a fresh process for each call, and the cleanup of all processes."""
 
 from __future__ import annotations
 

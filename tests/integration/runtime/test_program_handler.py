@@ -1,4 +1,4 @@
-"""Programs as functions: stdin, stdout, the environment, and every way to end."""
+"""Programs as functions: stdin, stdout, the environment, and every way to exit."""
 
 from __future__ import annotations
 

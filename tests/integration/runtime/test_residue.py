@@ -1,6 +1,4 @@
-"""With `isolation: process`, a call leaves no traces for the next one, except for the documented
-ones.
-"""
+"""With `isolation: process`, no state leaks from one call to the next, except as documented."""
 
 from __future__ import annotations
 

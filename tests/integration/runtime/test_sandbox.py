@@ -1,6 +1,7 @@
-"""The sandbox of a call, and the cleanup after it, in processes of their own.
+"""The sandbox of a call, and the cleanup after it, in separate processes.
 
-Each test runs a separate Python, as restrictions are final. The program prints the expected words.
+Each test runs a separate Python interpreter, because the restrictions are irreversible. The program
+prints the expected words.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Callers learn at once why a handler can't be loaded, and the replica restarts slowly."""
+"""If a handler can't be loaded, callers get the reason at once, and the restart is delayed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reported resources of a call, child processes included."""
+"""The reported resource usage of a call, including child processes."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""A working day: users of every feature at once, and at the end a comparison with the promises."""
+"""A soak test: simulated users of every feature work concurrently, then guarantees are checked."""

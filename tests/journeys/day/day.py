@@ -1,4 +1,4 @@
-"""Lets all users work for some minutes, and judges what became of the promises."""
+"""Runs all simulated users for some minutes, and checks the outcomes against the guarantees."""
 
 from __future__ import annotations
 

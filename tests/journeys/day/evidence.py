@@ -1,4 +1,4 @@
-"""Saves what is needed to explain a day's faults after its controller is gone."""
+"""Saves diagnostics, so that a run's failures can be explained after its controller is removed."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Finds leaks in the measured resources of processes. Does no I/O.
+"""Finds leaks in the measured resource usage of processes. Does no I/O.
 
-A leak is growth within one process that goes on, and that the number of replicas doesn't explain.
-A restart frees what has leaked, so processes are never compared with their predecessors.
+A leak is sustained growth within one process that the number of replicas doesn't explain. A restart
+frees leaked resources, so processes are never compared with their predecessors.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Compares promises with what happened. Does no I/O.
+"""Checks what happened against Funker's guarantees. Does no I/O.
 
-An error is excused only if docs/internals/faults.md names its symptom for a fault of that time.
-Nothing excuses a wrong result, a second run, or work that has vanished.
+An error is tolerated only if docs/internals/faults.md lists its symptom for a fault at that time.
+A wrong result, a duplicate run or lost work is never tolerated.
 """
 
 from __future__ import annotations

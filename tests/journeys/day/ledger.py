@@ -1,4 +1,4 @@
-"""What the product has promised to the users, and what went wrong around them.
+"""Records the guarantees given to the simulated users, and the failures during the run.
 
 All times are Unix times in seconds.
 """

@@ -1,4 +1,4 @@
-"""The backend of the day: a controller of its own, with a URL."""
+"""The backend of the soak test: a dedicated controller, with a URL."""
 
 from __future__ import annotations
 

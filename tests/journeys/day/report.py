@@ -1,4 +1,4 @@
-"""Formats the result of a day. Does no I/O."""
+"""Formats the result of a soak test. Does no I/O."""
 
 from __future__ import annotations
 

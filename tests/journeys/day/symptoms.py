@@ -1,7 +1,7 @@
-"""Classifies what went wrong for a user, so that the judge can compare it with the manual. Pure.
+"""Classifies the errors that users see, so that `judge` can compare them with the manual. Pure.
 
-A symptom is one of the constants here, a code of docs/reference/errors.md, `exit N` for a command
-that names no code, or `HTTP N` for a response that names none.
+A symptom is one of the constants here, a code from docs/reference/errors.md, `exit N` for a command
+that reports no code, or `HTTP N` for a response without a code.
 """
 
 from __future__ import annotations

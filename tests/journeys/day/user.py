@@ -1,4 +1,4 @@
-"""What all users have in common."""
+"""The code shared by all simulated users."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Looks at `funker ls` and at the controller's processes all day."""
+"""Monitors `funker ls` and the controller's processes throughout the soak test."""
 
 from __future__ import annotations
 

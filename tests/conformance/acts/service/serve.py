@@ -1,4 +1,4 @@
-"""Serves the acts like a function of the control plane: all calls in one process."""
+"""Serves the test actions like a built-in function: all calls in one process."""
 
 from __future__ import annotations
 

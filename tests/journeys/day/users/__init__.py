@@ -1,1 +1,1 @@
-"""The users of the day: each module here, and each class of `User` in it, takes part."""
+"""The simulated users. Every `User` subclass in every module here takes part in the soak test."""

@@ -1,4 +1,4 @@
-"""The operator, and what befalls processes and nodes."""
+"""The operator, and the faults injected into processes and nodes."""
 
 from __future__ import annotations
 

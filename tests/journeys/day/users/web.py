@@ -1,4 +1,4 @@
-"""Visitors of web apps."""
+"""Users of web apps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A function that crashes, sleeps or answers, as its argument `act` says."""
+"""A function that crashes, sleeps or returns, depending on its argument `act`."""
 
 from __future__ import annotations
 
