@@ -1,4 +1,4 @@
-"""Records the guarantees given to the simulated users, and the failures during the run.
+"""Records the work that Funker accepted from the simulated users, and the faults during the run.
 
 All times are Unix times in seconds.
 """
