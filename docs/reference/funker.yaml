@@ -2,84 +2,84 @@
 # Most are named like the options of `funker deploy`. Those under `scale`, `calls` and `triggers` are grouped:
 # `--min` is `scale.min`, `--retries` is `calls.retries`, and `--schedule` is `triggers.schedule`.
 
-name: shop                        # tells the project's functions from others, for `deploy --prune`
+name: shop                        # identifies the project's functions, for `deploy --prune`
 
-defaults:                         # for every function; each may say otherwise
+defaults:                         # for all functions; each can override them
   registry: registry.example.com/shop   # push images there, so that every node can run them
-  timeout: 30s                    # how long a call may run
+  timeout: 30s                    # execution timeout of a call
 
 functions:
-  thumbnail:                      # its name
-    # What it is made of: a source, or an image that exists.
-    source: functions/thumbnail   # a directory, a file, or a git address like github.com/me/repo//dir@v1
+  thumbnail:                      # the function's name
+    # Code: a source, or an existing image.
+    source: functions/thumbnail   # a directory, a file, or a Git URL like github.com/me/repo//dir@v1
     # image: ghcr.io/me/thumbnail:1.4
-    handler: handler:handle       # what is called: MODULE:CALLABLE
-    runtime: python               # or exec, node; by default its files tell
+    handler: handler:handle       # the entry point: MODULE:CALLABLE
+    runtime: python               # or exec, node; default: detected from the files
     # command: [./convert, --fast]      # run this program for each call
-    base: python:3.12-slim        # the image to build on
+    base: python:3.12-slim        # the base image
 
-    checks:                       # calls that a new version has to answer before others call it
-      - size=200 => "200x150"     # arguments as `funker call` takes them, and the answer
-      - size=10                   # any answer will do
+    checks:                       # smoke tests that a new version must pass before it gets traffic
+      - size=200 => "200x150"     # arguments as `funker call` takes them, and the expected result
+      - size=10                   # any result passes
 
-    # How many replicas there are.
-    scale:                        # as many as the load needs
-      min: 1                      # 0: none, when nobody calls
+    # Scaling.
+    scale:                        # autoscaling
+      min: 1                      # 0: scale to zero when idle
       max: 20
-      idle: 5m                    # with min 0: how long after a call the last one stops
-      headroom: 1                 # spare ones for bursts; 0: calls often wait, 2: hardly ever
+      idle: 5m                    # with min 0: idle time before scaling to zero
+      headroom: 1                 # spare capacity for bursts; with 0, calls often queue; with 2, rarely
     # replicas: 3                 # or a fixed number
 
-    # port: 3000                  # a web server's: its calls are requests, and isolation is none
+    # port: 3000                  # for a web server: calls are HTTP requests, and isolation is none
 
-    # What is fresh for each call.
+    # Isolation and concurrency.
     isolation: process            # container, process or none
-    slots: 4                      # calls that a replica runs at once; not with container
-    # max_calls: 10000            # with none: renew the function's process after so many calls
-    # max_memory: 1g              # or when it has grown to this
+    slots: 4                      # concurrent calls per replica; not with container
+    # max_calls: 10000            # with none: restart the worker process after this many calls
+    # max_memory: 1g              # or when it uses this much memory
     writable: [/var/cache/thumbs] # with process: paths that calls may write to
-    ulimits: {nofile: 1024}       # of each call's process: as, cpu, fsize, nofile, nproc
-    # internet: false             # no sockets, and no calls of other functions
+    ulimits: {nofile: 1024}       # for each call's process: as, cpu, fsize, nofile, nproc
+    # internet: false             # block all network access, including calls to other functions
 
-    # For language models.
-    tool: reads                   # on, off, or reads: calls change nothing
+    # MCP tools.
+    tool: reads                   # on, off, or reads (a read-only tool)
     description: Makes a thumbnail.   # default: the handler's docstring
     parameters: ["url: str", "width: int = 200"]   # default: those of a Python handler
 
-    watch: 5m                     # roll back a version that crash-loops this soon, or off
+    watch: 5m                     # roll back a version that crash-loops within this time after its deploy, or off
 
-    # What may be done with its calls.
+    # Retries and call limits.
     calls:
-      idempotent: false           # true: a call may run twice without harm
-      retries: 2                  # of a call that didn't run, or with idempotent of any
-      backoff: 200ms              # before the first retry, then twice as long each time
-      max_inflight: 100           # run at most so many at once
-      record: true                # keep the beginnings of input and answer; they may be secret
-    max_body: 16m                 # the largest body of a call or an answer
-    max_stream: 15m               # how long a web server may pause its answer
+      idempotent: false           # true: a call can safely run twice
+      retries: 2                  # for calls that didn't run; with idempotent, after any failure
+      backoff: 200ms              # delay before the first retry; doubles each time
+      max_inflight: 100           # maximum number of concurrent calls
+      record: true                # store the start of each request and result; they may contain secrets
+    max_body: 16m                 # maximum size of a request or response body
+    max_stream: 15m               # idle timeout for a web server's streaming response
 
-    # What calls it by itself.
+    # Schedules and events.
     triggers:
       schedule: "*/5 * * * *"     # also @daily, @every 30s
-      overlap: false              # start a run though the last one is still going
-      missed: one                 # make up for missed runs: one for all, all, or none
+      overlap: false              # true: start a run even if the previous one is still running
+      missed: one                 # how many missed runs to catch up on: one, all or none
       subscribe: [images.uploaded]
 
-    # Who may call it, and whom it may call.
-    public: true                  # over HTTP, without a token
+    # HTTP routes and access control.
+    public: true                  # callable over HTTP without a token
     http_host: thumbs.example.com
     http_path: /v1
-    allow_origins: [https://example.com]  # pages of these sites may call it
+    allow_origins: [https://example.com]  # CORS: origins that may call the function
     may_call: [resize, shop_*]
 
-    # What it is given.
+    # Environment variables, secrets, mounts and networks.
     env:
       SIZE: "200"
-      REGION: ${REGION:-eu}       # from your environment, or a file .env beside this one
-      HOME:                       # without a value: your own
+      REGION: ${REGION:-eu}       # from your environment, or a .env file beside this file
+      HOME:                       # without a value: taken from your environment
     env_file: [thumbnail.env]
     secrets:
-      - token                     # becomes /run/secrets/token
+      - token                     # mounted at /run/secrets/token
       - {source: tls, target: tls.key, mode: 0400}
     configs:
       - {source: sizes, target: /etc/sizes.toml}
@@ -88,40 +88,40 @@ functions:
     networks:
       - {name: backend, aliases: [thumbs]}
 
-    # Where it runs, and with what.
+    # Placement and resources.
     constraints: [node.labels.disk==ssd]
     limit_cpu: 0.5
     limit_memory: 256m
     reserve_cpu: 0.1
     reserve_memory: 64m
-    limit_pids: 4096              # processes and threads; 0: any number
+    limit_pids: 4096              # processes and threads; 0: unlimited
     generic_resources: {gpu: 1}
 
-    # What it may do in its container.
-    read_only: true               # all files but /tmp
-    user: app                     # NAME or UID, and :GROUP
+    # Container security.
+    read_only: true               # read-only file system, except /tmp
+    user: app                     # NAME or UID, optionally with :GROUP
     cap_add: [NET_RAW]
 
-    labels: {team: images}        # of its service
+    labels: {team: images}        # service labels
 
-secrets:                          # whose content is yours; others have to exist
-  token: {file: ./token}          # a changed file is another secret at the next deploy
+secrets:                          # secrets that the project creates; others must already exist
+  token: {file: ./token}          # a changed file becomes a new secret at the next deploy
   tls: {environment: TLS_KEY}
 configs:
   sizes: {file: ./sizes.toml}
 
 environments:                     # `funker deploy --environment staging`
   production:
-    context: production           # a docker context: another swarm
+    context: production           # a Docker context, to deploy to another swarm
     defaults:
       scale: {min: 2}
   staging:
-    suffix: -staging              # the same swarm, under other names
-    # shared: [resize]            # functions that it has from production
+    suffix: -staging              # the same swarm, with this suffix on function names
+    # shared: [resize]            # use production's functions instead of deploying these
     functions:
       thumbnail: {replicas: 1}
   preview:                        # `funker deploy --environment preview/42`
-    expires: 14d                  # after the last deploy, or `never`
-    # cleanup: drop-schema        # a function to call before the removal
+    expires: 14d                  # time after the last deploy, or `never`
+    # cleanup: drop-schema        # a function to call before the preview is removed
 
-x-anything: keys that begin with x- are yours, for YAML's anchors
+x-anything: keys that begin with x- are ignored, so they can hold YAML anchors
