@@ -10,7 +10,7 @@ defaults:                         # for all functions; each can override them
 
 functions:
   thumbnail:                      # the function's name
-    # Code: a source, or an existing image.
+    # The code: a source, or an existing image.
     source: functions/thumbnail   # a directory, a file, or a Git URL like github.com/me/repo//dir@v1
     # image: ghcr.io/me/thumbnail:1.4
     handler: handler:handle       # the entry point: MODULE:CALLABLE
