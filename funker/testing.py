@@ -284,3 +284,8 @@ def _synchronous(handler: Callable[..., Any]) -> Callable[..., Any]:
 
 async def _awaited(value: Any) -> Any:
     return await value
+
+
+# Importable from here in released versions.
+choose = resolve_name
+prepared = prepare_handler

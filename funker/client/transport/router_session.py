@@ -178,7 +178,8 @@ class QuerySubmitted(NamedTuple):
 Event = (
 
 
-             Submitted | BodyRead | ResultRead | Settled | RouterRecorded | HandedOff | QuerySubmitted | MessageReceived
+             Submitted | BodyRead | ResultRead | Settled | RouterRecorded | HandedOff
+    | QuerySubmitted | MessageReceived
     | ConnectionChange | Unsendable | CancelRequested | Reported | Tick
 )  # fmt: skip
 

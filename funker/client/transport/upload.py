@@ -54,8 +54,8 @@ class BodyPump:
             for data in split_chunks(self._chunks):
                 with self._changed:
                     self._changed.wait_for(
-                        lambda at=offset: at < self._window_end or self._is_stopped
-                    )  # type: ignore[misc]
+                        lambda at=offset: at < self._window_end or self._is_stopped  # type: ignore[misc]
+                    )
                 if self._is_stopped:
                     return
                 self._send(data, False)

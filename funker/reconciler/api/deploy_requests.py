@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from pydantic import Field
 
@@ -19,9 +19,6 @@ from funker.reconciler.api.deploy_permissions import with_operator_settings
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.environments import is_preview
 from funker.spec.reserved_names import check_function_name
-
-if TYPE_CHECKING:
-    pass
 
 
 class Deploy(DeployOptions, FleetRequest):

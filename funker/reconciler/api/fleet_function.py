@@ -20,7 +20,6 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
 
 from funker.backends.base import Backend
 from funker.protocol.errors import Unauthorized
@@ -50,9 +49,6 @@ from funker.reconciler.api.secret_requests import SecretRm, Secrets, SecretSet
 from funker.reconciler.router_link import router_client_keys
 from funker.service.builtin_function import BuiltinFunction
 from funker.service.builtin_request import read_request
-
-if TYPE_CHECKING:
-    pass
 
 log = logging.getLogger(__name__)
 
