@@ -146,7 +146,10 @@ class FunctionManager(Protocol):
         """
 
     def unpin(self, name: str) -> None:
-        """Return control of the replica count to the autoscaler. Raises `NoPolicy`."""
+        """Return control of the replica count to the autoscaler.
+
+        Raises `NoPolicy` if the function has no scaling policy.
+        """
 
     def remove(self, name: str, *, wait: bool = True) -> None:
         """Remove a function. With `wait`, block until its replicas have drained."""

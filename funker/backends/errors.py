@@ -103,7 +103,11 @@ class SubnetClash(BackendError):
 
 
 class NetworkUnusable(BackendError):
-    """Raised when a network is missing or can't carry calls."""
+    """Raised when Funker's own network is missing, or a network is unsuitable.
+
+    That is: node-local, not attachable, or on another subnet than `--subnet`. A function's missing
+    network raises `MissingResource`.
+    """
 
 
 class MissingResource(BackendError):

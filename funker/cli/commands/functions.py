@@ -166,7 +166,7 @@ def remove(
     ] = None,
     yes: options.Yes = False,
 ) -> None:
-    """Remove functions. Running calls may finish."""
+    """Remove functions, and wait for their running calls to finish."""
     from funker.deploy import deployed_environment, pending_deploys
 
     session: Session = ctx.obj

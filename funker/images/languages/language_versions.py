@@ -9,7 +9,7 @@ import re
 import sys
 from collections.abc import Iterable
 
-#: The base image of functions, unless `--base` or FUNKER_BASE overrides it.
+#: The base image of functions and of the controller, unless `--base` or FUNKER_BASE overrides it.
 DEFAULT_BASE = "python:3.12-slim"
 #: The oldest Python that a base image may have.
 OLDEST_PYTHON = (3, 11)

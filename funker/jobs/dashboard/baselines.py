@@ -161,7 +161,9 @@ class Baselines:
             version=baseline.since_version,
             last=previous,
         )
-        return {"slow_version": version, "mended_at": replaced_at} if old_latency.is_slower else {}
+        return (
+            {"slow_version": version, "recovered_at": replaced_at} if old_latency.is_slower else {}
+        )
 
     def last_calls(self, now: float, functions: Mapping[str, CurrentVersion]) -> dict[str, float]:
         """Return the time of each idle function's last call, or 0 if it had none within a week."""

@@ -42,7 +42,7 @@ MAX_IN_FLIGHT_BYTES = 128 * 1024 * 1024
 #: How long routers and replicas retain calls and outcomes while this process is disconnected.
 CALL_RETENTION_S = 600.0
 #: Deadline of a call, covering queueing and execution, if its job has no deadline.
-MAX_DURATION_S = 7 * 86400.0
+DEFAULT_CALL_DEADLINE_S = 7 * 86400.0
 #: Maximum interval between polls for due jobs, clock jumps and router changes.
 POLL_INTERVAL_S = 1.0
 #: Interval between renewals of this process's lease.
@@ -297,7 +297,9 @@ def choose(
 
 def _build_call(job: Job, now: float, *, resend: bool) -> Call:
     """Build the job's call. `resend` marks a call that may have been sent before."""
-    remaining_s = MAX_DURATION_S if job.expires_at is None else max(job.expires_at - now, 0.001)
+    remaining_s = (
+        DEFAULT_CALL_DEADLINE_S if job.expires_at is None else max(job.expires_at - now, 0.001)
+    )
     return Call(
         id=retries.call_id(job),
         function=job.function,

@@ -122,7 +122,7 @@ def test_a_backend_that_is_chosen_stays_chosen(
 ) -> None:
     asking = session.Session()
     assert asking.backend_name() is session.BackendName.SWARM
-    monkeypatch.setattr("funker.backends.local.running", lambda _: pytest.fail("asked again"))
+    monkeypatch.setattr("funker.backends.local.is_running", lambda _: pytest.fail("asked again"))
     assert asking.backend_name() is session.BackendName.SWARM
 
 

@@ -120,9 +120,12 @@ def test_a_clients_keys_are_read_from_its_file(key_file: Path) -> None:
     [
         (b"", "it lacks ROUTER_PUBLIC and CLIENT_PUBLIC and CLIENT_SECRET"),
         (CLIENT_KEY.replace("CLIENT_PUBLIC", "OTHER").encode(), "it lacks CLIENT_PUBLIC"),
-        (CLIENT_KEY.replace(CLIENT, CLIENT[:39]).encode(), "CLIENT_PUBLIC of 40 characters"),
-        (CLIENT_KEY.replace(CLIENT, "'" * 40).encode(), "CLIENT_PUBLIC of 40 characters"),
-        (CLIENT_KEY.replace(CLIENT, "#" * 40).encode(), "CLIENT_PUBLIC of 40 characters"),
+        (
+            CLIENT_KEY.replace(CLIENT, CLIENT[:39]).encode(),
+            "lacks CLIENT_PUBLIC .40 Z85 characters",
+        ),
+        (CLIENT_KEY.replace(CLIENT, "'" * 40).encode(), "lacks CLIENT_PUBLIC .40 Z85 characters"),
+        (CLIENT_KEY.replace(CLIENT, "#" * 40).encode(), "lacks CLIENT_PUBLIC .40 Z85 characters"),
         (b"ROUTER_PUBLIC=\xff\n", "not a key file"),
     ],
 )

@@ -136,7 +136,7 @@ STRATEGIES: dict[str, st.SearchStrategy[Any]] = {
     "Strings": st.lists(TEXTS, max_size=5).map(tuple),
     "Times": st.dictionaries(TEXTS, COUNTS, max_size=5),
     "Stamps": st.dictionaries(TEXTS, COUNTS, max_size=5),
-    "Figures": st.dictionaries(TEXTS, COUNTS, max_size=5),
+    "ProcessStats": st.dictionaries(TEXTS, COUNTS, max_size=5),
     "HttpRequest | None": st.none() | REQUESTS,
     "HttpResponse | None": st.none() | RESPONSES,
     "bytes | None": st.none() | st.binary(max_size=100),

@@ -29,7 +29,8 @@ def test_a_delay_is_below_its_bound(id: str, attempt: int, backoff: float) -> No
 def test_a_delay_is_the_same_in_every_process(hash_seed: str) -> None:
     cases = [(f"{0x1D5E * attempt:032x}", attempt, 0.2) for attempt in range(1, 10)]
     code = (
-        f"from funker.protocol.retry_policy import delay; print([delay(*case) for case in {cases}])"
+        f"from funker.protocol.retry_policy import backoff_delay; "
+        f"print([backoff_delay(*case) for case in {cases}])"
     )
     printed = subprocess.check_output(
         [sys.executable, "-c", code], env={**os.environ, "PYTHONHASHSEED": hash_seed}

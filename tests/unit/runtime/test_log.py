@@ -13,10 +13,10 @@ from funker_runtime import log
 
 seconds = itertools.count()
 time.monotonic = lambda: float(next(seconds))
-log.BACKLOG = 8192
+log.HIGH_WATER_BYTES = 8192
 output = log.Log("add", plain=True, limit=1 << 30)
 for n in range(4000):
-    output.note(f"{n:099}")
+    output.message(f"{n:099}")
 output.flush(60)
 """
 

@@ -33,14 +33,14 @@ def test_the_front_reads_what_a_dead_worker_has_left(worker, monkeypatch):
     ours.sendall(data)
     ours.close()
     assert streams.events() == [], "the answer rests after a small read"
-    assert b"".join(made.data for made in streams.rest(3)) == data
-    assert list(streams.rest(3)) == []
+    assert b"".join(made.data for made in streams.drain(3)) == data
+    assert list(streams.drain(3)) == []
 
 
 def test_the_front_reads_only_as_far_as_the_caller_has_room(worker):
     ours, streams = worker
     ours.sendall(b"abcdef")
-    assert list(streams.rest(3)) == []
+    assert list(streams.drain(3)) == []
     streams.extend_window(3, 4)
-    assert list(streams.rest(3)) == [ResultChunk(b"abcd", 3)]
-    assert list(streams.rest(4)) == []
+    assert list(streams.drain(3)) == [ResultChunk(b"abcd", 3)]
+    assert list(streams.drain(4)) == []

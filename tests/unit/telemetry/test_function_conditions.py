@@ -100,7 +100,7 @@ def test_failed_jobs_are_counted() -> None:
 def test_a_function_whose_jobs_or_runs_have_stopped_isn_t_ok(
     fact: HealthReport, words: str
 ) -> None:
-    assert said(state(), facts=[fact]) == (words, "bad" if words else "")
+    assert said(state(), reports=[fact]) == (words, "bad" if words else "")
 
 
 @pytest.mark.parametrize(

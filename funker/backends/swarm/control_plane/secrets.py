@@ -34,6 +34,7 @@ STORE_SECRET = "funker-store"  # noqa: S105
 #: The label on the job store's secret whose value is a digest of the URL.
 STORE_LABEL = "funker.store"
 GATEWAY_SECRET = f"{GATEWAY}-key"
+#: The swarm secret with which the gateway's own Caddy authenticates its requests to the gateway.
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105
 
 #: How long to wait for a concurrent `funker up` to create the second secret of the pair.

@@ -126,7 +126,7 @@ def timeout_of(spec: Mapping[str, Any]) -> float:
 
 
 def max_call_duration(spec: Mapping[str, Any]) -> float:
-    """Return the longest that a call may run, in seconds: the largest of a replica's timeouts."""
+    """Return the larger of `--timeout` and `--max-stream` in seconds, to check the stop grace."""
     limits = [setting.variable for setting in SETTINGS.values() if setting.unit == "duration"]
     return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
 

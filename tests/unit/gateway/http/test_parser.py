@@ -173,7 +173,7 @@ def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
     for at, data in arrivals:
         reader.feed(data, at)
     reader.check_timeout(due, is_reading=True)
-    with pytest.raises(Refusal, match="stalled"):
+    with pytest.raises(Refusal, match="timed out: too little of it arrived"):
         reader.check_timeout(due + 1, is_reading=True)
 
 

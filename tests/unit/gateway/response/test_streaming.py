@@ -24,7 +24,7 @@ def test_a_gateway_that_shuts_down_reports_an_error() -> None:
         sent.extend(data)
 
     async def ended() -> Any:
-        conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_over=False)
+        conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_finished=False)
         head = Head("GET", headers=[(b"accept", b"text/event-stream")])
         reader = AsyncStreamReader(FIRST, lambda _: None)
         reader.put(FIRST)

@@ -182,7 +182,7 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
 @pytest.mark.parametrize(
     ("work", "index"),
     [
-        (lambda store: store.due(NOW, limit=1, busy=()), "jobs_later"),
+        (lambda store: store.due(NOW, limit=1, saturated=()), "jobs_later"),
         (Store.next_due, "jobs_later"),
         (lambda store: store.limit_retry_delays(NOW), "jobs_later"),
         (Store.renew_lease, "jobs_running"),

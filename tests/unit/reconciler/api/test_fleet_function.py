@@ -60,7 +60,7 @@ class Backend:
         self.trying, self.may_write = threading.Event(), threading.Event()
         self.may_write.set()
 
-    def ready(self) -> None:
+    def require_ready(self) -> None:
         """Do nothing: the backend is always ready."""
 
     def adopt(
@@ -74,7 +74,7 @@ class Backend:
     def deployed(self) -> dict[str, FunctionSpec]:
         return self.specs
 
-    def keep_content(self, *_: object, **__: object) -> NoReturn:
+    def store_content(self, *_: object, **__: object) -> NoReturn:
         raise AssertionError("deployers have no contents")
 
     def pending_deploys(self) -> dict[str, str]:
@@ -119,8 +119,8 @@ class Backend:
         assert not wait
         self.scaled.append((name, replicas))
 
-    def secrets(self, *, of_deployers: bool = False) -> list[str]:
-        return ["theirs"] if of_deployers else ["operators", "theirs"]
+    def secrets(self, *, deployer_owned: bool = False) -> list[str]:
+        return ["theirs"] if deployer_owned else ["operators", "theirs"]
 
     def logs(self, _name: str, **_: object) -> list[LogLine]:
         return self.lines
