@@ -55,7 +55,7 @@ _CREATE_VENV = (
 _PYTHON_STAGE = "python"
 #: Name of the build stage for all other languages, and of its directory in the build context.
 _TOOLS_STAGE = "tools"
-#: Package manager config files, which may contain tokens and are kept out of the image.
+#: Package manager config files, which may contain tokens. Only the build step gets them, if any.
 _CREDENTIAL_FILES = (".npmrc", ".yarnrc.yml")
 
 # `node --check` would read the file as JavaScript.

@@ -105,12 +105,12 @@ def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: 
     ("able", "where", "home"),
     [
         ((1, 2), {}, "node1"),
-        ((1, 2), {"here": "node2"}, "node2"),
-        ((1, 2), {"had": "node2", "here": "node1"}, "node2"),
-        ((2,), {"had": "node1"}, "node1"),
+        ((1, 2), {"volume_node": "node2"}, "node2"),
+        ((1, 2), {"previous_node": "node2", "volume_node": "node1"}, "node2"),
+        ((2,), {"previous_node": "node1"}, "node1"),
         ((2,), {}, None),
-        ((2,), {"here": "node1"}, None),
-        ((2,), {"had": "node2"}, None),
+        ((2,), {"volume_node": "node1"}, None),
+        ((2,), {"previous_node": "node2"}, None),
     ],
 )
 def test_a_function_that_can_leave_its_volume_gets_a_warning(
