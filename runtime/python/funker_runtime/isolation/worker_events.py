@@ -98,6 +98,7 @@ def was_killed(status: int) -> bool:
 def describe_exit(status: int) -> str:
     """Describe a `waitpid` status, as in "exited with status 3"."""
     if os.WIFSIGNALED(status):
-        name = signal.Signals(os.WTERMSIG(status)).name
+        names = {known.value: known.name for known in signal.Signals}  # no real-time signals
+        name = names.get(os.WTERMSIG(status), f"signal {os.WTERMSIG(status)}")
         return f"was killed by {name}" + (" (out of memory?)" if name == "SIGKILL" else "")
     return f"exited with status {os.WEXITSTATUS(status)}"
