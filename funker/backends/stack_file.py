@@ -27,6 +27,7 @@ from funker.spec.replica_env import environment
 #: YAML line width in characters, large enough that no line is wrapped.
 _YAML_LINE_WIDTH = 10_000
 _MIB = 1024 * 1024
+#: Declares a resource, such as a network or secret, that exists outside the stack.
 _EXTERNAL = {"external": True}
 
 

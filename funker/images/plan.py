@@ -13,10 +13,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+#: The image label with the content hash of the runtime image.
 LABEL_RUNTIME = "funker.runtime"
+#: The image label with the ID of the base image.
 LABEL_BASE = "funker.base"
+#: The image label with the platform, such as `linux/amd64`.
 LABEL_PLATFORM = "funker.platform"
+#: The image label with the content hash of the build's inputs: Dockerfile, runtime and files.
 LABEL_SOURCE = "funker.source"
+#: The image label with the function's handler, such as `handler:handle`.
 LABEL_HANDLER = "funker.handler"
 #: Hex digits of the hash in a tag. Labels contain the full hash.
 TAG_DIGITS = 12

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 #: Matches the final status message of a push. The digest is parsed from this text because only the
 #: classic image store also sends it as structured data.
 _PUSHED = re.compile(r": digest: (sha256:[0-9a-f]{64}) ")
+#: Matches a registry's address: `HOST[:PORT][/PATH]`.
 _REGISTRY = re.compile(r"[a-z0-9](?:[a-z0-9._-]*[a-z0-9])?(?::\d+)?(?:/[a-z0-9][a-z0-9._-]*)*")
 #: Pull statuses of a layer that hasn't been fully downloaded yet.
 _PENDING_STATUSES = ("Pulling fs layer", "Waiting", "Downloading")

@@ -17,10 +17,12 @@ from funker.protocol.errors import FunkerError
 from funker.protocol.messages import PROTOCOL
 from funker.protocol.status import ReplicaStatus
 
+#: The environment variable in which an image records the version of its runtime files.
 VERSION_VARIABLE = "FUNKER_VERSION"
 #: The subpackages of `funker` in a function's image. A change in any of them makes every deployed
 #: function `outdated`.
 SHARED_PACKAGES = ("client", "protocol", "rpc", "util")
+#: Hex digits of the runtime files' hash that make up the version.
 _VERSION_DIGITS = 12
 #: File types of the Python and Node.js code, and of the dashboard with its libraries' licences.
 _SUFFIXES = frozenset({".LICENSE", ".css", ".html", ".js", ".mjs", ".py", ".svg"})

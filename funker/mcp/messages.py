@@ -29,6 +29,7 @@ _UNSUPPORTED_VERSION = -32022
 
 #: Cache hints for tool lists. They are private because a list depends on the token.
 CACHE_HINTS = {"ttlMs": 10_000, "cacheScope": "private"}
+#: The prefix of the keys that MCP reserves in a message's `_meta`.
 _META = "io.modelcontextprotocol/"
 _SERVER = {"name": "funker", "version": __version__}
 

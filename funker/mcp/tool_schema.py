@@ -27,6 +27,7 @@ _SECTION = re.compile(
     r"|((?:^:param .*\n?(?:[ \t]+.*\n?)*)+)",
     re.MULTILINE,
 )
+#: The Python types that are valid for each JSON Schema type.
 _TYPES: Mapping[str, tuple[type, ...]] = {
     "integer": (int,),
     "number": (int, float),
@@ -36,6 +37,7 @@ _TYPES: Mapping[str, tuple[type, ...]] = {
     "object": (dict,),
     "null": (type(None),),
 }
+#: By JSON Schema keyword: the comparison that a value must pass, and its wording in errors.
 _LIMITS = {
     "minimum": (operator.ge, "at least"),
     "exclusiveMinimum": (operator.gt, "more than"),

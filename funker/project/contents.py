@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", Secret, Config)
 
+#: The keys that specify where the content comes from. An entry has exactly one.
 _KEYS = ("file", "environment", "external")
 
 

@@ -128,7 +128,9 @@ def _allow_strings(node: Any) -> Any:
 
 
 _HELP = {setting.field: setting.help for setting in SETTINGS.values()}
+#: The names of the schemas whose objects may also be written as a string.
 _ATTACHMENTS = ("Secret", "Config", "Mount", "Network")
+#: The JSON Schema keywords that are removed from the generated schemas.
 _OMITTED_KEYWORDS = ("title", "default")
 
 

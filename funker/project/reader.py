@@ -59,6 +59,7 @@ from funker.spec.settings_table import SETTINGS, field_of
 _HAS_DEFAULT = re.compile(r"\$\{\w+:?[-+]")
 #: File names in order of precedence.
 FILES = ("funker.yaml", "funker.yml")
+#: The settings that are lists of objects, each with the type of its items.
 _LISTS: dict[str, type[Value]] = {
     "secrets": Secret,
     "configs": Config,
@@ -67,6 +68,7 @@ _LISTS: dict[str, type[Value]] = {
 }
 V = TypeVar("V", bound=Value)
 
+#: The settings that are nested mappings, each with its type.
 _SECTIONS: dict[str, type[Value]] = {
     "scale": ScalePolicy,
     "calls": CallPolicy,

@@ -24,11 +24,15 @@ REGISTRATION_TIMEOUT_S = 10.0
 #: Delay between lookups while a new task waits for its DNS name.
 REGISTRATION_POLL_INTERVAL_S = 0.02
 
+#: The DNS record type of an IPv4 address.
 _A = 1
+#: The DNS record type of a reverse lookup.
 _PTR = 12
+#: The DNS class "Internet".
 _IN = 1
 #: The exceptions raised when parsing a truncated or malformed response.
 _PARSE_ERRORS = (IndexError, ValueError, struct.error)
+#: The RD bit in the flags of a query's header.
 _RECURSION_DESIRED = 0x0100
 
 

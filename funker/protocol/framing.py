@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 
+#: The prefix of each chunk: its length in bytes.
 _LENGTH = struct.Struct(">I")
 
 

@@ -31,4 +31,5 @@ def credential(token: str) -> str:
     return str(sha256(token.encode()).hexdigest())
 
 
+#: Translates standard base64 to the URL-safe alphabet.
 _URL_SAFE = bytes.maketrans(b"+/", b"-_")

@@ -43,6 +43,7 @@ CLIENT_FILE = "/run/secrets/funker-client-key"
 #: The name of the client key file in the local controller's state directory.
 LOCAL_FILE = "client-key"
 
+#: The alphabet of Z85, ZeroMQ's base-85 text encoding of keys.
 _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
 #: The key file format version. Increment it if older releases would misread new files.
 VERSION = "1"

@@ -60,6 +60,7 @@ HttpResponse = Mapping[str, Any]  # status: Count; headers: pairs of name and va
 _is_hex128 = re.compile(r"[0-9a-f]{32}").fullmatch
 
 
+#: The types that are accepted for a pair: a list from JSON, or a tuple from Python code.
 _PAIR_TYPES = (list, tuple)
 
 
@@ -115,6 +116,7 @@ def is_http_response(value: object) -> bool:
     )
 
 
+#: The validator of a message field, by the text of its type annotation.
 _VALIDATORS: dict[str, Callable[[object], bool]] = {
     "str": _is_str,
     "bool": _is_bool,
@@ -188,6 +190,7 @@ class Message:
         return copy
 
 
+#: The message classes by their first frame, such as `b"CALL"`. Subclasses register themselves.
 KINDS: dict[bytes, type[Message]] = {}
 
 

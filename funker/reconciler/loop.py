@@ -66,6 +66,7 @@ SHUTDOWN_TIMEOUT_S = 1.0
 REVERT_RETRY_S = 10.0
 #: Maximum concurrent rollbacks. All of a project's functions may crash for the same reason.
 MAX_CONCURRENT_REVERTS = 4
+#: The signals that stop the loop.
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 T = TypeVar("T")

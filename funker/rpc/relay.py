@@ -67,7 +67,9 @@ PROBE_TIMEOUT_S = 2.0
 #: The chunks of an upload. None marks the end.
 _UploadQueue = queue.SimpleQueue[bytes | Cancelled | None]
 
+#: The prefix of each message on the stream: its number of frames.
 _COUNT = struct.Struct(">I")
+#: The prefix of each frame: its length in bytes.
 _LENGTH = struct.Struct(">Q")
 
 

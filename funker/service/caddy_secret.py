@@ -11,6 +11,7 @@ from pathlib import Path
 
 from funker.protocol.errors import FunkerError
 
+#: The HTTP request header in which Caddy sends the secret.
 HEADER = "funker-proxy"
 
 

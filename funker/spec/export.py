@@ -17,6 +17,7 @@ from funker.spec.reserved_names import check_user_labels
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults, without_server_defaults
 
+#: Each setting's unit, such as `duration` or `size`, by the last segment of its field's path.
 _UNITS = {setting.field.rpartition(".")[2]: setting.unit for setting in SETTINGS.values()}
 #: Nested fields that hold sizes, in ulimits and mounts.
 _SIZE_FIELDS = {"as", "fsize", "tmpfs_size"}

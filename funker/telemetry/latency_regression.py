@@ -103,6 +103,7 @@ class Latency(NamedTuple):
         )
 
 
+#: The result before any calls have been compared.
 UNKNOWN = Latency()
 
 

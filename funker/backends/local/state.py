@@ -60,6 +60,7 @@ _FIELDS = {
     "retired",
     "given_up",
 }
+#: The field names of a function's spec.
 _SETTINGS = FunctionSpec.model_fields.keys()
 #: An upper bound on the granularity of file modification times (one kernel clock tick).
 _MTIME_GRANULARITY_NS = 50_000_000

@@ -28,6 +28,7 @@ from funker.backends.local.state import StateDirectory
 from funker.spec.content import Kind
 from funker.spec.labels import KEY_LABEL
 
+#: The subdirectory that records unfinished project deploys, with one file per function.
 _PENDING_DIRECTORY = "pending"
 
 

@@ -161,6 +161,7 @@ class DirectCallState(Enum):
     DONE = "done"
 
 
+#: The states in which the call has been sent to a replica and awaits its outcome.
 _WITH_REPLICA = (DirectCallState.SENT, DirectCallState.RUNNING)
 
 

@@ -41,6 +41,7 @@ _HISTOGRAMS = {
     "funker_queue_seconds": ("queued", "Time that a call waits for a replica"),
     "funker_recycle_seconds": ("recycled", "From a replica's outcome to its successor's start"),
 }
+#: The replica states that are reported. `leaving` means draining.
 _STATES = ("free", "busy", "leaving", "starting")
 
 

@@ -20,10 +20,13 @@ from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON
 from funker.spec.signature import BODY_ANNOTATIONS
 
+#: The prefix of a `$ref` to a named schema.
 _SCHEMAS = "#/components/schemas/"
+#: The OpenAPI `content` of a plain text body.
 _TEXT = {"text/plain": {"schema": {"type": "string"}}}
 #: The described methods. Functions accept any method.
 _METHODS = ("get", "post", "put", "patch", "delete")
+#: Example values of path parameters, by parameter name.
 _EXAMPLES = {"name": "add", "namespace": NAMESPACE}
 #: The schema of the body that `http.response.error_response` creates.
 _ERROR = {

@@ -42,6 +42,7 @@ _MAX_HOPS = 32
 _MAX_WARNINGS = 10
 #: Enough characters for a bracketed IPv6 address with a zone and a port.
 _MAX_ADDRESS_LENGTH = 80
+#: Maps each accepted `X-Forwarded-Proto` value to its HTTP scheme.
 _SCHEMES = {b"http": b"http", b"https": b"https", b"ws": b"http", b"wss": b"https"}
 _DEFAULT_PORTS = {b"http": b"80", b"https": b"443"}
 
@@ -62,6 +63,7 @@ class _Address(NamedTuple):
     is_trusted: bool
 
 
+#: The placeholder for a client address that can't be parsed.
 _UNKNOWN = _Address(b"unknown", b"unknown", is_trusted=False)
 
 

@@ -28,6 +28,7 @@ class CachedFunction(NamedTuple):
     status: FunctionStatus = FunctionStatus()
 
 
+#: The defaults for a name that matches no function, or more than one.
 UNKNOWN = CachedFunction()
 
 

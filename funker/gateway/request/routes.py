@@ -20,6 +20,7 @@ Headers = Iterable[tuple[bytes, bytes]]
 
 _FUNCTION = "/function/"
 _ASYNC = "/async-function/"
+#: The host suffix that selects a function by name: `NAME.localhost`.
 _LOCAL = ".localhost"
 #: The first path segment of the gateway's own endpoints.
 GATEWAY_PATHS = frozenset({"events", "healthz", "mcp", "metrics", "openapi.json", "page", "system"})

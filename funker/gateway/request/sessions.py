@@ -18,6 +18,7 @@ from funker.gateway.request.routes import host_of
 COOKIE = b"__Host-funker="
 #: Lifetime of a session, unless its key expires earlier.
 SESSION_TTL_S = 30 * 86_400
+#: The cookie's attributes. The lifetime in seconds is appended.
 _ATTRIBUTES = b"; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age="
 CLEAR_COOKIE: Header = (b"set-cookie", COOKIE + _ATTRIBUTES + b"0")
 

@@ -30,6 +30,7 @@ _METHODS = {"GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE
 #: the first byte.
 _INCOMPLETE = "incomplete_response"
 
+#: The environment variables that enable tracing if either is set.
 _ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 
 

@@ -32,6 +32,7 @@ def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
     ]
 
 
+#: Response headers that disable caching and allow no script except `_RELOAD`.
 HEADERS = _headers(_RELOAD)
 #: User-facing text by error code.
 _ERROR_MESSAGES = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}

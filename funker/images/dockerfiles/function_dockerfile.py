@@ -40,6 +40,7 @@ from funker.images.source.reader import Source
 # Points a variable at the system CA bundle, which may include a company's private CA. pip and apt
 # use the bundle by default, but other tools don't.
 _CERTIFICATES = "{}=/etc/ssl/certs/ca-certificates.crt"
+#: A shell template that installs uv temporarily, runs the command `{}`, and removes uv.
 _WITH_UV = (
     f"export UV_SYSTEM_PYTHON=1 UV_BREAK_SYSTEM_PACKAGES=1 UV_NO_CACHE=1 UV_PYTHON_DOWNLOADS=never "
     f"{_CERTIFICATES.format('SSL_CERT_FILE')} PATH=/tmp/uv/bin:$PATH "

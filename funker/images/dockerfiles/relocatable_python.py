@@ -22,6 +22,7 @@ import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
 
+#: The Python packages that are copied in addition to the standard library.
 PACKAGES = ("zmq", "funker", "funker_runtime")
 #: Unneeded parts of the standard library. Most would pull in more shared libraries.
 EXCLUDED = (

@@ -77,6 +77,7 @@ INSTALL_PACKAGES = (
     "rm /tmp/before"
 )
 
+#: Moves Funker's packages into site-packages, compiles them, and checks that they import.
 _INSTALL_RUNTIME = (
     """site="$(python3 -c 'import sysconfig; print(sysconfig.get_path("purelib"))')" && """
     f'cp -r /opt/funker/. "$site" && {COMPILE} "$site/funker" "$site/funker_runtime" '
@@ -90,6 +91,7 @@ _INSTALL_REPLICA = (
     f"> {REPLICA_LAUNCHER} && chmod +x {REPLICA_LAUNCHER}"
 )
 
+#: Python code that extracts `node` and npm from the downloaded Node.js wheel.
 _UNPACK_NODE = (
     "import glob, zipfile; z = zipfile.ZipFile(*glob.glob('node/*.whl')); "
     "z.extractall('node', [n for n in z.namelist() "

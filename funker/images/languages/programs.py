@@ -86,6 +86,7 @@ _MAVEN = (
     "mvn --quiet --batch-mode -Dmaven.test.skip=true package && "
     'cp "$(ls -S target/*.jar | head -1)" {}'
 )
+#: A shell template that builds a jar with plain `javac`. Takes the main class and the jar's path.
 _JAVAC = (
     "javac -cp 'lib/*' -d classes $(find . -name '*.java') && "
     "printf 'Main-Class: {}\\nClass-Path: %s\\n' \"$(echo lib/*.jar)\" > classes/manifest "

@@ -33,11 +33,13 @@ _REFER_TO_FILES = re.compile(
     r"|\.\s*$|\.\[|file:|[^#\n]*@\s*file:"
     r"|[^-#\s:@;][^\s:@;]*\.(?:whl|zip|tar|tgz|tbz|txz|tlz)\b|[^-#\s:@;]?[^\s:@;]*/)"
 )
+#: Matches a `${NAME}` reference to an environment variable in a requirements file or Pipfile.
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 #: The reference pattern from PEP 723, restricted to `script` blocks.
 _SCRIPT_METADATA = re.compile(r"(?m)^# /// script$\n(?P<content>(?:^#(?:| .*)$\n)+)^# ///$")
 
 REQUIREMENTS = "requirements.txt"
+#: The temporary lock file that `uv export` writes during the build.
 _EXPORTED = "pylock.funker.toml"
 _PROJECT = "pyproject.toml"
 _UV_SETTINGS = "uv.toml"

@@ -28,7 +28,9 @@ _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.\-]*)://")
 _HELPER = re.compile(r"([A-Za-z0-9][A-Za-z0-9+.\-]*)::")  # git would run git-remote-NAME
 # `add@sha256:...` is an image, not a repository.
 _SCP = re.compile(rf"([A-Za-z0-9_][\w.\-]*@(?!sha\d+:){_HOSTNAME}:)([^:].*)", re.A | re.S)
+#: Matches the shorthand `HOST/OWNER/REPO`, which has no scheme. Captures the host.
 _SHORT = re.compile(r"((?!-)(?:[A-Za-z0-9\-]+\.)+[A-Za-z]{2,})/[^/\s:]+/[^/\s:][^\s:]*", re.A)
+#: Matches the `[USER@]HOST[:PORT]` part of a URL.
 _AUTHORITY = re.compile(
     rf"(?:[^\s/@\-][^\s/@]*@)?(?:{_HOSTNAME}|\[[0-9A-Fa-f:.]+\])(?::\d+)?", re.A
 )
@@ -38,6 +40,7 @@ _REGISTRY = re.compile(r"(?:registry(?:-\d)?\..+|(?:.+\.)?(?:docker|ghcr|gcr|qua
 _OWNER_REPO_HOSTS = ("github.com", "bitbucket.org")
 #: The `@` before a ref. An `@` that starts a path segment is literal: `packages/@scope/add`.
 _REF_SIGN = re.compile(r"(?<=[^/@])@")
+#: Matches what is invalid in a branch or tag name, mostly as in `git check-ref-format`.
 _BAD_IN_REF = re.compile(
     r"[\x00-\x20\x7f~^:?*\[\\]|\.\.|@\{|//|/\.|\.lock(?:/|$)|[/.]$|^[/.\-]|^@$"
 )

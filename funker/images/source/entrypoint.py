@@ -26,11 +26,13 @@ from funker.images.errors import SourceError
 from funker.images.languages.programs import LANGUAGES, PROGRAM, detect_other_language
 from funker.spec.parse.python_syntax import parse_module
 
+#: `MODULE:CALLABLE`: the function `handle` in the module `handler`.
 DEFAULT_HANDLER = "handler:handle"
 
 Runtime = Literal["python", "exec", "node"]
 RUNTIMES: tuple[Runtime, ...] = ("python", "exec", "node")
 
+#: The suffixes that turn a handler's module name into a file name, in order of precedence.
 SUFFIXES: Mapping[Runtime, tuple[str, ...]] = {
     "python": (".py", "/__init__.py"),  # also searched under `src`, for the src layout
     # JavaScript compiled from TypeScript takes precedence over its source.
@@ -41,6 +43,7 @@ SUFFIXES: Mapping[Runtime, tuple[str, ...]] = {
 #: The `:CALLABLE` part of a handler. The module before it has dots in Python, slashes in
 #: JavaScript.
 _CALLABLE = r":[A-Za-z_$][\w$]*(?:\.[A-Za-z_$][\w$]*)*"
+#: By runtime: the pattern of a `MODULE:CALLABLE` handler. Captures the module.
 _HANDLERS: Mapping[Runtime, re.Pattern[str]] = {
     "python": re.compile(rf"([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*){_CALLABLE}"),
     "node": re.compile(rf"((?:[\w-][\w.-]*/)*[\w-][\w.-]*){_CALLABLE}"),

@@ -30,6 +30,7 @@ COMMIT = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?")
 #: Time from the last use of an older commit to its eviction.
 CACHE_TTL_S = 86400.0
 
+#: The name prefix of the temporary directory of a fetch in progress.
 _SCRATCH_PREFIX = "fetching-"
 
 

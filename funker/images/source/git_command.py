@@ -38,13 +38,16 @@ _HOOK_VARIABLES = (
     "GIT_PREFIX",
     "GIT_SHALLOW_FILE",
 )
+#: The ssh command if the user has configured none. The timeout is in seconds.
 _SSH = "ssh -o ConnectTimeout=20"
+#: Matches network failures in git's error output.
 _UNREACHABLE = re.compile(
     r"could not resolve|name resolution|connection refused|connection reset|connection timed out"
     r"|operation timed out|failed to connect|couldn't connect|no route to host"
     r"|network is unreachable|too slow|timeout was reached|empty reply",
     re.IGNORECASE,
 )
+#: Matches authentication and permission failures in git's error output.
 _NO_ACCESS = re.compile(
     r"could not read username|could not read password|authentication failed|permission denied"
     r"|access denied|not found|does not exist|not appear to be a git repository|returned error: 40",

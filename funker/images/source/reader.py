@@ -30,6 +30,7 @@ from funker.spec.parse.values import check_name
 #: The maximum length of a shebang (`#!`) line on Linux.
 _MAX_SHEBANG_BYTES = 256
 _ENCODING_HINT = "Save the file as UTF-8."
+#: Matches a Debian package as apt takes it: `NAME[:ARCH][=VERSION|/RELEASE]`.
 _PACKAGE = re.compile(r"[a-z0-9][a-z0-9+.\-]+(?::[a-z0-9]+)?(?:[=/][A-Za-z0-9.+:~\-]+)?")
 
 

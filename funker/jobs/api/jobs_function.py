@@ -16,6 +16,7 @@ from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.protocol.messages import Call
 from funker.service.builtin_request import read_request
 
+#: The request classes by operation name (the request's `do` field).
 REQUESTS: Mapping[str, type[JobsRequest]] = {
     request_class.do: request_class
     for request_class in (

@@ -20,6 +20,7 @@ from funker.jobs.dashboard.tool_requests import Tools
 from funker.protocol.messages import Call, Result
 from funker.service.builtin_request import read_request
 
+#: The request classes by operation name (the request's `do` field).
 REQUESTS: Mapping[str, type[DashboardRequest]] = {
     request_class.do: request_class
     for request_class in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall)

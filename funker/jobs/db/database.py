@@ -36,6 +36,7 @@ _POSTGRESQL_OPTIONS: dict[str, Any] = {
 IDLE_TRANSACTION_TIMEOUT_S = 10.0
 #: The first SQLite version that supports `RETURNING`.
 MIN_SQLITE_VERSION = (3, 35)
+#: PostgreSQL's LISTEN/NOTIFY channel. Its hash is also the key of the advisory lock.
 _CHANNEL = "funker_jobs"
 #: PostgreSQL's error code for a write on a read-only connection, such as to a standby.
 _READ_ONLY = "25006"

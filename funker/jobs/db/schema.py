@@ -79,9 +79,11 @@ HAS_CONCURRENCY_KEY = _c.share != sa.literal_column("''")
 AWAITS_SIGNAL = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
 IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
 IS_RUNNING = _c.state == sa.literal_column("'running'")
+#: Jobs that count towards the limit of their concurrency key.
 IS_ADMITTED = sa.and_(HAS_CONCURRENCY_KEY, sa.or_(IS_DUE, IS_RUNNING))
 IS_DONE = _c.state.in_([sa.literal_column("'done'"), sa.literal_column("'cancelled'")])
 IS_DEAD = _c.state.in_([sa.literal_column("'dead'"), sa.literal_column("'lost'")])
+#: Jobs created by a schedule, an event or a callback, rather than submitted directly.
 IS_DERIVED = _c.source != sa.literal_column("'call'")
 HAS_IDEMPOTENCY_KEY = _c.idempotency_key.is_not(None)
 # Always true where they are used. Without a range condition, SQLite 3.46 sorts all jobs in the
@@ -189,6 +191,7 @@ MIGRATIONS: Sequence[Sequence[str]] = (
     # would run held jobs and mistake a suspension for a result.
     ("DROP INDEX IF EXISTS jobs_later",),
 )
+#: The current schema version. The initial schema is 1, and each migration adds 1.
 VERSION = len(MIGRATIONS) + 1
 
 

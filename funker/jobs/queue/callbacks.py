@@ -46,6 +46,7 @@ _DROPPED_HEADERS = frozenset(
         "x-parent-call-id",
     )
 )
+#: Matches a function's URL at the gateway. Captures the prefix and the function's name.
 _FUNCTION_URL = re.compile(r"(http://funker-gateway:8080/(?:async-)?function/)([^/?#]+)")
 
 

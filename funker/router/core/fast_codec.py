@@ -82,11 +82,14 @@ def _encode_fields(values: dict[str, object]) -> bytes:
     return dumps(values)[1:-1]
 
 
+#: The start of a JSON header, up to and including the call's id, which is captured.
 _ID = rb'\{"id":"([0-9a-f]{32})"'
 #: A JSON string of printable ASCII without quotes or escapes, short enough for a header.
 _TEXT = rb'"[ !#-\[\]-~]{0,1000}"'
+#: A non-negative JSON integer of at most 15 digits, which is always below 2**53.
 _COUNT = rb"(?:0|[1-9][0-9]{0,14})"
 _STAT = rb'"[a-z_]{1,20}":' + _COUNT
+#: A JSON object of named integers.
 _STATS = rb"\{" + _STAT + rb"(?:," + _STAT + rb"){0,20}\}"
 _TIMES = rb'(?:,"times":' + _STATS + rb")?"
 _PROCESS = rb'(?:,"process":' + _STATS + rb")?"
@@ -107,6 +110,7 @@ _stats_finders = {
 }
 #: Finds an HTTP 5xx status in a RESULT header.
 _server_error = re.compile(rb'"status":\s*(5\d\d)\b').search
+#: The maximum number of frames by message kind: the kind, the header and, for some, a body.
 _MAX_FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
 
 

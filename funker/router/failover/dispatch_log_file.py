@@ -23,6 +23,7 @@ from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dis
 _ENTRY = struct.Struct("=32s40sdQ?")
 #: Entries per ring buffer. Older entries are overwritten, and the fate of their calls is unknown.
 RING_ENTRIES = 1 << 16
+#: The file's header: the number of entries ever appended, including overwritten ones.
 _COUNT = struct.Struct("=Q")
 #: Number of router logs to keep. Each takes 5.5 MiB.
 MAX_ROUTER_LOGS = 8

@@ -20,6 +20,7 @@ from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.values import SpecError
 
 _BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
+#: Matches `[export] NAME` and the `=` or `:` after it, if any. Captures the name and separator.
 _NAME = re.compile(r"(?:export[^\S\n]+)?([\w.\[\]-]+)[^\S\n]*(?:([=:])[^\S\n]*|(?=\n)|$)")
 _QUOTED = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'""", re.DOTALL)
 _LINE = re.compile(r"[^\n]*")

@@ -14,7 +14,9 @@ from collections.abc import Callable, Mapping
 
 from funker.spec.parse.values import SpecError
 
+#: Matches `$$`, `${...}`, `$NAME` or an unclosed `${`, with one group for each.
 _EXPRESSION = re.compile(r"\$(?:(\$)|\{([^{}]*(?:\{[^{}]*\}[^{}]*)*)\}|([A-Za-z_]\w*)|(\{))", re.A)
+#: Splits the inside of `${NAME:-default}` into name, optional colon, operator and operand.
 _VARIABLE = re.compile(r"(\w+)(?:(:?)([-=?+])(.*))?", re.DOTALL | re.A)
 
 

@@ -26,6 +26,7 @@ MAX_WAIT_S = 50 * YEAR_S
 #: Longest time until a key, invitation or environment expires.
 MAX_TTL_S = 1000 * YEAR_S
 
+#: Matches a valid function name.
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
 #: A pattern of function names. A colon selects a built-in function's scope: `funker.fleet:deploy`.
 _PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?")
@@ -44,7 +45,9 @@ _SECONDS_PER_UNIT = {
 #: bounds are valid in every time zone.
 _MIN_TIMESTAMP = datetime(1, 1, 2, tzinfo=UTC).timestamp()
 _MAX_TIMESTAMP = datetime(9999, 12, 30, tzinfo=UTC).timestamp()
+#: Matches a size such as `512m` or `1.5GiB`. Captures the number and the unit's letter.
 _SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*(?:([kmgtp])i?)?b?", re.IGNORECASE)
+#: Matches a swarm placement constraint, such as `node.role==worker`.
 _CONSTRAINT = re.compile(r"\s*[A-Za-z_][\w.\-]*\s*(?:==|!=)\s*[A-Za-z0-9:\-_\s.*()?+\[\]\\^$|/]+")
 
 

@@ -30,6 +30,7 @@ _MACROS = {
 }
 #: Margin around a daylight saving time (DST) change, within which a local time may occur twice.
 _DST_MARGIN_S = 2 * 3600
+#: Matches a schedule's time zone prefix, such as `CRON_TZ=Europe/Berlin `.
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+")
 
 

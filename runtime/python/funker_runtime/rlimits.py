@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+#: The supported limits: the `RLIMIT_*` names of setrlimit(2), in lower case.
 NAMES = ("as", "cpu", "fsize", "nofile", "nproc")
 
 

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 #: An error includes this many lines from the start of a tool's output, and as many from the end.
 _ERROR_EXCERPT_LINES = 10
+#: The file that marks a cached directory as fully built.
 _COMPLETE_MARKER = ".complete"
 _COPY_CHUNK_BYTES = 1024 * 1024
 

@@ -13,8 +13,11 @@ from funker.backends.errors import BackendError
 
 #: Instructions that set image metadata, which has no meaning for a plain process.
 _IGNORED = {"ARG", "LABEL", "EXPOSE", "STOPSIGNAL", "USER"}
+#: Matches the argument of a `FROM` that names Funker's runtime image.
 _BASE = re.compile(r"(\$\{?FUNKER_BASE\}?|funker-python(:\S*)?)(\s+AS\s+\S+)?", re.IGNORECASE)
+#: The ways to write the function's directory in the image.
 _APP_DIRECTORIES = {".", "./", "/app", "/app/"}
+#: The init process's command prefix, which is stripped from the command.
 _INIT = ("/usr/bin/tini", "--")
 _PYTHONS = {"python", "python3"}
 

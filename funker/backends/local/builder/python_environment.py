@@ -25,7 +25,9 @@ if TYPE_CHECKING:
     from funker.images.languages.build_step import Step
     from funker.images.source.reader import Source
 
+#: The interpreter's path within a virtual environment.
 _PYTHON = "bin/python3"
+#: Matches the `-e` (editable install) option of a requirement, which is stripped.
 _EDITABLE = re.compile(r"(?m)^\s*(?:-e|--editable)(?:\s+|=)")
 #: Matches the files that a requirements file includes with `-r`.
 _INCLUDED = re.compile(r"""(?m)^\s*(?:-r|--requirement(?=[\s=]))[ \t]*=?[ \t]*["']?([^\s"']+)""")

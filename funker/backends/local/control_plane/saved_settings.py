@@ -21,6 +21,7 @@ from funker.spec.parse.values import parse_address
 FORMAT = 1
 #: The gateway's default address, the same as in OpenFaaS.
 DEFAULT_HTTP = "127.0.0.1:8080"
+#: The value of `--http` that disables the gateway.
 OFF = "off"
 
 #: Boolean settings that have their own field in the file, with their variables.

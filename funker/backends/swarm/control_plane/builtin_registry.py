@@ -27,6 +27,7 @@ from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import report_progress
 
+#: The registry's own overlay network.
 NETWORK = "funker-registry"
 #: The registry, and the proxy (`registry-door`) that forwards to it on each node.
 COMPONENTS = ("registry", "registry-door")

@@ -24,6 +24,7 @@ from funker.spec.parse.values import parse_duration, parse_size
 #: The label in which Docker records the image name from the stack file.
 IMAGE_LABEL = "com.docker.stack.image"
 
+#: Matches `$$`, `${NAME}` and `${NAME:-default}`.
 _VARIABLE = re.compile(r"\$(?:(\$)|\{([A-Za-z_]\w*)(?::-([^}]*))?\})")
 _TRUE = ("true", "yes", "on", "y")
 
@@ -146,6 +147,7 @@ def _service(
     }
 
 
+#: The supported keys of a Compose service that configure its container.
 _CONTAINER_KEYS = (
     "image",
     "init",

@@ -21,6 +21,7 @@ from funker.protocol.key_files import CLIENT_FILE
 
 #: The label that release 0.1.0 wrote, with the same digest on both secrets.
 _PAIR_LABEL = "funker.keys"
+#: The field of the client key file that holds the router's public key.
 _PUBLIC_KEY_FIELD = "ROUTER_PUBLIC"
 
 

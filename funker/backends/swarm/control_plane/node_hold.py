@@ -26,6 +26,7 @@ from funker.backends.swarm.services.tasks import Task, state_of
 #: Components whose address is known to clients, or that have a node-local volume.
 COMPONENTS = ("router", "gateway", "caddy", "registry")
 
+#: Followed by a component's name, the node label that keeps the component off that node.
 _LABEL_PREFIX = "funker.avoid."
 #: Attempts to update a node when concurrent updates by the swarm cause version conflicts.
 _MAX_WRITE_ATTEMPTS = 5

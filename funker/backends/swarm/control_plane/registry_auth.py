@@ -27,6 +27,7 @@ from funker.spec import SpecError
 LABEL = "funker.registry-auth"
 #: The value of `--with-registry-auth` that removes the credentials.
 OFF = "off"
+#: The option's name, for error messages.
 _OPTION = "with-registry-auth"
 
 

@@ -33,6 +33,7 @@ ROUTER_SECRET = "funker-router-key"  # noqa: S105 - a name
 STORE_SECRET = "funker-store"  # noqa: S105
 #: The label on the job store's secret whose value is a digest of the URL.
 STORE_LABEL = "funker.store"
+#: The name of the swarm secret with the key that the gateway uses to connect to the router.
 GATEWAY_SECRET = f"{GATEWAY}-key"
 #: The swarm secret with which the gateway's own Caddy authenticates its requests to the gateway.
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105

@@ -12,6 +12,7 @@ from typing import Any
 
 from docker.transport.unixconn import UnixHTTPAdapter, UnixHTTPConnectionPool
 
+#: The URL scheme that docker-py uses for requests over a Unix socket.
 _SCHEME = "http+docker://"
 #: Matches requests that hijack their connection, which must never return to the shared pool.
 _is_hijacking = re.compile(r"/containers/[^/]+/attach|/exec/[^/]+/start").search

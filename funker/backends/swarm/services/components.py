@@ -12,6 +12,7 @@ from funker.backends.swarm.services.tasks import state_of
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
+#: The label filter for anchor containers, which keep the overlay network present on a node.
 ANCHOR_LABEL = f"{COMPONENT_LABEL}=anchor"
 #: The address of the built-in registry (compose.registry.yaml), the same on every node.
 BUILTIN_REGISTRY = "127.0.0.1:5000"

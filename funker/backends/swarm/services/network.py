@@ -28,6 +28,7 @@ DEFAULT_SUBNET = "10.213.0.0/16"
 #: it.
 STACK = "funker"
 
+#: Docker's label for the name of the stack that a resource belongs to.
 STACK_LABEL = "com.docker.stack.namespace"
 #: Alternative subnets to suggest when the requested one overlaps with another.
 _CANDIDATE_SUBNETS = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]

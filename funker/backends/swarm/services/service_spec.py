@@ -34,6 +34,7 @@ from funker.spec.environments import read as own_names_of
 from funker.spec.labels import FUNCTION_LABEL, IMAGE_LABEL, KEY_LABEL, write_policies
 from funker.spec.replica_env import IMAGE_VARIABLE, environment
 
+#: Nanoseconds per second. The Docker API takes durations in nanoseconds.
 NANOSECONDS = 1_000_000_000
 
 #: Environment variables that identify a replica, as Go templates that the swarm expands per task.
@@ -59,6 +60,7 @@ ESCAPED_BRACES = '{{"{{"}}'
 CLIENT_SECRET = CLIENT_FILE.rpartition("/")[2]
 
 NO_HEALTH_CHECK = {"Test": ["NONE"]}
+#: Restarts a replica immediately after every exit. `MaxAttempts` 0 means no limit.
 RESTART_POLICY = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
 
 #: With ndots:1, the engine's embedded DNS server rejects unknown single-label names in 0.1 ms. With

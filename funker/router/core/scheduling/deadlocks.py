@@ -38,6 +38,7 @@ STUCK_AFTER_RECOVERY_S = 2 * SWEEP_INTERVAL_S
 #: How long slots stay reserved for the oldest chain after a deadlock was last broken.
 AVOIDANCE_PERIOD_S = 600.0
 
+#: The phases in which a call occupies a replica's slot.
 _IN_SLOT = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
 
 

@@ -44,6 +44,7 @@ class Phase(Enum):
     __hash__ = object.__hash__  # Enum's own hash is slow Python code
 
 
+#: This and the next two are shared empty defaults, which avoid allocations for each call.
 _NO_PEERS: frozenset[bytes] = frozenset()
 _NO_DOWNSTREAM: Mapping[str, int] = {}
 _NO_QUERIES: Mapping[bytes, tuple[int, float]] = {}

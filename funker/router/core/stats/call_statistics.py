@@ -32,6 +32,7 @@ from funker.telemetry.rollups import (
 MAX_TRACKED_VERSIONS = 8
 #: Used in place of an image to mean the current version, as reported by the reconciler.
 _CURRENT_VERSION = ""
+#: The default for `downstream_ms`: no time was spent calling other functions.
 _NO_DOWNSTREAM: Mapping[str, int] = {}
 #: Error messages in the status are truncated to this length.
 _MAX_ERROR_CHARS = 200

@@ -13,6 +13,7 @@ from funker.telemetry.payload_samples import PayloadSample, sample_text, truncat
 from funker.telemetry.rollups import Rollup
 from funker.util.fast_json import loads
 
+#: This and the next three are the positions of fields in a `CallRecord` row.
 _AT = CallRecord._fields.index("at")
 _OUTPUT = CallRecord._fields.index("output")
 _CPU = CallRecord._fields.index("cpu_us")

@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 from funker.protocol.errors import CallError
 
 E = TypeVar("E", bound=Exception)
+#: The attribute that marks an exception as permanent, so that the call isn't retried.
 _MARK = "_funker_permanent"
 
 

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 
 Outcome = tuple[dict[str, Any], bytes | None]
 
+#: Interrupts a call in the worker's main thread after a stop message.
 STOP_SIGNAL = signal.SIGURG
 
 

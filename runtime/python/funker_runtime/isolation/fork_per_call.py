@@ -51,6 +51,7 @@ CLEANUP_TIMEOUT_S = 30.0
 FORK_RETRY_DELAY_S = 0.02
 #: The default capacity of a pipe, in bytes.
 DEFAULT_PIPE_SIZE = 65536
+#: The header of a dummy call, which pre-faults the memory pages that real calls touch.
 _WARM_UP_CALL = {"content_type": JSON}
 #: The supervisor exits after this many consecutive workers have died before getting a call.
 MAX_EARLY_DEATHS = 3

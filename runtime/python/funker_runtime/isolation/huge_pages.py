@@ -16,6 +16,7 @@ HUGE_PAGE_SIZE = 2 * 1024 * 1024
 #: A mapping is worth collapsing only if at least this fraction of it is resident.
 MIN_RESIDENT_FRACTION = 0.9
 
+#: The madvise(2) advice that collapses a range into huge pages synchronously (Linux 6.1).
 _MADV_COLLAPSE = 25
 
 #: Matches a private, writable, anonymous mapping. Captures its start, end and RSS in kB.

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 #: NET_BIND_SERVICE, NET_RAW.
 RETAINED = (0, 1, 2, 3, 4, 5, 6, 7, 10, 13)
 
+#: _LINUX_CAPABILITY_VERSION_3, the version in the header that capset(2) takes.
 _VERSION_3 = 0x20080522
 
 

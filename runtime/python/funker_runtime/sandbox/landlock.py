@@ -27,18 +27,24 @@ from collections.abc import Sequence
 _CREATE_RULESET = 444
 _ADD_RULE = 445
 _RESTRICT_SELF = 446
+#: The flag that makes landlock_create_ruleset(2) return the ABI version.
 _CREATE_RULESET_VERSION = 1
+#: The rule type that grants access to a file, or to a directory and everything below it.
 _RULE_PATH_BENEATH = 1
 
+#: This and the flags below are the kernel's LANDLOCK_ACCESS_FS_* permissions.
 _WRITE_FILE = 1 << 1
 _READ_FILE = 1 << 2
 _REMOVE_DIR = 1 << 4
 _REMOVE_FILE = 1 << 5
 _MAKE_ANYTHING = 0b1111111 << 6  # character device … symbolic link
+#: Permission to link or rename a file into another directory.
 _REFER = 1 << 13
 _TRUNCATE = 1 << 14
 
+#: Blocks connections to abstract Unix sockets outside the sandbox.
 _SCOPE_ABSTRACT_SOCKETS = 1 << 0
+#: Blocks signals to processes outside the sandbox.
 _SCOPE_SIGNALS = 1 << 1
 
 #: The first ABI version that has none of the gaps that `describe_gaps` reports.

@@ -13,8 +13,11 @@ from collections.abc import Iterator
 
 from funker_runtime.sandbox import capabilities
 
+#: The unshare(2) flag for a new mount namespace.
 _CLONE_NEWNS = 0x20000
+#: The unshare(2) flag for a new user namespace.
 _CLONE_NEWUSER = 0x10000000
+#: This and the flags below are the MS_* flags of mount(2).
 _RDONLY = 1
 _NOSUID = 2
 _NODEV = 4

@@ -20,7 +20,9 @@ from funker_runtime.sandbox.seccomp import PID_IN_SECOND_ARGUMENT
 _NOTIFICATION = struct.Struct("=QII iIQ6Q")
 #: struct seccomp_notif_resp: the notification's id, the return value, the error and flags.
 _RESPONSE = struct.Struct("=QqiI")
+#: SECCOMP_IOCTL_NOTIF_RECV: receive the notification of an intercepted system call.
 _IOCTL_NOTIF_RECV = 0xC0502100
+#: SECCOMP_IOCTL_NOTIF_SEND: send the response to a notification.
 _IOCTL_NOTIF_SEND = 0xC0182101
 #: SECCOMP_USER_NOTIF_FLAG_CONTINUE: let the kernel execute the system call.
 _CONTINUE = 1

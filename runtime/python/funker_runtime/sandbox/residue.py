@@ -41,6 +41,7 @@ OOM_SCORE_ADJ = b"500"
 #: Time limit for removing the self-test's directories.
 _SELF_TEST_CLEANUP_TIMEOUT_S = 5.0
 
+#: The prctl(2) option that stops `execve` from granting privileges, such as through setuid.
 _PR_SET_NO_NEW_PRIVS = 38
 
 
@@ -90,6 +91,7 @@ def restrict(
     return CallSetup(status, sandbox, ulimits, memory, listener)
 
 
+#: The reason why Landlock is unavailable, by errno.
 _WITHOUT_LANDLOCK = {
     errno.ENOSYS: "this kernel has no Landlock",
     errno.EOPNOTSUPP: "Landlock isn't enabled on this machine",
@@ -130,6 +132,7 @@ _ENFORCED = 0
 _REFUSED = 1
 _WROTE_OUTSIDE = 2
 _DENIED_INSIDE = 3
+#: The problem to report for each exit code of the self-test. Empty if there is none.
 _OUTCOMES = {
     _ENFORCED: "",
     _REFUSED: "the kernel refuses to use Landlock here",

@@ -22,8 +22,10 @@ import errno
 import platform
 import struct
 
+#: The prctl(2) option that installs a filter, with the mode `_SECCOMP_MODE_FILTER`.
 _PR_SET_SECCOMP = 22
 _SECCOMP_MODE_FILTER = 2
+#: The prctl(2) option that an unprivileged process must set before it installs a filter.
 _PR_SET_NO_NEW_PRIVS = 38
 
 # BPF opcodes.
@@ -45,6 +47,7 @@ _USER_NOTIF = 0x7FC00000
 
 #: The system call number of seccomp(2).
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
+#: SECCOMP_SET_MODE_FILTER, the seccomp(2) operation that installs a filter.
 _SET_MODE_FILTER = 1
 #: Makes seccomp(2) return a descriptor for user-space notifications.
 _NEW_LISTENER = 1 << 3
@@ -68,11 +71,13 @@ _REFUSED = {
 #: System calls whose first argument is a pid, or 0 for the caller: sched_setparam,
 #: sched_setscheduler, sched_setaffinity and sched_setattr.
 _SCHEDULING = {"x86_64": (142, 144, 203, 314), "aarch64": (118, 119, 122, 274)}
+#: The system call number of prlimit64(2).
 _PRLIMIT = {"x86_64": 302, "aarch64": 261}
 #: setpriority and ioprio_set, each with the first argument that makes the second one a pid.
 _PRIORITIES = {"x86_64": ((141, 0), (251, 1)), "aarch64": ((140, 0), (30, 1))}
 #: System calls whose second argument is the pid.
 PID_IN_SECOND_ARGUMENT = frozenset(n for n, _ in _PRIORITIES.get(platform.machine(), ()))
+#: The system call number of ioctl(2).
 _IOCTL = {"x86_64": 16, "aarch64": 29}
 #: The ioctl requests to block: FS_IOC_SETFLAGS, its 32-bit variant, FS_IOC_FSSETXATTR and TIOCSTI.
 _BLOCKED_IOCTLS = (0x40086602, 0x40046602, 0x401C5820, 0x5412)

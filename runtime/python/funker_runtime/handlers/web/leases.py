@@ -25,6 +25,7 @@ from funker_runtime.codec.results import EncodedResult
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
 
+#: The loopback address at which the replica reaches its web server.
 HOST = "127.0.0.1"
 #: How long to keep trying to resolve the router's name. Swarm removes the name from DNS 2 s before
 #: a router stops, and restores it once the next router has started.

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from funker_runtime.settings import Settings
 
+#: The path of the readiness probe. Any status below 500 counts as ready.
 HEALTH_PATH = "/_/health"
 #: Variables that hold the URL of an OpenFaaS watchdog's upstream, which starts after the watchdog.
 UPSTREAM_VARIABLES = ("http_upstream_url", "upstream_url")
