@@ -164,7 +164,9 @@ def test_a_deploy_warns_of_nodes_that_can_t_pull_the_image(
     try:
         reference = pushed_once_it_listens(image, "127.0.0.1:5055", manager)
         done = swarm.deploy(spec.changed(image=reference, replicas=1))
-        assert done.warnings[0].startswith("no replica can run on node2, without a way")
+        assert done.warnings[0].startswith(
+            "no replica can run on node2, which can't pull the image"
+        )
         assert _nodes(swarm, spec.name) == {"node1"}
         assert _answer(swarm, spec.name) == b"2"
         assert not manager.services.list(filters={"label": "funker.trial"})

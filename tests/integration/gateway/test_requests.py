@@ -437,7 +437,7 @@ def test_shutdown_ends_slow_requests_with_an_error(
     response = connection.getresponse()
     assert (response.status, response.headers["retry-after"]) == (503, "1")
     _, said = gateway.process.communicate(timeout=PATIENCE)
-    assert "1 requests take too long" in said.decode()
+    assert "graceful shutdown timed out, so 1 requests fail" in said.decode()
 
 
 def _answer(client: socket.socket) -> bytes:

@@ -26,5 +26,5 @@ def test_each_process_tells_the_steps_of_a_call_by_its_id(machine: Machine) -> N
     assert " of add: QUEUED → SENT" in steps
     assert " of add: COMPLETED → over" in steps
     assert "is started: slot 1 is empty" in controller
-    assert "is stopped: 0 wanted" in controller
+    assert "is stopped: scaled down to 0" in controller
     assert "secret" not in done.stderr + replica + controller

@@ -342,7 +342,7 @@ def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(up: Any) -> N
     write(up.sources, {"one/handler.sh": "echo 1"})
     up.deploy_source(up.sources / "one", "one")
     write(up.sources, {"one/handler.sh": "if"})
-    with pytest.raises(RequirementsFailed, match="can't be read"):
+    with pytest.raises(RequirementsFailed, match="failed its syntax check"):
         up.deploy_source(up.sources / "one", "one")
     assert up.call("one") == 1
 

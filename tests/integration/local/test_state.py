@@ -168,7 +168,7 @@ def test_an_invalid_manifest_becomes_a_warning(machine: Any, text: str) -> None:
 
 def test_checking_for_a_controller_imports_no_large_package() -> None:
     code = (
-        "import sys, funker.backends.local as l; l.running({'HOME': '/nowhere'}); "
+        "import sys, funker.backends.local as l; l.is_running({'HOME': '/nowhere'}); "
         "sys.exit(bool({'pydantic', 'docker', 'zmq', 'asyncio'} & set(sys.modules)))"
     )
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -460,7 +460,7 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
     ("variables", "words"),
     [
         ({"FUNKER_ROUTER_KEY_FILE": "/nowhere/key"}, "no router key in /nowhere/key"),
-        ({"FUNKER_BACKEND": "carrier-pigeon"}, "no backend 'carrier-pigeon'"),
+        ({"FUNKER_BACKEND": "carrier-pigeon"}, "unknown backend 'carrier-pigeon'"),
         ({"DOCKER_HOST": "", "DOCKER_CONTEXT": "nowhere"}, 'no docker context "nowhere"'),
         ({"FUNKER_CONTROL": "tcp://nowhere"}, "tcp://nowhere isn't the address of a router"),
     ],

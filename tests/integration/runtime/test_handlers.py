@@ -261,7 +261,7 @@ def test_an_answer_far_over_the_callers_limit_is_not_sent(serve, monkeypatch):
 
 def test_an_answer_over_the_limit_is_an_error_of_its_own(serve):
     served = serve("def handle(n): return b'0' * n", FUNKER_MAX_BODY="1000")
-    with pytest.raises(funker.PayloadTooLarge, match="answer has 1001 bytes, the limit is 1000"):
+    with pytest.raises(funker.PayloadTooLarge, match="result has 1001 bytes, the limit is 1000"):
         served(n=1001)
     with contextlib.suppress(funker.CallError):
         assert served(n=1000) == b"0" * 1000
