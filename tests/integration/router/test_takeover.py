@@ -38,7 +38,7 @@ os.environ["FUNKER_CONTROL"] = f"tcp://{own}:{control}"
 standby.CONTROL_PORT = control
 standby.Forwarder = functools.partial(standby.Forwarder, own, public)
 replies = standby.probe_ports
-standby.probe_ports = lambda *asked: (reply._replace(local_address=own) for reply in replies(*asked))
+standby.probe_ports = lambda *args: (reply._replace(local_address=own) for reply in replies(*args))
 standby.all_routers = lambda: ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
 if "SILENCE_S" in os.environ:
     takeover.UNREACHABLE_TIMEOUT_S = takeover.HUNG_TIMEOUT_S = float(os.environ["SILENCE_S"])
