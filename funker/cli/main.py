@@ -93,6 +93,13 @@ _GLOBAL_OPTIONS = {"--backend": True, "--context": True, "--debug": False}
 #: Strips the braces that typer puts around required arguments, to match Docker's usage lines.
 _STRIP_BRACES = str.maketrans("", "", "{}")
 
+#: Options of similar tools, and Funker's equivalents, for the hint about an unknown option.
+_OPTION_SYNONYMS = {
+    "--cors": "--allow-origin",
+    "--cron": "--schedule",
+    "--entry-point": "--handler",
+}
+
 
 def _print_version(is_requested: bool) -> None:
     if is_requested:
@@ -274,6 +281,8 @@ def _usage_error(error: typer.TyperException) -> FunkerError:
         message = f"{command}: no such option: {option}"
         names = [name for parameter in context.command.params for name in parameter.opts]
         suggestions = [*(error.possibilities or ()), *difflib.get_close_matches(option, names)]
+        if _OPTION_SYNONYMS.get(option) in names:
+            suggestions = [_OPTION_SYNONYMS[option]]
         parameters = {
             parameter.name: parameter.param_type_name for parameter in context.command.params
         }

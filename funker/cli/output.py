@@ -209,7 +209,9 @@ def confirm(prompt: str, *, yes: bool) -> None:
     if yes:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
-        raise UsageError(f"{prompt}: can't ask without a terminal", hint="Confirm with -y.")
+        raise UsageError(
+            f"{prompt}: this needs confirmation, but there is no terminal", hint="Confirm with -y."
+        )
     print(f"{prompt}? [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise UsageError("nothing was done")

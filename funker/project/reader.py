@@ -692,7 +692,8 @@ def _file_in(directory: Path) -> Path | None:
 def _is_project(file: Path) -> bool:
     """Whether the file describes a project, rather than a single function."""
     text = read_text(file, limit=MAX_SETTINGS_BYTES)
-    return re.search(r"^(['\"]?)functions\1\s*:", text, re.M) is not None
+    # Includes the usual mistakes for `functions`, so that the error points at that key.
+    return re.search(r"^(['\"]?)(functions?|services)\1\s*:", text, re.M) is not None
 
 
 def _did_you_mean(name: str, candidates: Mapping[str, Any]) -> str:

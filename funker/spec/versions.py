@@ -256,7 +256,10 @@ def rollback_target(name: str, versions: Sequence[Version], number: int | None =
     else:
         target = _previous_good_version(versions)
         if target is None:
-            hint = "`funker versions` lists the versions. Each deploy creates one."
+            hint = (
+                "Versions that were rolled back, or that equal the running one, are skipped. "
+                "`funker versions` lists all, and you can name one."
+            )
             raise NoVersion(f"{name} has no version to roll back to", hint=hint)
     if target.spec is None:
         hint = "Use that release, or a later one."

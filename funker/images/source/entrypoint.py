@@ -201,7 +201,8 @@ def _no_handler(
             "listen on the port in the variable PORT."
         )
     elif scripts:
-        hint = f"If it is in {scripts[0]}, name it: {scripts[0].rpartition('.')[0]}:CALLABLE."
+        module = scripts[0].rpartition(".")[0]
+        hint = f"If it is in {scripts[0]}, add `--handler {module}:CALLABLE`."
     elif PROGRAM in files and expected == f"{PROGRAM}.py":
         hint = f"If it is {location / PROGRAM}, make that executable (chmod +x)."
     elif other := detect_other_language(files):

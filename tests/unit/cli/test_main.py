@@ -54,6 +54,16 @@ def test_the_version_is_one_line(typed):
             "Usage: funker deploy [OPTIONS] [SRC] [NAME]...",
         ),
         (["--contxt", "a", "ls"], "funker: no such option: --contxt", "Did you mean --context?"),
+        (
+            ["deploy", ".", "--cron", "x"],
+            "funker deploy: no such option: --cron",
+            "Did you mean --schedule?",
+        ),
+        (
+            ["deploy", ".", "--cors", "*"],
+            "funker deploy: no such option: --cors",
+            "Did you mean --allow-origin?",
+        ),
         (["ls", "--quite"], "funker ls: no such option: --quite", "Did you mean --quiet?"),
         (
             ["deploy", ".", "--replica", "2"],

@@ -319,3 +319,11 @@ def test_what_can_t_be_shared_is_told(
 ) -> None:
     with pytest.raises(FileError, match=message):
         project(STAGING.replace("SHARED", wrong), environment="staging")
+
+
+@pytest.mark.parametrize("key", ["function", "services"])
+def test_a_mistaken_key_for_functions_is_the_error_that_is_reported(tmp_path, key):
+    (tmp_path / "funker.yaml").write_text(f"name: shop\n{key}:\n  add:\n    source: add\n")
+
+    with pytest.raises(FileError, match=f"funker.yaml:2:1: {key}: no such setting"):
+        read_project(find(tmp_path), {})

@@ -186,6 +186,9 @@ def _checked(name: object, value: object) -> str:
     bare = name.replace("-", "").replace("_", "") if isinstance(name, str) else ""
     if not (bare.isascii() and bare.isalnum()):
         raise permanent(ValueError(f"{name!r} can't be the name of a header"))
-    if not isinstance(value, str) or not value.isprintable() or max(value, default="") > "\xff":
+    if not isinstance(value, str):
+        kind = type(value).__name__
+        raise permanent(ValueError(f"header {name}: the value must be a str, not {kind}"))
+    if not value.isprintable() or max(value, default="") > "\xff":
         raise permanent(ValueError(f"header {name}: {value!r} isn't text of one line, in Latin-1"))
     return str(name).lower()

@@ -254,7 +254,7 @@ def test_a_file_in_an_unknown_language_is_refused(tmp_path: Path) -> None:
     [
         (["Handler.py", "other.py"], "Did you mean Handler.py? Rename it, or name the handler"),
         (["handlers.py"], "Did you mean handlers.py? Rename it, or name the handler"),
-        (["zip.py"], "If it is in zip.py, name it: zip:CALLABLE."),
+        (["zip.py"], "If it is in zip.py, add `--handler zip:CALLABLE`."),
         (["README.md"], "Write a `def handle(...)` or a Dockerfile"),
         (["handler.py", ".dockerignore"], "Remove the pattern, or add the line `!handler.py`."),
     ],

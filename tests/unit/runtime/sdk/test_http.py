@@ -213,7 +213,7 @@ def test_headers_can_repeat_and_the_body_is_optional() -> None:
         ({"headers": {"a": "b\r\nset-cookie: c"}}, "header a: .* isn't text of one line"),
         ({"headers": {"a": "b\n"}}, "isn't text of one line"),
         ({"headers": {"a": "計"}}, "isn't text of one line, in Latin-1"),
-        ({"headers": {"a": 3}}, "header a: 3 isn't text"),
+        ({"headers": {"a": 3}}, "header a: the value must be a str, not int"),
     ],
 )
 def test_a_response_refuses_values_that_http_can_t_send(options: dict[str, Any], why: str) -> None:
