@@ -133,7 +133,7 @@ def test_functions_that_wait_for_each_other_need_no_more_replicas(
     ],
 )
 def test_a_slower_function_is_named_with_the_version(its_pace: Latency, words: str) -> None:
-    assert said(state(), paces={"shop": its_pace})[0] == words
+    assert said(state(), latencies={"shop": its_pace})[0] == words
 
 
 def test_causes_are_named_before_what_they_cause() -> None:
@@ -174,7 +174,7 @@ def test_a_version_that_began_to_fail_is_named() -> None:
     )
     assert compare_latency(now, CallTotals(calls=5), CallTotals(), version=3).failing_since == 0
     its_pace = Latency(failing_since=3)
-    assert said(state(**recent(60, 100)), paces={"shop": its_pace}) == (
+    assert said(state(**recent(60, 100)), latencies={"shop": its_pace}) == (
         "60 % fail since version 3: KeyError: 'x'",
         "bad",
     )
