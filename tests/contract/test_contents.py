@@ -44,7 +44,7 @@ def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform: Any) 
     of = f"shop_{secrets.token_hex(4)}"
     with ThreadPoolExecutor(8) as threads:
         names = list(
-            threads.map(lambda _: platform.backend.keep_content("secret", of, b"one")[0], range(8))
+            threads.map(lambda _: platform.backend.store_content("secret", of, b"one")[0], range(8))
         )
     assert names == [f"{of}.1"] * 8
 

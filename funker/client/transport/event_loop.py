@@ -220,6 +220,9 @@ class LoopTransport:
             query = query.replace(seen=reply.version)
             yield json_value(reply)
 
+    #: The released name of `watch`, which `funker.aio.Client` inherits.
+    news = watch
+
     async def statuses(self) -> AsyncIterator[RouterStatus]:
         """Yield the router's status now and after changes, at most every `MIN_STATUS_INTERVAL_S`.
 
