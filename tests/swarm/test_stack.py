@@ -92,7 +92,7 @@ from funker.client.transport.direct import Direct
 
 direct = Direct()
 for name in json.loads(sys.argv[1]):
-    while direct.probe(name, patience=1).state != "idle":
+    while direct.probe(name, timeout_s=1).state != "idle":
         time.sleep(0.05)
 print("true")
 """

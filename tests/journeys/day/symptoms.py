@@ -13,7 +13,7 @@ import json
 import re
 import urllib.error
 
-from websockets.exceptions import ConnectionClosed, InvalidMessage
+from websockets.exceptions import ConnectionClosed, InvalidMessage, InvalidStatus
 
 #: The product reported success, but the result is wrong. No fault excuses this.
 WRONG = "wrong result"
@@ -51,6 +51,9 @@ def of_exception(error: BaseException) -> str:
         return error.symptom
     if isinstance(error, urllib.error.URLError) and isinstance(error.reason, OSError):
         return of_exception(error.reason)
+    if isinstance(error, InvalidStatus):  # a WebSocket handshake got an HTTP error
+        body = bytes(error.response.body or b"").decode(errors="replace")
+        return of_response(error.response.status_code, body)
     if isinstance(error, TimeoutError):
         return TIMEOUT
     is_unreachable = isinstance(error, OSError) and error.errno == errno.EHOSTUNREACH

@@ -10,6 +10,7 @@ import pkgutil
 import urllib.error
 
 import pytest
+from websockets import Headers, InvalidStatus, Response
 
 from funker.gateway.response.from_outcome import hint_for
 from funker.mcp.tool_calls import tool_result
@@ -48,6 +49,13 @@ def test_each_user_has_a_name_of_its_own() -> None:
         (urllib.error.URLError(ConnectionRefusedError()), DISCONNECTED),
         (TimeoutError(), TIMEOUT),
         (symptoms.Failure("queue_full", "", 0.0), "queue_full"),
+        (
+            InvalidStatus(
+                Response(503, "", Headers(), b'{"error": "router_unavailable", "message": ""}')
+            ),
+            symptoms.NO_ROUTER,
+        ),
+        (InvalidStatus(Response(200, "", Headers())), WRONG),
     ],
 )
 def test_the_symptom_of_an_exception(error, symptom) -> None:
