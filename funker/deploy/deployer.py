@@ -188,7 +188,10 @@ class Deployer:
         return replace(deployment, warnings=(*deployment.warnings, *plan.warnings))
 
     def spec_for(self, function: DesiredFunction, source: Source | None) -> FunctionSpec:
-        """Build the image and return the spec."""
+        """Prepare the image, store new secrets and configs, and return the spec. Doesn't deploy.
+
+        `source` is None for a function that names an existing image. Raises `FunkerError`.
+        """
         spec, _ = self._spec(function, source)
         return spec
 

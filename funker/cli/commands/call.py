@@ -147,7 +147,10 @@ def call(
 def _new_call(
     name: str, request_body: Payload, limits: Mapping[str, Any], *, idempotent: bool
 ) -> Call:
-    """Build a CALL message. `limits` has the timeout and deadline in seconds, if given."""
+    """Build a CALL message. `limits` may have "timeout" and "deadline", as durations in seconds.
+
+    An explicit deadline covers a whole streamed result (`firm`), not only its first chunk.
+    """
     from funker.client.call_encoding import request
 
     call = request(

@@ -202,7 +202,11 @@ class AdmitBody(NamedTuple):
 
 
 class RecallLease(NamedTuple):
-    """The caller must return this lease soon."""
+    """Tell the caller to return a lease soon, because its replica is draining.
+
+    A lease is a long-running call with which a gateway holds one slot of a replica's web server.
+    `id` is that call's ID.
+    """
 
     id: str
 

@@ -176,7 +176,10 @@ def parse_packages(text: str, *, where: str) -> tuple[str, ...]:
 
 
 def check_syntax(source: Source) -> None:
-    """Raise `SourceError` if the handler's file has a syntax error, or can't run as a script."""
+    """Raise `SourceError` for invalid Python in the handler's file, or CRLF in an `exec` script.
+
+    This interpreter compiles the Python, so newer syntax fails. Other runtimes aren't checked.
+    """
     if source.runtime == "exec":
         _check_line_ends(source)
     if source.runtime != "python":
