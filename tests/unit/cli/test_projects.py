@@ -475,7 +475,7 @@ def test_rm_removes_an_environment_with_its_contents(typed, shop):
     change("  resize: {source: functions/resize}\n", "")
     assert typed("deploy", "--environment", "test")[0] == 0
     code, _, err = typed("rm", "--environment", "test")
-    assert (code, "Remove thumb-test: can't ask" in err) == (2, True)
+    assert (code, "Remove thumb-test: this needs confirmation" in err) == (2, True)
     assert typed("rm", "-y", "--environment", "test")[:2] == (0, "thumb-test\n")
     assert {*shop.deployed()} == {"add", "echo", "thumb", "resize"}
     assert shop.contents() == {"shop_token"}
