@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
 from collections.abc import Callable, Mapping
+
+from funker.util.signal_names import signal_name
 
 #: Upper bound of the default process count, which leaves the remaining CPUs to functions.
 MAX_DEFAULT_PROCESSES = 4
@@ -73,8 +74,7 @@ def _describe_exit(status: int) -> str:
     code = os.waitstatus_to_exitcode(status)
     if code >= 0:
         return f"exited with code {code}"
-    names = {number.value: number.name for number in signal.Signals}
-    return f"was killed by {names.get(-code, f'signal {-code}')}"
+    return f"was killed by {signal_name(-code)}"
 
 
 def worker_count(environ: Mapping[str, str]) -> int:

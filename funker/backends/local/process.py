@@ -22,6 +22,7 @@ from typing import Any
 
 from funker.backends.local.logs import LineSplitter, LogWriter, Stream
 from funker.backends.local.state import StateDirectory
+from funker.util.signal_names import signal_name
 
 #: Bytes per read, equal to the capacity of a pipe.
 _READ_BYTES = 65536
@@ -150,7 +151,7 @@ class ReplicaProcess:
         if status is None:
             return None
         if status < 0:
-            return f"was killed by {signal.Signals(-status).name}"
+            return f"was killed by {signal_name(-status)}"
         return f"exited with status {status}" if status else ""
 
     def clean_up(self, log_writer: LogWriter) -> ProcessFiles:

@@ -8,6 +8,7 @@ import stat
 from collections.abc import Callable
 from typing import Any
 
+from funker.util.signal_names import signal_name
 from funker_runtime.codec import results
 from funker_runtime.events import Event, LoadFailed, Raised, ResultStreamStarted, Returned
 
@@ -98,7 +99,6 @@ def was_killed(status: int) -> bool:
 def describe_exit(status: int) -> str:
     """Describe a `waitpid` status, as in "exited with status 3"."""
     if os.WIFSIGNALED(status):
-        names = {known.value: known.name for known in signal.Signals}  # no real-time signals
-        name = names.get(os.WTERMSIG(status), f"signal {os.WTERMSIG(status)}")
+        name = signal_name(os.WTERMSIG(status))
         return f"was killed by {name}" + (" (out of memory?)" if name == "SIGKILL" else "")
     return f"exited with status {os.WEXITSTATUS(status)}"
