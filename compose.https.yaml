@@ -9,6 +9,7 @@
 #
 #     FUNKER_EMAIL             the email address for the ACME account
 #     FUNKER_ACME              the ACME directory URL of a CA to use instead of Let's Encrypt
+#     FUNKER_COMPRESSION       `0` turns off the compression of responses
 #     FUNKER_HTTPS_PORT        the HTTPS port on Caddy's node
 #     FUNKER_REDIRECT_PORT     the HTTP port on Caddy's node, which redirects to HTTPS
 #     FUNKER_CADDY_IMAGE       the image of Caddy 2
@@ -28,6 +29,7 @@ services:
     environment:
       FUNKER_EMAIL: ${FUNKER_EMAIL:-}
       FUNKER_ACME: ${FUNKER_ACME:-}
+      FUNKER_COMPRESSION: ${FUNKER_COMPRESSION:-}
       FUNKER_HTTPS_PORT: ${FUNKER_HTTPS_PORT:-443}
       FUNKER_REDIRECT_PORT: ${FUNKER_REDIRECT_PORT:-80}
       FUNKER_GATEWAY: funker-gateway:8080
@@ -38,11 +40,15 @@ services:
     # Names under .localhost get certificates from Caddy's internal CA, and all others through ACME.
     # `trusted_proxies`: Caddy forwards all X-Forwarded-* headers, and the gateway decides which to
     # trust. `lb_retry_match`: Caddy waits for a restarting gateway, but never resends a request.
+    # `encode` skips event streams and partial content, which Caddy's default list would include.
+    # FUNKER_CERTIFICATES is a directory of PEM files, each with a certificate and its key. These
+    # take precedence for the names that they cover. `funker up --tls-cert` mounts one.
     entrypoint:
       - sh
       - -c
       - |
         [ "$$FUNKER_HTTPS_PORT" = 443 ] || port=":$$FUNKER_HTTPS_PORT"
+        [ "$$FUNKER_COMPRESSION" = 0 ] || compression="import compression"
         exec caddy run --adapter caddyfile --config - <<END
         {
           admin off
@@ -60,7 +66,26 @@ services:
             protocols h1 h2
           }
         }
+        (compression) {
+          encode zstd gzip {
+            match {
+              status 200 4xx 500
+              header Content-Type text/html*
+              header Content-Type text/css*
+              header Content-Type text/csv*
+              header Content-Type text/plain*
+              header Content-Type text/xml*
+              header Content-Type text/javascript*
+              header Content-Type application/javascript*
+              header Content-Type application/json*
+              header Content-Type application/xml*
+              header Content-Type application/wasm*
+              header Content-Type image/svg+xml*
+            }
+          }
+        }
         (gateway) {
+          $$compression
           reverse_proxy $$FUNKER_GATEWAY {
             trusted_proxies 0.0.0.0/0 ::/0
             import $$FUNKER_CADDY_KEY_FILE
@@ -79,6 +104,7 @@ services:
         https:// {
           tls {
             on_demand
+            $${FUNKER_CERTIFICATES:+load \"$$FUNKER_CERTIFICATES\"}
           }
           import gateway
         }

@@ -17,11 +17,9 @@ import collections
 import contextlib
 import functools
 import os
-import subprocess
-import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 
 import docker
@@ -29,7 +27,7 @@ import docker
 from benchmarks.report import Report, Target, at_most, main
 from tests.cluster import new_lab
 from tests.http_load import under_load
-from tests.releases import PREVIOUS, ROOT, unpacked
+from tests.releases import PREVIOUS, ROOT, funker, unpacked
 from tests.running_controller import node_addresses, nodes_of, other_image, write_apps
 
 PORT = 8080
@@ -68,21 +66,6 @@ def measure(report: Report, *, gateways: str) -> None:
         new("rebuild", "--all")
         image = other_image(manager, cluster.registry)
         upgrade(report, "from this release", manager, lambda: new("up", "--image", image), target)
-
-
-def funker(source: Path, environ: Mapping[str, str], *words: str) -> None:
-    """Run a command of the release in the directory `source`."""
-    done = subprocess.run(
-        [sys.executable, "-m", "funker.cli.main", *words],
-        cwd=source,
-        env={**environ, "PYTHONPATH": f"{source}:{source}/runtime/python"},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if done.returncode:
-        raise RuntimeError(f"funker {' '.join(words)} failed:\n{done.stderr}")
 
 
 def upgrade(

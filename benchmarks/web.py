@@ -1,6 +1,7 @@
 """Measures a web app behind Funker, compared with the same app behind other proxies and none.
 
 requests    per second, with wrk, over 16 and 64 connections; and the proxy's CPU time per request
+releases    the CPU time of the whole controller per request, beside that of the previous release
 files       a download and an upload of 1 GiB, and the gateway's memory usage during them
 WebSocket   the round-trip time of a message to the app
 
@@ -22,6 +23,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -35,10 +37,15 @@ from benchmarks.rig.local import LocalRig
 from benchmarks.rig.swarm import APP, PROGRAMS
 from benchmarks.router import free_port
 from benchmarks.streams import peak, tree
+from tests.releases import PREVIOUS, ROOT, funker, unpacked
 
 CONNECTIONS = (16, 64)
 #: Seconds of each load. Short turns, because other work on the machine comes and goes.
 SECONDS = 1
+#: Seconds of each load when releases are compared.
+RELEASE_SECONDS = 2
+#: Seconds after such a load in which the router and the job service process its statistics.
+SETTLE_S = 1.5
 ALONE = "the app alone"
 HAPROXY = "HAProxy"
 WATCHDOG = "OpenFaaS's watchdog"
@@ -49,6 +56,8 @@ TRAEFIK = "Traefik"
 OF_TRAEFIK = 0.7
 #: Targets: shares of other proxies' requests per second, by backend.
 SHARES = {"local": {HAPROXY: 0.65, WATCHDOG: 1.3}, "swarm": {HAPROXY: 0.5, WATCHDOG: 1.0}}
+#: Target: a multiple of the previous release's CPU time for a request.
+OF_PREVIOUS_RELEASE = 1.05
 #: The most of a core that wrk may use. With more, wrk would hold up the servers.
 WRK_BUSY = 0.8
 #: Targets: MiB per second, a share of a slower app's, MiB of memory, milliseconds.
@@ -111,6 +120,7 @@ def measure(report: Report, *, backend: str, turns: int, mebibytes: int) -> None
     if backend == "swarm":
         on_swarm(report, turns)
     else:
+        beside_previous_release(report, turns)
         locally(report, turns, mebibytes)
 
 
@@ -175,6 +185,51 @@ def locally(report: Report, turns: int, mebibytes: int) -> None:
         requests(report, load, ways, turns, SHARES["local"])
         files(report, ways, gateway.process.pid, turns, mebibytes)
         messages(report, ways, turns)
+
+
+def beside_previous_release(report: Report, turns: int) -> None:
+    with contextlib.ExitStack() as stack:
+        place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fk-")))
+        (place / "release").mkdir()
+        sources = {PREVIOUS: unpacked(PREVIOUS, place / "release"), OURS: ROOT}
+        ways = {
+            name: stack.enter_context(controller(source, place / name))
+            for name, source in sources.items()
+        }
+        costs: dict[str, list[float]] = {name: [] for name in ways}
+        for _ in range(turns + 1):
+            for name, way in ways.items():
+                before = cpu_us(way)
+                load = [sys.executable, f"{PROGRAMS}/wrk.py", way.url, "16", str(RELEASE_SECONDS)]
+                rate = json.loads(subprocess.check_output(load))["rate"]
+                time.sleep(SETTLE_S)
+                costs[name].append((cpu_us(way) - before) / (rate * RELEASE_SECONDS))
+    floor = percentile(costs[PREVIOUS][1:], 50)  # the first turn fills caches
+    report.add(
+        "16 connections: CPU time of the whole controller for a request",
+        percentile(costs[OURS][1:], 50),
+        "µs",
+        floor=floor,
+        floor_is=f"release {PREVIOUS}",
+        target=at_most(OF_PREVIOUS_RELEASE * floor, f"{OF_PREVIOUS_RELEASE:g} of it"),
+    )
+
+
+@contextlib.contextmanager
+def controller(source: Path, state: Path) -> Iterator[Way]:
+    """Run the app with the local controller of the release in the directory `source`."""
+    environ = {name: value for name, value in os.environ.items() if not name.startswith("FUNKER_")}
+    environ |= {"FUNKER_BACKEND": "local", "FUNKER_STATE_DIR": str(state)}
+    port = free_port()
+    funker(source, environ, "up", "--http", str(port))
+    try:
+        command = f'sh -c "exec {sys.executable} website.py $PORT"'
+        options = ("--public", "--replicas", "1", "--port", str(free_port()), "--command", command)
+        funker(source, environ, "deploy", str(PROGRAMS), "website", *options)
+        agent = json.loads((state / "controller.json").read_text())["pid"]
+        yield Way(f"http://127.0.0.1:{port}/function/website/", [agent])
+    finally:
+        funker(source, environ, "down", "-y")
 
 
 @contextlib.contextmanager

@@ -64,19 +64,7 @@ class Funker:
         timeout: float = COMMAND_TIMEOUT,
     ) -> Finished:
         """Run a command until it exits, with any exit code. `env` has more variables."""
-        environ = {**(os.environ if self._environ is None else self._environ), **(env or {})}
-        command = [str(FUNKER), *map(str, words)]
-        if self._as_users_do:
-            command = ["env", *command]  # `Popen` forks only Python and `funker` themselves
-        with Popen(
-            command,
-            through=self._through,
-            env=environ,
-            cwd=cwd,
-            stdin=PIPE,
-            stdout=PIPE,
-            stderr=PIPE,
-        ) as process:
+        with self.started(*words, env=env, cwd=cwd) as process:
             try:
                 out, err = process.communicate(stdin, timeout)
             except TimeoutExpired:
@@ -84,6 +72,17 @@ class Funker:
                 raise
         texts = (out.decode(errors="replace"), err.decode(errors="replace"))
         return Finished(process.returncode, *texts, out)
+
+    def started(
+        self, *words: str | Path, env: Mapping[str, str] | None = None, cwd: Path | None = None
+    ) -> Popen:
+        """Start a command with pipes for its standard streams."""
+        environ = {**(os.environ if self._environ is None else self._environ), **(env or {})}
+        command = [str(FUNKER), *map(str, words)]
+        if self._as_users_do:
+            command = ["env", *command]  # `Popen` forks only Python and `funker` themselves
+        pipes = {"stdin": PIPE, "stdout": PIPE, "stderr": PIPE}
+        return Popen(command, through=self._through, env=environ, cwd=cwd, **pipes)
 
     def ok(self, *words: str | Path, **options: Any) -> Finished:
         """Run a command, and fail the test unless it exits with 0."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import subprocess
+import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
@@ -25,3 +27,18 @@ def unpacked(release: str, place: Path) -> Path:
         pytest.skip(f"this clone has no history: {packed.stderr.decode().strip()}")
     subprocess.run(["tar", "-x", "-C", place], input=packed.stdout, check=True)
     return place
+
+
+def funker(source: Path, environ: Mapping[str, str], *words: str) -> None:
+    """Run a command of the release in the directory `source`."""
+    done = subprocess.run(
+        [sys.executable, "-m", "funker.cli.main", *words],
+        cwd=source,
+        env={**environ, "PYTHONPATH": f"{source}:{source}/runtime/python"},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if done.returncode:
+        raise RuntimeError(f"funker {' '.join(words)} failed:\n{done.stderr}")

@@ -31,6 +31,9 @@ functions:
     # replicas: 3                 # or a fixed number
 
     # port: 3000                  # for a web server: calls are HTTP requests, and isolation is none
+    # health_path: /healthz       # the server is ready once this path returns a status below 400
+    # sticky: true                # a cookie sends each client back to its replica
+    # forward_identity: true      # pass on X-Forwarded-User and similar headers of a trusted proxy
 
     # Isolation and concurrency.
     isolation: process            # container, process or none
@@ -47,6 +50,8 @@ functions:
     parameters: ["url: str", "width: int = 200"]   # default: those of a Python handler
 
     watch: 5m                     # roll back a version that crash-loops within this time after its deploy, or off
+    update_order: start-first     # stop-first for apps that lock their data
+    release_command: python3 migrate.py   # runs once in a new image, before it gets traffic
 
     # Retries and call limits.
     calls:
@@ -67,8 +72,11 @@ functions:
 
     # HTTP routes and access control.
     public: true                  # callable over HTTP without a token
-    http_host: thumbs.example.com
+    public_paths: [/webhooks]     # without `public`: the paths that need no token
+    http_host: [thumbs.example.com, www.thumbs.example.com]
+    http_redirect: true           # redirect the other hosts to the first
     http_path: /v1
+    keep_prefix: false            # true: the function sees the whole path, including /v1
     allow_origins: [https://example.com]  # CORS: origins that may call the function
     may_call: [resize, shop_*]
 

@@ -99,12 +99,14 @@ class FunctionManager(Protocol):
         about: DeployInfo = NO_DEPLOY_INFO,
         expected: ExpectedState | None = None,
         permit: Permit = nullcontext,
+        release: bool = False,
     ) -> Deployment:
         """Create or update a function, and wait until its replicas are up.
 
         If an update fails, the previous version keeps serving. `about` is stored with the new
-        version. Raises `DeployFailed`, `Unverified`, or `Overtaken` if the function no longer
-        matches `expected` (optimistic concurrency control).
+        version. With `release`, the spec's release command runs first. Raises `DeployFailed`,
+        `Unverified`, or `Overtaken` if the function no longer matches `expected` (optimistic
+        concurrency control).
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:

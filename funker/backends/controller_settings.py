@@ -52,6 +52,8 @@ class ControllerSetting(NamedTuple):
         """Format the setting as it is typed on a command line."""
         if self.read_by in ("up", "both"):
             return f"{self.variable}={value}"
+        if self.unit == "switch" and value == "0":
+            return f"--no-{self.flag[2:]}"
         return self.flag if self.unit in ("switch", "flag") else f"{self.flag} {value}"
 
 
@@ -93,6 +95,21 @@ _ROWS = (
     ControllerSetting("FUNKER_ACME", "acme", "text",
         "Enable --https, with certificates from this ACME server instead of Let's Encrypt.",
         group="HTTP and HTTPS", metavar="URL"),
+    # Backends get the PEM text of certificate and key in FUNKER_TLS_CERT, and don't save it as a
+    # setting.
+    ControllerSetting("FUNKER_TLS_CERT", "tls_cert", "text",
+        "Enable --https, and use this PEM certificate for the host names that it covers, such as "
+        "*.example.com. `off` removes it.",
+        group="HTTP and HTTPS", metavar="FILE", read_by="nobody"),
+    ControllerSetting("FUNKER_TLS_KEY", "tls_key", "text",
+        "The private key of --tls-cert, if that file doesn't contain it.",
+        group="HTTP and HTTPS", metavar="FILE", read_by="nobody"),
+    ControllerSetting("FUNKER_COMPRESSION", "compression", "switch",
+        "Compress text responses over HTTPS with zstd or gzip. On by default.",
+        group="HTTP and HTTPS", default="1", read_by="option"),
+    ControllerSetting("FUNKER_ACCESS_LOG", "access_log", "switch",
+        "Write one line of JSON per request to the gateway's log.",
+        group="HTTP and HTTPS", default="0", read_by="option"),
     ControllerSetting("FUNKER_PAGE_HOST", "dashboard_host", "text",
         "Serve the dashboard at this host name, in addition to localhost on the gateway's "
         "machine. `off` disables this.",
@@ -143,6 +160,8 @@ _ROWS = (
     ControllerSetting("OTEL_EXPORTER_OTLP_ENDPOINT"),
     ControllerSetting("FUNKER_HTTPS_PORT", unit="port", default="443"),
     ControllerSetting("FUNKER_REDIRECT_PORT", unit="port", default="80"),
+    # The directory in which `up` has stored the certificate of `--tls-cert`.
+    ControllerSetting("FUNKER_CERTIFICATES", only="local", read_by="nobody"),
     ControllerSetting("FUNKER_CADDY_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_CADDY_IMAGE", only="swarm"),
 )  # fmt: skip

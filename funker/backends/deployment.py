@@ -11,6 +11,7 @@ Only a verified version replaces another one, or is stored for rollbacks.
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from funker.backends.errors import (
     BackendError,
     DeployFailed,
     Overtaken,
+    ReleaseFailed,
     Removed,
     Unverified,
 )
@@ -32,14 +34,26 @@ from funker.spec.versions import (
     NO_DEPLOY_INFO,
     DeployInfo,
     Version,
+    image_identity,
     is_same,
     running_version,
     version_number_of,
     with_running,
     with_version_labels,
 )
+from funker.util.interrupt_guard import interrupt_guard
 
 S = TypeVar("S", bound=FunctionSettings)
+
+#: Matches output that suggests a conflict with the old version over a lock, a file or a port.
+_mentions_conflict = re.compile(
+    r"\bf?lock|\.lock|temporarily unavailable|already (in use|running)|EADDRINUSE|EAGAIN",
+    re.IGNORECASE,
+).search
+_STOP_FIRST_HINT = (
+    "The old version was still running. If the app can't run twice, because it locks its data for "
+    "example, deploy with `--update-order stop-first`."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +95,7 @@ class Rollout(Protocol):
         """Return the spec that is being deployed."""
 
     def write(self) -> WriteResult:
-        """Create or update the function.
+        """Run the release command if it is due, and create or update the function.
 
         Raises `BackendError` without changing anything. The error is `Removed` if the function was
         removed after `old_spec` returned its spec.
@@ -150,13 +164,13 @@ def deploy(
     function. The deploy fails if the function no longer matches `expected`.
     """
     _require_unchanged(spec.name, rollout, expected)
-    with _with_startup_hints(spec):
+    with _with_startup_hints(spec, is_update=True):  # only updates have a preflight
         written = rollout.write()
     warnings = [*written.warnings]
     is_verified = written.is_verified
     if written.replicas:
         try:
-            with _with_startup_hints(spec):
+            with _with_startup_hints(spec, is_update=written.outcome == "updated"):
                 rollout.wait()
             is_verified = True
         except Overtaken:
@@ -187,6 +201,22 @@ def deploy(
         network=network,
         restarted=written.restarted,
         warnings=tuple(warnings),
+    )
+
+
+def needs_release(spec: FunctionSpec, old: FunctionSpec | None) -> bool:
+    """Whether a deploy runs the release command: for a new function, image or command."""
+    arguments = spec.release_arguments
+    if old is None or not arguments:
+        return bool(arguments)
+    return arguments != old.release_arguments or image_identity(spec) != image_identity(old)
+
+
+def stopped_for_release(name: str) -> contextlib.AbstractContextManager[None]:
+    """Guard the time in which a `stop-first` function has no replicas because of its release."""
+    return interrupt_guard(
+        f"{name} is stopped for its release command. If you quit now, it may stay stopped until "
+        "the next deploy."
     )
 
 
@@ -228,14 +258,20 @@ def retry_hint(name: str) -> str:
 
 
 @contextlib.contextmanager
-def _with_startup_hints(spec: FunctionSpec) -> Iterator[None]:
+def _with_startup_hints(spec: FunctionSpec, *, is_update: bool) -> Iterator[None]:
     """Add startup hints (options to try) to the error if the replicas fail to start."""
     try:
         yield
-    except Unverified:
+    except (ReleaseFailed, Unverified):
         raise
     except DeployFailed as error:
-        error.hint = f"{startup_hints.hint(spec.labels)} {error.hint}".strip()
+        hint = startup_hints.hint(spec.labels)
+        if is_update and not spec.stops_first:
+            if _mentions_conflict(f"{error.message}\n{error.traceback}\n{error.output_tail}"):
+                hint = _STOP_FIRST_HINT
+            elif spec.port and any(mount.type != "tmpfs" for mount in spec.mounts):
+                hint = f"{hint} {_STOP_FIRST_HINT}"  # some servers wait for their lock in silence
+        error.hint = f"{hint} {error.hint}".strip()
         raise
 
 

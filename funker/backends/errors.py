@@ -158,3 +158,14 @@ class ControllerFailed(BackendError):
     def __init__(self, message: str, *, hint: str = "", output_tail: str = "") -> None:
         super().__init__(message, hint=hint)
         self.output_tail = output_tail
+
+
+class ReleaseFailed(DeployFailed):
+    """Raised when a release command fails or times out. The function is unchanged."""
+
+    def __init__(self, name: str, how: str, *, output_tail: str = "") -> None:
+        super().__init__(
+            f"the release command of {name} {how}",
+            hint="Nothing was deployed. If an earlier version was running, it still serves.",
+            output_tail=output_tail,
+        )

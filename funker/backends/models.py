@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Any, Literal
 
 from funker.spec import FunctionSpec
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import read_http
+from funker.spec.labels import host_settings, read_http
+from funker.spec.route import Address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,9 +66,8 @@ class DeployedFunction:
     failing: str = ""
     #: Whether payload samples (the first bytes of inputs and results) are recorded by default.
     records_by_default: bool = False
-    #: The other function that owns the host name and path in this function's labels. Empty if there
-    #: is no conflict.
-    address_owner: str = ""
+    #: The host names in this function's labels at which another function owns the address.
+    lost_hosts: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -86,12 +86,15 @@ class DeployedFunction:
         return {name: value for name, value in variables if not name.startswith("FUNKER_")}
 
     @property
-    def http(self) -> dict[str, str | bool | int]:
-        """The HTTP settings from the labels, without an address that another function owns."""
+    def http(self) -> dict[str, Any]:
+        """The HTTP settings from the labels, without addresses that other functions own."""
         http = read_http(self.labels)
-        if self.address_owner:
-            return {name: value for name, value in http.items() if name not in ("host", "path")}
-        return http
+        if not self.lost_hosts:
+            return http
+        hosts = [address.host for address in Address.read_all(http)]
+        hosts = [host for host in hosts if host not in self.lost_hosts]
+        dropped = ("host", "aliases") if hosts else ("host", "aliases", "path")
+        return {name: http[name] for name in http if name not in dropped} | host_settings(hosts)
 
     def age(self, now: float | None = None) -> float:
         """Seconds since the function was created. Updates don't count."""
@@ -172,6 +175,10 @@ class LogLine:
     time: str = ""
     #: The ID of the call that wrote the line, if known.
     call: str = ""
+
+    def is_from(self, instance: str) -> bool:
+        """Whether the line is from `instance`: NAME.SLOT, TASK, NAME.SLOT.TASK, or "" for any."""
+        return instance in ("", self.replica, self.task, f"{self.replica}.{self.task}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

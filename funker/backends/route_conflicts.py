@@ -10,7 +10,6 @@ owns it.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
@@ -28,55 +27,51 @@ def require_free_address(
     *,
     releasing: Collection[str] = (),
 ) -> None:
-    """Raise `AddressTaken` if the spec's address belongs to another function.
+    """Raise `AddressTaken` if one of the spec's addresses belongs to another function.
 
     The functions in `releasing` are about to release their addresses, and are ignored.
     """
-    if (address := spec.address) is None:
-        return
     original = _production_identity(spec.name, spec.labels)
-    claimants = [
+    rivals = [
         function
         for function in functions
-        if _claimed_address(function.labels) == address
-        and function.name not in releasing
+        if function.name not in releasing
         and (
             function.name == spec.name
             or _production_identity(function.name, function.labels) != original
         )
     ]
-    if claimants and (owner := _owner(claimants)).name != spec.name:
-        raise AddressTaken(str(address), owner.name, claimant=spec.name)
+    claimants = _claimants_by_address(rivals)
+    for address in spec.addresses:
+        if address in claimants and (owner := _owner(claimants[address])).name != spec.name:
+            raise AddressTaken(str(address), owner.name, claimant=spec.name)
 
 
 def owner_of_host(host: str, functions: Iterable[DeployedFunction]) -> str:
     """Return the name of a function served at this host name, or an empty string."""
-    hosts = ((function.name, _claimed_address(function.labels)) for function in functions)
-    return next((name for name, address in hosts if address and address.host == host), "")
+    routes = _claimants_by_address(functions).items()
+    return next((claimants[0].name for address, claimants in routes if address.host == host), "")
 
 
 def with_owners(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]:
-    """Set `address_owner` on the functions whose address belongs to another function."""
-    claimants_by_address: defaultdict[Address, list[DeployedFunction]] = defaultdict(list)
-    for function in functions:
-        if address := _claimed_address(function.labels):
-            claimants_by_address[address].append(function)
-    conflicts: dict[str, tuple[Address, DeployedFunction]] = {}
-    for address, claimants in claimants_by_address.items():
+    """Set `lost_hosts` on the functions that claim an address of another function."""
+    by_name = {function.name: function for function in functions}
+    for address, claimants in _claimants_by_address(functions).items():
         owner = _owner(claimants)
-        conflicts |= {
-            claimant.name: (address, owner) for claimant in claimants if claimant is not owner
-        }
-    return [
-        _without_address(function, *conflicts[function.name])
-        if function.name in conflicts
-        else function
-        for function in functions
-    ]
+        for claimant in claimants:
+            if claimant is not owner:
+                by_name[claimant.name] = _without_address(by_name[claimant.name], address, owner)
+    return [*by_name.values()]
 
 
-def _claimed_address(labels: Mapping[str, str]) -> Address | None:
-    return Address.read(read_http(labels))
+def _claimants_by_address(
+    functions: Iterable[DeployedFunction],
+) -> dict[Address, list[DeployedFunction]]:
+    claimants: dict[Address, list[DeployedFunction]] = {}
+    for function in functions:
+        for address in Address.read_all(read_http(function.labels)):
+            claimants.setdefault(address, []).append(function)
+    return claimants
 
 
 def _owner(claimants: Sequence[DeployedFunction]) -> DeployedFunction:
@@ -108,7 +103,7 @@ def _production_identity(name: str, labels: Mapping[str, str]) -> tuple[str, str
 def _without_address(
     function: DeployedFunction, address: Address, owner: DeployedFunction
 ) -> DeployedFunction:
-    function = replace(function, address_owner=owner.name)
+    function = replace(function, lost_hosts=(*function.lost_hosts, address.host))
     if _production_identity(function.name, function.labels) == _production_identity(
         owner.name, owner.labels
     ):

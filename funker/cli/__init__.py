@@ -17,6 +17,7 @@ call_body         request bodies from arguments, and formatting of response bodi
 call_history      queries for call records
 projects          finds the project and its deployed functions
 deploy_all        parallel deploys and dry runs of several functions
+certificate       reads and verifies the operator's TLS certificate
 canary_watch      follows canaries until they are promoted or rolled back
 author            the author and git commit of a deploy
 examples          the example calls printed after a deploy

@@ -16,7 +16,7 @@ from funker.cli.session import Session
 from funker.cli.views.call_tree import calls_in_tree
 from funker.client.builtin_request import BuiltinRequest
 from funker.names.lookup import FunctionNames
-from funker.protocol.call_record import CallRecord
+from funker.protocol.call_record import MAX_PATH_CHARS, CallRecord
 from funker.protocol.errors import CallError, FunctionNotFound
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.status import RouterStatus
@@ -263,10 +263,20 @@ def _full_name(status: RouterStatus, name: str) -> str:
     return FunctionNames(names).resolve(name)
 
 
+def display_text(text: str, max_length: int) -> str:
+    """Truncate untrusted text, and escape its control characters."""
+    text = text if text.isprintable() else ascii(text)[1:-1]
+    return text if len(text) <= max_length else f"{text[: max_length - 1]}…"
+
+
 def describe_call(record: CallRecord, *, now: float) -> list[str]:
     """Return a one-line summary of a call, followed by the lines of its error message."""
     location = f" on {record.replica}" if record.replica else ""
-    summary = f"call {record.id} of {record.function}: {record.outcome}{location}"
+    summary = f"call {record.id} of {record.function}: "
+    if record.method:
+        request = display_text(f"{record.method} {record.path}", MAX_PATH_CHARS)
+        summary += f"{request} {record.status or '-'} "
+    summary += f"{record.outcome}{location}"
     if record.run_ms is not None and record.at is not None:
         summary += f", {age(now - record.at)} ago"
         summary += f" (queued {milliseconds(record.queue_ms)}"

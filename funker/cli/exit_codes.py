@@ -6,8 +6,10 @@ output of a build step. The last line is a hint on what to do.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
+from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import CODES, CallError, FunkerError
 
 #: The command succeeded, or the call returned a result.
@@ -47,8 +49,12 @@ _OPTION_HINTS = {
         "with `--user` and `--cap-add`."
     ),
     "can't start new thread": "Raise the limit with `funker deploy --limit-pids`.",
-    "resource temporarily unavailable": "`funker deploy --limit-pids` allows more processes.",
+    "address already in use": "A web server has to listen on the port in the variable PORT.",
 }
+#: Matches EAGAIN near the start of a process or thread. A lock that is held gives the same error.
+_is_out_of_processes = re.compile(
+    r"(?s)(fork|spawn|thread).{0,200}resource temporarily unavailable"
+).search
 #: The file that lists dependencies, by lowercase fragment of a program's missing-package error.
 #: Errors from Funker's own runtimes already name the file.
 _DEPENDENCY_FILES = {
@@ -69,6 +75,8 @@ class UsageError(FunkerError):
 
 def outcome_code(code: str) -> int:
     """Return the exit code for a call's outcome: `ok`, or an error's code."""
+    if code == SERVER_ERROR:
+        return FUNCTION_FAILED
     return OK if code == "ok" else CODES.get(code, CallError).exit_code
 
 
@@ -96,6 +104,8 @@ def _fix_hints(error: FunkerError) -> Iterator[str]:
     if error_text:  # only handler errors have a traceback or output
         error_text = f"{error.message}{error_text}".lower()
         yield from (hint for fragment, hint in _OPTION_HINTS.items() if fragment in error_text)
+        if _is_out_of_processes(error_text) and not re.search(r"\bf?lock", error_text):
+            yield "`funker deploy --limit-pids` allows more processes."
         if _MISSING_PACKAGE_HINT.partition("{")[0].lower() not in error_text:
             yield from (
                 _MISSING_PACKAGE_HINT.format(file)

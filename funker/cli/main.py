@@ -49,6 +49,7 @@ from funker.cli.function_options import expand_options
 from funker.cli.grouped_help import EXAMPLES, GroupedCommand
 from funker.cli.session import BackendName, Session
 from funker.protocol.errors import FunkerError
+from funker.util.interrupt_guard import active_warnings
 
 #: Commands and command groups, in the order in which `funker --help` lists them.
 COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
@@ -308,12 +309,18 @@ def _interrupt_on_signals() -> None:
     """Treat SIGTERM and SIGHUP like a first Ctrl-C.
 
     Only a second Ctrl-C interrupts the cleanup, because a logout may send both SIGTERM and SIGHUP.
+    During an `interrupt_guard`, the first signal only prints a warning.
     """
-    is_shutting_down = False
+    is_shutting_down = has_warned = False
 
     def interrupt(signum: int, _: FrameType | None) -> None:
-        nonlocal is_shutting_down
-        if signum == signal.SIGINT or not is_shutting_down:
+        nonlocal is_shutting_down, has_warned
+        if not has_warned and (warnings := active_warnings()):
+            has_warned = True
+            text = "".join(f"warning: {warning}\n" for warning in warnings)
+            with contextlib.suppress(OSError):  # `sys.stderr` isn't reentrant
+                os.write(2, f"\n{text}Continuing. Press Ctrl-C again to quit.\n".encode())
+        elif signum == signal.SIGINT or not is_shutting_down:
             is_shutting_down = True
             raise KeyboardInterrupt
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple, TypeVar
 
 from funker.backends.base import Backend, Permit
+from funker.backends.deployment import needs_release
 from funker.backends.errors import NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.route_conflicts import require_free_address
@@ -215,8 +216,10 @@ class Deployer:
         """Run any smoke tests, then replace the function or give its canary a traffic weight."""
         canary_name = canary_of(spec.name)
         gets_traffic = bool(self.canary_weight) and expected.spec is not None
+        release = needs_release(spec, expected.spec)
         if uses_canary := bool(checks) or gets_traffic:
-            self.backend.deploy(as_canary(spec, 0.0))
+            self.backend.deploy(as_canary(spec, 0.0), release=release)
+            release = False
         try:
             if checks:
                 report_progress(f"calling the new version: {'; '.join(checks)}")
@@ -224,7 +227,7 @@ class Deployer:
             if gets_traffic:
                 return self._start_canary(spec, about)
             deployment = self.backend.deploy(
-                spec, about=about, expected=expected, permit=self.permit
+                spec, about=about, expected=expected, permit=self.permit, release=release
             )
         except BaseException:
             if uses_canary:
@@ -349,12 +352,13 @@ class Deployer:
 
     def _require_address(self, spec: FunctionSpec) -> None:
         """Raise `NameTaken` if the address belongs to another function or the dashboard."""
-        if address := spec.address:
+        for address in spec.addresses:
             if address.host == self.backend.dashboard_host():
                 raise NameTaken(
                     f"{spec.name} can't have the host name {address.host}: the dashboard has it",
                     hint="Choose another `--http-host`.",
                 )
+        if spec.addresses:
             releasing = {*self.together} - {spec.name}
             require_free_address(spec, self._deployed_functions, releasing=releasing)
 
@@ -384,7 +388,7 @@ class Deployer:
         config = function.config.changed(labels=labels)
         if config.address and is_preview(labels):
             config = config.changed(
-                **previews.address_settings(config.address, self.backend.preview_host())
+                **previews.address_settings(config.addresses, self.backend.preview_host())
             )
         config, new_contents = with_contents(
             config,

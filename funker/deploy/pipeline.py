@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from funker.backends.base import Backend
+from funker.backends.deployment import needs_release
 from funker.backends.models import Deployment, PreparedImage
 from funker.images.errors import SourceError
 from funker.images.source import git
@@ -49,7 +50,9 @@ def deploy_function(config: FunctionConfig, source: Source | None, backend: Back
     previous version is kept.
     """
     backend.require_ready()
-    return backend.deploy(build_spec(config, source, backend))
+    spec = build_spec(config, source, backend)
+    old = backend.deployed().get(spec.name) if spec.release_arguments else None
+    return backend.deploy(spec, release=needs_release(spec, old))
 
 
 def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) -> FunctionSpec:

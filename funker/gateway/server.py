@@ -3,6 +3,7 @@
 FUNKER_HTTP             the listen address: `[HOST:]PORT` (8080), or `fd:N` for an open socket
 FUNKER_HTTP_TIMEOUT     how long a request waits for its response (2m)
 FUNKER_HTTP_TRACEBACKS  `1`: error responses include the function's traceback
+FUNKER_ACCESS_LOG       `1`: write one line of JSON per request to standard output
 FUNKER_MAX_BODY         the maximum size of a request or response body, in bytes, except for streams
                         and web apps (16 MiB)
 FUNKER_GATEWAY_PROCESSES  the number of worker processes (one for each CPU, and at most 4)
@@ -34,6 +35,7 @@ import uvloop
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import TAKEOVER_WAIT_S
+from funker.gateway.access_log import AccessLog
 from funker.gateway.api import on_demand_tls
 from funker.gateway.app import MAX_BUFFERED_BYTES, App
 from funker.gateway.http.listener import Listener
@@ -104,7 +106,12 @@ async def serve(
             max_buffered_bytes=MAX_BUFFERED_BYTES // workers.size,
         )
         dispatcher = Dispatcher(app, leases, refresher.cache, clients, sessions, tracer)
-        http = Listener(dispatcher.handler_for, max_connections=max_connections())
+        has_access_log = environ.get("FUNKER_ACCESS_LOG") == "1"
+        http = Listener(
+            dispatcher.handler_for,
+            max_connections=max_connections(),
+            on_request_end=AccessLog(refresher.cache, clients).write if has_access_log else None,
+        )
         should_exit = asyncio.Event()
         for signal_number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(signal_number, should_exit.set)

@@ -45,8 +45,14 @@ class Workers:
 
     def watch_parent(self, callback: Callable[[], None]) -> None:
         """In a child, run `callback` in the current event loop when the parent closes the pipe."""
+        loop = asyncio.get_running_loop()
+
+        def on_closed() -> None:
+            loop.remove_reader(self._pipe_reader)  # a closed pipe stays readable
+            callback()
+
         if not self.is_parent:
-            asyncio.get_running_loop().add_reader(self._pipe_reader, callback)
+            loop.add_reader(self._pipe_reader, on_closed)
 
     def are_all_running(self) -> bool:
         """Whether all children are still running. Always true in a child."""

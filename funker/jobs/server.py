@@ -39,6 +39,7 @@ from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.sign_in import handle_sign_in
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
+from funker.jobs.history.replica_store import ReplicaStore
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue import callback_sender
 from funker.jobs.queue.callback_allowlist import (
@@ -97,7 +98,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     runner = Runner(store_thread, router)
     triggers = TriggeredJobs(store_thread, runner, router)
     rollup_store = RollupStore(store)
-    history = CallHistory(CallHistoryStore(store), rollup_store, router)
+    history = CallHistory(CallHistoryStore(store), rollup_store, ReplicaStore(store), router)
     coroutines = [
         runner.run(),
         triggers.run(),

@@ -27,8 +27,11 @@ _ALTERNATIVE_FORMS: Mapping[str, Any] = {
     **{field: {"anyOf": [_SCALAR_MAPPING, _PAIRS]} for field in PAIR_PARSERS},
     "env": {"anyOf": [_VARIABLES, _PAIRS]},
     "env_file": {"anyOf": [{"type": "string"}, _LIST]},
-    "command": {"anyOf": [{"type": "string"}, _LIST]},
-    "may_call": {"anyOf": [{"type": "string"}, _LIST]},
+    **{
+        setting.field: {"anyOf": [{"type": "string"}, _LIST]}
+        for setting in SETTINGS.values()
+        if setting.is_text_or_list
+    },
 }
 #: Types that may also be written as strings, like `30s`, `64m` or `${REPLICAS}`.
 _STRING_COMPATIBLE_TYPES = ("integer", "number", "boolean")

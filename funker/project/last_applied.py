@@ -23,6 +23,7 @@ LABEL = "io.funker.said"
 #: Fields that don't affect how the function runs, and aren't recorded.
 _UNRECORDED_FIELDS = ("source", "image", "name", "base", "registry", "labels", "checks")
 _FLAGS = {setting.field: setting.flag for setting in SETTINGS.values()}
+_ORDERED_FIELDS = {setting.field for setting in SETTINGS.values() if setting.is_ordered}
 
 
 def label(settings: Fields) -> dict[str, str]:
@@ -64,10 +65,14 @@ def dropped_options(before: Fields, current: Fields) -> list[str]:
 
 
 def merge_with_previous(before: Fields, current: Fields) -> dict[str, Any]:
-    """Return the current settings, plus earlier ones that don't conflict. Lists are joined."""
+    """Return the current settings, plus earlier ones that don't conflict.
+
+    Lists are joined, unless their order matters.
+    """
     result = merged(before, current)
     for name, value in current.items():
-        if isinstance(value, list) and isinstance(before.get(name), list):
+        is_joined = isinstance(value, list) and name not in _ORDERED_FIELDS
+        if is_joined and isinstance(before.get(name), list):
             result[name] = list(_unique([*before[name], *value]))
     return result
 

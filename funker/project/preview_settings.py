@@ -13,8 +13,9 @@ from funker.spec.parse.values import parse_patterns
 
 #: Default replica limit of a function in a preview. Many previews share production's nodes.
 MAX_PREVIEW_REPLICAS = 5
-#: Settings that expose production data. A preview gets them only if the file sets them explicitly.
-PRODUCTION_DATA_FIELDS = ("secrets", "mounts")
+#: Settings that expose or migrate production data. A preview gets them only if the file sets them
+#: explicitly.
+PRODUCTION_DATA_FIELDS = ("secrets", "mounts", "release_command")
 #: Matches the names of environment variables that may give access to production data.
 _RISKY = re.compile(r"(URL|URI|DSN|HOST|KEY|TOKEN|SECRET|PASSWORD)$", re.IGNORECASE)
 
@@ -23,11 +24,10 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
     """Return settings for a function that scales to zero, has no schedule, and calls `names`."""
     scale = _section(production, "scale")
     triggers = _section(production, "triggers")
-    max_replicas = str(production.get("replicas") or scale.get("max"))
+    implied = with_implied_defaults(production)
+    max_replicas = str(production.get("replicas") or _section(implied, "scale").get("max"))
     inherited_scale = {name: value for name, value in scale.items() if name != "idle"}
-    allowed = parse_patterns(
-        with_implied_defaults(production).get("may_call", DEFAULT_CALL_GRANTS), field="may-call"
-    )
+    allowed = parse_patterns(implied.get("may_call", DEFAULT_CALL_GRANTS), field="may-call")
     return {name: value for name, value in production.items() if name != "replicas"} | {
         "scale": inherited_scale
         | {

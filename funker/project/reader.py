@@ -327,11 +327,11 @@ def read_project(
         _check_name_at(document, ("functions", key), key)
         _check_name_at(document, (*environment_path, "suffix"), key + env_config.suffix)
         config = _validated_config(key + env_config.suffix, fields, layers)
-        address = config.address
-        if address and (other := addresses.setdefault(address, key)) != key:
-            hint = "Give each function another `--http-host` or `--http-path`."
-            error = SpecError("http-host", f"{other} has the address {address}, too", hint=hint)
-            raise _error_at(error, layers, (_key(error),))
+        for address in config.addresses:
+            if (other := addresses.setdefault(address, key)) != key:
+                hint = "Give each function another `--http-host` or `--http-path`."
+                error = SpecError("http-host", f"{other} has the address {address}, too", hint=hint)
+                raise _error_at(error, layers, (_key(error),))
         if env_config.suffix:
             config = config.changed(labels=config.labels | names.label())
         functions.append(
@@ -435,7 +435,7 @@ def _check_inherited_settings(
 ) -> list[str]:
     """Return a warning if a preview inherits sensitive variables from production.
 
-    Raises `FileError` if it would inherit production's secrets or volumes.
+    Raises `FileError` if it would inherit production's secrets, volumes or release command.
     """
     for field in preview_settings.PRODUCTION_DATA_FIELDS:
         if production.get(field) and not any(field in override for override in overrides):

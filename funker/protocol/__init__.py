@@ -16,6 +16,7 @@ router_discovery  finds the active router among several
 dns               a minimal client for Docker's embedded DNS server
 key_files         CURVE keys and their file format
 key_permissions   which functions a key may call and serve
+affinity          the ids by which sticky sessions refer to replicas
 http_tokens       bearer tokens derived from keys
 debug_log         debug logging of state machine events and actions
 """

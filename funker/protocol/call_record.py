@@ -5,13 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+#: The outcome of a call whose function responded with an HTTP status of 500 or above.
+SERVER_ERROR = "server_error"
+#: Recorded paths are truncated to this length.
+MAX_PATH_CHARS = 200
+
 
 class CallRecord(NamedTuple):
     """The record of one call. For an unfinished call, `outcome` is its current phase."""
 
     id: str
     function: str
-    #: "ok", an error code, or a phase.
+    #: "ok", `SERVER_ERROR`, an error code, or a phase.
     outcome: str
     #: The replica that produced the outcome. Empty if the router did.
     replica: str | None = None
@@ -48,6 +53,12 @@ class CallRecord(NamedTuple):
     parent: str | None = None
     #: The portion of `queue_ms` spent waiting for a cold start.
     cold_ms: int | None = None
+    #: The method of an HTTP request.
+    method: str | None = None
+    #: Its path as the function sees it, without the query. Untrusted text.
+    path: str | None = None
+    #: The status of the response. None if the client disconnected before it began.
+    status: int | None = None
 
     @property
     def took_ms(self) -> int:

@@ -18,6 +18,9 @@ except ImportError:  # before Python 3.12
 TOKEN_PREFIX = "funker_"  # noqa: S105 - not a secret
 #: Prefix of the value that a web app's sign-in code is exchanged for. A token's SHA-256 follows.
 APP_CREDENTIAL_PREFIX = "app:"
+#: The credential with which a gateway calls for an anonymous request to a function's public path.
+#: No token has it, because it isn't a SHA-256.
+PUBLIC_PATH_CREDENTIAL = "public-path"
 
 
 def http_token(secret: str) -> str:

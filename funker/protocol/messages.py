@@ -237,6 +237,10 @@ class Call(Message, kind="CALL"):
     #: Requests a lease: the gateway holds a slot and proxies requests to the replica's web server
     #: until it ends the call's body. The first chunk of the result is the server's address.
     visit: bool = False
+    #: Session affinity: the `affinity_id` of the replica to use if it has a free slot.
+    affinity: str = ""
+    #: An uptime monitor's request. It neither starts a replica nor keeps one from scaling to zero.
+    probe: bool = False
     #: The deadline applies to the entire stream, not only to the first chunk.
     firm: bool = False
     #: The call was sent before. A resend without a body only queries the call's outcome.
@@ -348,7 +352,7 @@ class Ack(Message, kind="ACK"):
 
 
 class Cancel(Message, kind="CANCEL"):
-    """Cancel a call. From a router to a gateway: release this lease, the replica is draining."""
+    """Cancel a call. From a router to a gateway: release this lease after its current request."""
 
     id: Id
 
@@ -500,7 +504,7 @@ class Query(Message, kind="QUERY"):
     - `key`: whether the router accepts the public key `id`
 
     The job service also queries `receipts` (call records), `minutes` (rollups), `contents` (payload
-    samples), and the `grants` of the key named `id`.
+    samples), `replicas` (changes of replica counts), and the `grants` of the key named `id`.
     """
 
     number: Count
@@ -511,7 +515,7 @@ class Query(Message, kind="QUERY"):
     #: See `Call.credential`.
     credential: str = ""
     #: For long polls of `status` and `calls`: the reply version that the client already has. For
-    #: `receipts`, `minutes` and `contents`: the sequence number of the last stored row.
+    #: the job service's queries: the sequence number of the last stored row.
     seen: Count = 0
     #: Long poll timeout: how long to wait for a newer version.
     wait_ms: Count = 0

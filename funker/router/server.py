@@ -289,6 +289,7 @@ class RouterServer:
             fingerprint(key.public) for key in catalogue.keys if key.for_others
         )
         self._log.update(self._reports.functions)
+        self._log.record_replica_counts(catalogue.desired_replicas, time.time())
         self._on_event(catalogue, now)
 
     def _on_event(self, event: Event, now: float) -> None:
@@ -314,8 +315,7 @@ class RouterServer:
                 )
                 self._core.long_polls.changed("calls", record.function)
             elif type(action) is CountCalls:
-                record, header, number = action
-                self._log.count(record, at=time.time(), header=header, number=number)
+                self._log.count(action.record, at=time.time(), number=action.number)
             elif type(action) is LogOutput:
                 function = self._log.function(action.id)
                 if function and self._core.access.may_serve(action.peer, function):

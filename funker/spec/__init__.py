@@ -6,7 +6,8 @@ policies            autoscaling, retries, schedules and event subscriptions
 attachments         secrets, configs, mounts and networks
 resource_limits     ulimits and generic resources
 web_defaults        the defaults that `--port` implies
-route               custom domains, path prefixes and CORS origins
+route               custom domains, path prefixes, public paths and CORS origins
+release_command     the syntax of release commands
 function_url        the URLs of a function
 parse               parsers for durations, sizes, `.env` files and other text
 labels              stores settings as service labels

@@ -56,6 +56,12 @@ def as_canary(
 ) -> FunctionSpec:
     """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
     name = canary_of(spec.name)
+    if spec.stops_first:
+        raise SpecError(
+            "canary",
+            "a canary runs beside the old version, which `--update-order stop-first` rules out",
+            hint="Leave out one of the two.",
+        )
     if len(name) > MAX_NAME_CHARS:
         hint = (
             f"The name of a function with a canary may have {MAX_NAME_CHARS - len(canary_of(''))} "

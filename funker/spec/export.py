@@ -36,14 +36,17 @@ class Difference(NamedTuple):
 def with_implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Add the defaults that depend on other fields, for use in a `FunctionConfig`.
 
-    A function without `replicas` autoscales, and a function with a `port` gets the defaults of web
-    servers. Raises `SpecError` for a reserved label.
+    A function without `replicas` autoscales, though only up to one replica with `stop-first`. A
+    function with a `port` gets the defaults of web servers. Raises `SpecError` for a reserved
+    label.
     """
     if isinstance(labels := fields.get("labels"), Mapping):
         check_user_labels(labels)
     scale = fields.get("scale")
     if fields.get("replicas") is None:
         scale = scale or {}
+        if fields.get("update_order") == "stop-first" and isinstance(scale, Mapping):
+            scale = {"max": 1, **scale}
     # A function without network access needs no permission to call others.
     is_offline = str(fields.get("internet")).lower() == "false"
     return {
@@ -70,6 +73,9 @@ def export_settings(function: FunctionSettings) -> dict[str, Any]:
     if function.scale is None:
         return {"replicas": function.replicas, **settings}
     scale = _fields(function.scale)
+    if function.stops_first:  # changes the default
+        scale.pop("max", None)
+        scale |= {} if function.scale.max == 1 else {"max": function.scale.max}
     return {"scale": scale, **settings} if scale else settings
 
 

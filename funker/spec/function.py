@@ -37,10 +37,17 @@ from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.schedule import Schedule
 from funker.spec.policies.triggers import Triggers
+from funker.spec.release_command import arguments_of, parse_release_command
 from funker.spec.reserved_variables import PORT_VARIABLE, check_variables
 from funker.spec.resource_limits import Ulimit, parse_generic_resources, parse_ulimits
-from funker.spec.route import Address, parse_origins
-from funker.spec.settings_table import Isolation, Tool
+from funker.spec.route import (
+    Address,
+    is_path_prefix,
+    parse_hosts,
+    parse_origins,
+    parse_public_paths,
+)
+from funker.spec.settings_table import Isolation, Tool, UpdateOrder
 
 #: Time that a replica gets for graceful shutdown on top of its call timeout: `OUTCOME_RETENTION_S`
 #: for callers to acknowledge outcomes, and 5 s for everything else.
@@ -55,6 +62,20 @@ DEFAULT_WATCH_S = 300.0
 
 _MIN_MEMORY_BYTES = 6 * 1024 * 1024  # Docker rejects lower memory limits
 _RESERVED_LABEL_PREFIXES = ("funker.", "com.docker.")
+#: Fields that aren't serialized while they have their default value, because earlier releases
+#: reject stored specs that contain them.
+_OPTIONAL_FIELDS = (
+    "watch",
+    "update_order",
+    "release_command",
+    "health_path",
+    "public_paths",
+    "http_redirect",
+    "keep_prefix",
+    "sticky",
+    "forward_identity",
+)
+_is_health_path = re.compile(r"[-\w.]*(:\d+)?/[!-~]*", re.ASCII).fullmatch
 
 
 def _seconds(value: str | float, field: ValidationInfo) -> float:
@@ -106,6 +127,10 @@ class FunctionSettings(Value):
     scale: ScalePolicy | None = None
     #: Seconds after a deploy in which a crash loop triggers a rollback. 0 disables this.
     watch: Annotated[float, BeforeValidator(parse_watch)] = Field(default=DEFAULT_WATCH_S, ge=0)
+    #: With `stop-first`, replicas of two versions never run at the same time.
+    update_order: UpdateOrder = "start-first"
+    #: Runs once in a new image, before that image gets traffic. Empty for none.
+    release_command: Annotated[str, BeforeValidator(parse_release_command)] = ""
     calls: CallPolicy = CallPolicy()
     triggers: Triggers = Triggers()
     #: Name patterns of the functions that this function may call.
@@ -114,6 +139,8 @@ class FunctionSettings(Value):
     ] = DEFAULT_CALL_GRANTS
     #: The port on which a web server receives calls as HTTP requests. None if not a web server.
     port: int | None = Field(default=None, ge=1, le=65535)
+    #: The path of a web server's readiness probe, optionally after a value for the `Host` header.
+    health_path: str = ""
     #: Whether each call gets a fresh container, a fresh process, or neither.
     isolation: Isolation = "container"
     #: Concurrent calls per replica. If None: one per CPU with isolation `process`, and a default
@@ -133,10 +160,20 @@ class FunctionSettings(Value):
     internet: bool = True
     #: Whether anyone may call the function over HTTP without a token.
     public: bool = False
-    #: Custom domain. The gateway routes requests for this host to the function.
-    http_host: str = ""
+    #: Path prefixes that anyone may request, as the function sees them.
+    public_paths: Annotated[tuple[str, ...], BeforeValidator(parse_public_paths)] = ()
+    #: Custom domains, separated by commas. The first is the main one.
+    http_host: Annotated[str, BeforeValidator(parse_hosts)] = ""
+    #: Whether the gateway redirects the other domains to the main one.
+    http_redirect: bool = False
     #: Path prefix that restricts the route of `http_host`.
     http_path: str = ""
+    #: Whether the function sees the whole path, including `http_path` or /function/NAME.
+    keep_prefix: bool = False
+    #: Whether a cookie ties each client to one replica (session affinity).
+    sticky: bool = False
+    #: Whether the function gets all `X-Forwarded-*` headers of a trusted proxy.
+    forward_identity: bool = False
     #: Origins that may send CORS requests to the function.
     allow_origins: Annotated[tuple[str, ...], BeforeValidator(parse_origins)] = ()
     env: dict[str, str] = Field(default_factory=dict)
@@ -182,19 +219,35 @@ class FunctionSettings(Value):
 
     @property
     def address(self) -> Address | None:
-        """The host name and path at which the gateway serves the function."""
-        return Address.read({"host": self.http_host, "path": self.http_path})
+        """The main host name and the path at which the gateway serves the function."""
+        return next(iter(self.addresses), None)
+
+    @property
+    def addresses(self) -> list[Address]:
+        """All addresses at which the gateway serves the function, starting with the main one."""
+        return Address.read_all({"aliases": self.http_host.split(","), "path": self.http_path})
+
+    @property
+    def release_arguments(self) -> list[str]:
+        """The program and arguments of the release command. Empty for none."""
+        return arguments_of(self.release_command) if self.release_command else []
+
+    @property
+    def stops_first(self) -> bool:
+        return self.update_order == "stop-first"
 
     def changed(self, **fields: Any) -> Self:
         """Return a validated copy with the given fields replaced."""
         return type(self)(**{**dict(self), **fields})
 
     @model_serializer(mode="wrap")
-    def _without_default_watch(self, serialize: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omit a default `watch`, because earlier releases reject stored specs with this field."""
+    def _without_optional_defaults(
+        self, serialize: SerializerFunctionWrapHandler
+    ) -> dict[str, Any]:
         fields: dict[str, Any] = serialize(self)
-        if self.watch == DEFAULT_WATCH_S:
-            fields.pop("watch", None)
+        for name in _OPTIONAL_FIELDS:
+            if getattr(self, name) == FunctionSettings.model_fields[name].default:
+                fields.pop(name, None)
         return fields
 
     @model_validator(mode="after")
@@ -221,15 +274,15 @@ class FunctionSettings(Value):
         return self
 
     def _check_http(self) -> None:
-        if self.http_host and not re.fullmatch(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?", self.http_host):
-            hint = "Write the name in lower case and without a port: `shop.example.com`."
-            raise SpecError("http-host", f'"{self.http_host}" isn\'t a host name', hint=hint)
-        if self.http_path and not re.fullmatch(r"(/[-\w.~%]+)+", self.http_path, re.ASCII):
+        if self.http_path and not is_path_prefix(self.http_path):
             hint = "Write it like `/shop`."
             raise SpecError("http-path", f'"{self.http_path}" isn\'t a path', hint=hint)
         if self.http_path and not self.http_host:
             hint = "Add `--http-host`. Without a host name the URL is /function/NAME."
             raise SpecError("http-path", "a path needs a host name", hint=hint)
+        if self.health_path and not _is_health_path(self.health_path):
+            hint = "Write it like `/healthz`, or `shop.example.com/healthz` to set the Host header."
+            raise SpecError("health-path", f'"{self.health_path}" isn\'t a path', hint=hint)
 
     def _check_isolation(self) -> None:
         if self.slots is not None and self.isolation == "container":
@@ -348,6 +401,34 @@ class FunctionConfig(FunctionSettings):
         if schedule and (Schedule(schedule).after(0) or 0) > MAX_WAIT_S:
             hint = "Write it like `@every 30s`. Plain numbers are seconds."
             raise SpecError("schedule", f'"{schedule}" waits for more than 50 years', hint=hint)
+        return self
+
+    @model_validator(mode="after")
+    def _check_web_app(self) -> Self:
+        # `FunctionSpec` omits these checks, because a stack's service may set its port otherwise.
+        is_server = self.port is not None or PORT_VARIABLE in self.env
+        for field in ("health_path", "sticky", "forward_identity"):
+            if getattr(self, field) and not is_server:
+                hint = "Add `--port`, or leave it out."
+                raise SpecError(field.replace("_", "-"), "it only applies to web apps", hint=hint)
+        is_routed = self.calls.retries or self.calls.idempotent or self.max_calls
+        for field in ("sticky", "forward_identity"):
+            if getattr(self, field) and (is_routed or self.isolation != "none"):
+                raise SpecError(
+                    field.replace("_", "-"),
+                    "it only applies to requests that the gateway proxies directly",
+                    hint="Leave out `--retries`, `--idempotent`, `--max-calls` and `--isolation`.",
+                )
+        return self
+
+    @model_validator(mode="after")
+    def _check_update_order(self) -> Self:
+        if self.stops_first and self.checks:
+            raise SpecError(
+                "checks",
+                "they run the new version beside the old one, which `stop-first` rules out",
+                hint="Leave them out, and use `--health-path` to verify the new version.",
+            )
         return self
 
     def with_image(

@@ -17,7 +17,7 @@ A service without `funker.schedule` may have `swarm.cronjob.schedule` instead, w
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -28,7 +28,7 @@ from funker.spec.parse.values import SpecError, is_port
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.policies.triggers import Triggers
-from funker.spec.route import parse_origins
+from funker.spec.route import parse_origins, parse_public_paths, split_list
 from funker.spec.settings_table import SETTINGS
 
 #: The version of the label format that this release understands.
@@ -53,6 +53,16 @@ _WATCH = SETTINGS["watch"].label
 _EMPTY_LIST = "-"
 _HTTP_PREFIX = "funker.http."
 _ORIGINS = f"{_HTTP_PREFIX}origins"
+_PUBLIC_PATHS = SETTINGS["public_path"].label
+_UPDATE_ORDER = SETTINGS["update_order"].label
+#: The field of each HTTP switch, by its key in the result of `read_http`.
+_HTTP_SWITCHES = {
+    "public": "public",
+    "redirect": "http_redirect",
+    "keep_prefix": "keep_prefix",
+    "sticky": "sticky",
+    "forward_identity": "forward_identity",
+}
 #: The field path of each setting, by label.
 _FIELDS = {setting.label: setting.field for setting in SETTINGS.values() if setting.label}
 _CRONJOB_PREFIX = "swarm.cronjob."
@@ -104,18 +114,40 @@ def write_policies(spec: FunctionSettings) -> dict[str, str]:
 
 
 def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
-    """Return the `public`, `host`, `path`, `port` and `origins` that the labels set."""
-    http: dict[str, Any] = {
-        name: value for name in ("host", "path") if (value := labels.get(_HTTP_PREFIX + name))
-    }
-    if labels.get(f"{_HTTP_PREFIX}public", "").lower() in ("true", "1", "yes"):
-        http["public"] = True
+    """Return the settings that the gateway needs, omitting those that the labels don't set.
+
+    The keys are `host`, `aliases` (the other hosts), `path`, `port`, `origins`, `public_paths`,
+    `stop_first`, and those of `_HTTP_SWITCHES`.
+    """
+    http = host_settings(split_list(labels.get(f"{_HTTP_PREFIX}host", "")))
+    if path := labels.get(f"{_HTTP_PREFIX}path"):
+        http["path"] = path
+    for key, option in _HTTP_SWITCHES.items():
+        if labels.get(SETTINGS[option].label, "").lower() in ("true", "1", "yes"):
+            http[key] = True
+    if stops_first(labels):
+        http["stop_first"] = True
     if port := read_port(labels):
         http["port"] = port
     with contextlib.suppress(SpecError):  # `read_policies` reports the error
         if origins := parse_origins(labels.get(_ORIGINS, "")):
             http["origins"] = [*origins]
+    with contextlib.suppress(SpecError):
+        if paths := parse_public_paths(labels.get(_PUBLIC_PATHS, "")):
+            http["public_paths"] = [*paths]
     return http
+
+
+def host_settings(hosts: Sequence[str]) -> dict[str, Any]:
+    """Return the `host` and `aliases` of `read_http` for these host names."""
+    if len(hosts) > 1:
+        return {"host": hosts[0], "aliases": [*hosts[1:]]}
+    return {"host": hosts[0]} if hosts else {}
+
+
+def stops_first(labels: Mapping[str, str]) -> bool:
+    """Whether a function's old replicas must exit before new ones start."""
+    return labels.get(_UPDATE_ORDER) == "stop-first"
 
 
 def read_policies(labels: Mapping[str, str]) -> Policies:
@@ -151,6 +183,10 @@ def read_policies(labels: Mapping[str, str]) -> Policies:
     except SpecError as error:
         problems.append(f"label {_ORIGINS}: {error.problem}. Write it as https://example.com")
     try:
+        parse_public_paths(labels.get(_PUBLIC_PATHS, ""))
+    except SpecError as error:
+        problems.append(f"label {_PUBLIC_PATHS}: {error.problem}. Write it as /webhooks,/share")
+    try:
         watch = parse_watch(labels.get(_WATCH, DEFAULT_WATCH_S))
     except SpecError as error:
         watch = DEFAULT_WATCH_S
@@ -185,8 +221,11 @@ def read_settings(labels: Mapping[str, str]) -> dict[str, Any]:
     http = read_http(labels)
     return {
         "may_call": read_may_call(labels),
-        "public": bool(http.get("public")),
-        "http_host": http.get("host", ""),
+        **{field: key in http for key, field in _HTTP_SWITCHES.items()},
+        "public_paths": http.get("public_paths", ()),
+        "update_order": "stop-first" if stops_first(labels) else "start-first",
+        "release_command": labels.get(SETTINGS["release_command"].label, ""),
+        "http_host": labels.get(f"{_HTTP_PREFIX}host", ""),
         "http_path": http.get("path", ""),
         "allow_origins": http.get("origins", ()),
     }

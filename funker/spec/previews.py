@@ -10,10 +10,10 @@ import hashlib
 import math
 import re
 import unicodedata
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from funker.spec.route import Address
+from funker.spec.route import Address, split_list
 
 #: The built-in environment, which needs no entry in funker.yaml.
 PREVIEW = "preview"
@@ -63,20 +63,19 @@ def host_setting(
     """
     if any("http_host" in settings for settings in overrides):
         return {}
-    if host := str(fields.get("http_host") or "").lower():
-        return {"http_host": placeholder_host(first_by_host.setdefault(host, name))}
+    if hosts := split_list(fields.get("http_host") or ""):
+        return {"http_host": placeholder_host(first_by_host.setdefault(hosts[0].lower(), name))}
     return (
         {"http_host": placeholder_host(name)} if fields.get("port") or fields.get("public") else {}
     )
 
 
-def address_settings(address: Address | None, domain: str = "") -> dict[str, Any]:
-    """Return `http_host` and `http_path` for a preview's address, under `domain` if given."""
-    return (
-        {"http_host": with_domain(domain, address.host), "http_path": address.path}
-        if address
-        else {}
-    )
+def address_settings(addresses: Sequence[Address], domain: str = "") -> dict[str, Any]:
+    """Return `http_host` and `http_path` for a preview's addresses, under `domain` if given."""
+    if not addresses:
+        return {}
+    hosts = [with_domain(domain, address.host) for address in addresses]
+    return {"http_host": hosts, "http_path": addresses[0].path}
 
 
 def with_domain(domain: str, host: str) -> str:

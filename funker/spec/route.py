@@ -1,4 +1,4 @@
-"""A function's route in the gateway (host and path prefix), and its CORS origins. Pure."""
+"""A function's routes (hosts and path prefix), public paths and CORS origins. Pure."""
 
 from __future__ import annotations
 
@@ -11,6 +11,9 @@ from funker.spec.parse.values import SpecError
 _is_origin = re.compile(
     r"\*|[a-z][-+.a-z0-9]*://([-.\w]+|\[[\da-f:]+\])(:\d{1,5})?", re.ASCII
 ).fullmatch
+_is_host = re.compile(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?").fullmatch
+is_path_prefix = re.compile(r"(/[-\w.~%]+)+", re.ASCII).fullmatch
+_is_public_path = re.compile(r"(/(?!\.\.?(/|$))[-\w.~%@:+=]+)+", re.ASCII).fullmatch
 
 
 class Address(NamedTuple):
@@ -22,9 +25,16 @@ class Address(NamedTuple):
 
     @classmethod
     def read(cls, http: Mapping[str, Any]) -> Address | None:
-        """Return the address for a function's `host` and `path`, or None without a host."""
-        host = host_name(str(http.get("host") or ""))
-        return cls(host, str(http.get("path") or "").rstrip("/")) if host else None
+        """Return the main address in a function's HTTP settings, or None without a host."""
+        return next(iter(cls.read_all(http)), None)
+
+    @classmethod
+    def read_all(cls, http: Mapping[str, Any]) -> list[Address]:
+        """Return the addresses for a function's `host`, `aliases` and `path`, in that order."""
+        names = (http.get("host") or "", *http.get("aliases", ()))
+        path = str(http.get("path") or "").rstrip("/")
+        hosts = dict.fromkeys(host_name(str(name)) for name in names)
+        return [cls(host, path) for host in hosts if host]
 
     def __str__(self) -> str:
         return self.host + self.path
@@ -35,10 +45,43 @@ def host_name(text: str) -> str:
     return re.sub(r":\d+$", "", text).rstrip(".").lower()
 
 
+def split_list(values: str | Iterable[str]) -> list[str]:
+    """Return the distinct items of one or more comma-separated lists."""
+    is_list = isinstance(values, Iterable) and not isinstance(values, str)
+    texts = [str(text) for text in values] if is_list else [str(values)]
+    words = (word.strip() for text in texts for word in text.split(","))
+    return [*dict.fromkeys(filter(None, words))]
+
+
+def parse_hosts(hosts: str | Iterable[str]) -> str:
+    """Validate host names, and join them with commas. Raises `SpecError`."""
+    names = split_list(hosts)
+    for name in names:
+        if not _is_host(name):
+            hint = "Write the name in lower case, without a scheme or port: `shop.example.com`."
+            if name.startswith("*"):
+                hint = "Wildcards aren't supported. Repeat `--http-host` for each name."
+            raise SpecError("http-host", f'"{name}" isn\'t a host name', hint=hint)
+    return ",".join(names)
+
+
+def parse_public_paths(paths: str | Iterable[str]) -> tuple[str, ...]:
+    """Parse path prefixes. A trailing `/` or `/*` is ignored. Raises `SpecError`."""
+    prefixes = []
+    for path in split_list(paths):
+        prefix = path.removesuffix("/*").removesuffix("/")
+        if not prefix:
+            raise SpecError("public-path", f'"{path}" covers all paths', hint="Use `--public`.")
+        if not _is_public_path(prefix):
+            hint = "Write a prefix without wildcards or a query, like `/webhooks`."
+            raise SpecError("public-path", f'"{path}" isn\'t a path', hint=hint)
+        prefixes.append(prefix)
+    return tuple(dict.fromkeys(prefixes))
+
+
 def parse_origins(origins: str | Iterable[str]) -> tuple[str, ...]:
     """Parse comma-separated origins into the form that browsers send in the `Origin` header."""
-    texts = [origins] if isinstance(origins, str) else origins
-    words = [word.strip() for text in texts for word in str(text).split(",") if word.strip()]
+    words = split_list(origins)
     for word in words:
         if not _is_origin(_origin(word)):
             hint = "Write the scheme and host, without a path: https://example.com."

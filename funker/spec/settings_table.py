@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple, get_args
 Isolation = Literal["container", "process", "none"]
 Tool = Literal["on", "reads", "off"]
 Missed = Literal["one", "all", "none"]
+UpdateOrder = Literal["start-first", "stop-first"]
 
 Unit = Literal["text", "texts", "files", "switch", "count", "number", "duration", "size"]
 #: The option groups, in the order of `--help`.
@@ -63,6 +64,10 @@ class Setting(NamedTuple):
     foreign_name: str = ""
     #: Marks a setting as swarm-only. The hint to show when the local backend rejects it.
     swarm_only_hint: str = ""
+    #: Whether funker.yaml takes both a string and a list.
+    is_text_or_list: bool = False
+    #: Whether the order of a list matters, so that `--keep` replaces it instead of adding to it.
+    is_ordered: bool = False
 
     @property
     def flag(self) -> str:
@@ -134,6 +139,16 @@ _ROWS = (
         "Roll back automatically if a new version crash-loops or fails to load within this time "
         "after its deploy (default: 5m). `off` disables this.",
         group="Rollout", label="funker.watch", deployers="set"),
+    Setting("update_order", "text",
+        "Start the new version before the old one stops (default), or after, for apps that lock "
+        "their data. stop-first defaults to --max 1, and requests wait during an update.",
+        group="Rollout", choices=get_args(UpdateOrder), label="funker.update-order",
+        deployers="set"),
+    Setting("release_command", "text",
+        "Run this command once in a new image before it gets traffic, such as a database "
+        "migration. If the command fails, the deploy stops.",
+        group="Rollout", metavar="COMMAND", label="funker.release-command",
+        foreign_name="release", is_text_or_list=True, deployers="set"),
 
     Setting("retries", "count",
         "Retry a call up to N times if it didn't run; with --idempotent, after any failure "
@@ -177,12 +192,17 @@ _ROWS = (
     Setting("may_call", "text",
         "Allow the function to call only these functions, such as 'add,shop_*'.",
         group="Network and security", metavar="PATTERNS", label="funker.may-call",
-        deployers="keep"),
+        is_text_or_list=True, deployers="keep"),
 
     Setting("port", "count",
         "Run a web server that listens on this port. With --image, any image works.",
         group="HTTP and web apps", metavar="PORT", minimum=1, variable="FUNKER_SERVER_PORT",
         label="funker.port", deployers="set"),
+    Setting("health_path", "text",
+        "A web server is ready once this path returns a status below 400. Default: /_/health, "
+        "with any status below 500.",
+        group="HTTP and web apps", metavar="[HOST]/PATH", variable="FUNKER_HEALTH_PATH",
+        foreign_name="healthcheck", deployers="set"),
     Setting("isolation", "text",
         "Give each call a fresh container, a fresh process, or neither (default: container). Web "
         "servers keep running: with --port the default is none.",
@@ -252,10 +272,31 @@ _ROWS = (
 
     Setting("public", "switch", "Allow anyone to call the function over HTTP, without a token.",
         group="HTTP and web apps", label="funker.http.public", deployers="set"),
-    Setting("http_host", "text", "Serve the function on a custom domain, such as shop.example.com.",
-        group="HTTP and web apps", metavar="HOST", label="funker.http.host", deployers="keep"),
+    Setting("public_path", "texts",
+        "Allow anyone to request this path of a private function, and the paths below it.",
+        group="HTTP and web apps", metavar="PATH", field="public_paths",
+        label="funker.http.public-paths", is_text_or_list=True, deployers="set"),
+    Setting("http_host", "texts",
+        "Serve the function on a custom domain, such as shop.example.com. If there are several, "
+        "the first is the main one.",
+        group="HTTP and web apps", metavar="HOST", label="funker.http.host",
+        is_text_or_list=True, is_ordered=True, deployers="keep"),
+    Setting("http_redirect", "switch", "Redirect the other domains to the main one.",
+        group="HTTP and web apps", label="funker.http.redirect", deployers="set"),
     Setting("http_path", "text", "Serve only this path prefix of the domain, such as /cart.",
         group="HTTP and web apps", metavar="PATH", label="funker.http.path", deployers="keep"),
+    Setting("keep_prefix", "switch",
+        "Forward the whole path, for apps that know their base path. By default, --http-path and "
+        "/function/NAME are stripped.",
+        group="HTTP and web apps", label="funker.http.keep-prefix", deployers="set"),
+    Setting("sticky", "switch",
+        "Send a client's requests to the same replica of a web app, using a cookie.",
+        group="HTTP and web apps", label="funker.http.sticky", foreign_name="session_affinity",
+        deployers="set"),
+    Setting("forward_identity", "switch",
+        "Pass X-Forwarded-User and all other X-Forwarded-* headers of a trusted proxy to a web "
+        "app, for login proxies such as oauth2-proxy.",
+        group="HTTP and web apps", label="funker.http.forward-identity", deployers="keep"),
     Setting("allow_origin", "texts",
         "Allow CORS requests from this origin, such as https://example.com, or * for all. They "
         "still need a token unless the function is public.",
@@ -268,7 +309,7 @@ _ROWS = (
     Setting("runtime", "text", "The runtime. Default: detected from the source files.",
         group="Source and build", metavar="python|exec|node", deployers="keep"),
     Setting("command", "text", "The program to run, as a command line or a JSON array.",
-        group="Source and build", metavar="COMMAND", deployers="keep"),
+        group="Source and build", metavar="COMMAND", is_text_or_list=True, deployers="keep"),
     Setting("base", "text", "The base image to build on.",
         group="Source and build", metavar="IMAGE", envvar="FUNKER_BASE", deployers="keep"),
     Setting("registry", "text", "Push the image to this registry, so that every node can run it.",

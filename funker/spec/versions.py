@@ -122,13 +122,16 @@ def is_same(first: FunctionSpec | None, second: FunctionSpec | None) -> bool:
     return _comparable(first) == _comparable(second)
 
 
+def image_identity(spec: FunctionSpec) -> str:
+    """Return a reference that is equal for images with the same contents."""
+    # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
+    return f"sha256:{spec.image_name}" if _CONTENT_TAG.search(spec.image_name) else spec.image
+
+
 def _comparable(spec: FunctionSpec) -> FunctionSpec:
     labels = {name: text for name, text in spec.labels.items() if not is_internal_label(name)}
-    # Rebuilding the same source gives a new image ID but the same tag, so compare tags.
-    is_built = _CONTENT_TAG.search(spec.image_name)
-    image = f"sha256:{spec.image_name}" if is_built else spec.image
     replicas = spec.replicas if spec.scale is None else 1
-    return spec.changed(labels=labels, image=image, replicas=replicas, platform="")
+    return spec.changed(labels=labels, image=image_identity(spec), replicas=replicas, platform="")
 
 
 def with_version_labels(

@@ -1,6 +1,8 @@
 """Call metrics, and the conditions that are diagnosed from them. Pure.
 
 rollups                per-minute call stats and latency histograms
+path_stats             request counts and latencies by path
+replica_counts         changes of replica counts over time
 proxy_stats            stats of the requests that a gateway proxies to web apps
 payload_samples        truncated inputs, results and tracebacks of recorded calls
 latency_regression     detects regressions in latency and error rate

@@ -1,21 +1,28 @@
 """Stats of the requests that a gateway has proxied to web apps, as reported to the router. Pure.
 
 A record per request would be too expensive at thousands of requests a second. Most requests are
-only counted, by status and latency. Failed and slow requests, and a sample of the others, get a
-record.
+only counted, by endpoint, status and latency. Failed and slow requests, and a sample of the others,
+get a record.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from funker.protocol.call_record import MAX_PATH_CHARS
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import clip
+from funker.telemetry.path_stats import path_pattern
 
 #: The error code of a replica that doesn't accept leases. The gateway then falls back to calls.
 NO_LEASES = "no_visits"
+#: The error code of a probe (`Call.probe`) to a function without replicas.
+ASLEEP = "asleep"
+#: Maximum number of counters per report that name an endpoint. Further requests are counted
+#: without one.
+MAX_ENDPOINT_COUNTERS = 100
 #: Error messages are truncated to this length.
 MAX_MESSAGE_LENGTH = 500
 #: The status of a protocol upgrade, such as to a WebSocket. The duration of such a request is no
@@ -39,29 +46,41 @@ class RequestRecord(NamedTuple):
     response_size: int = 0
     #: The part of `took_ms` that was spent waiting for a lease.
     waited_ms: int = 0
+    method: str = ""
+    #: The path as the app sees it, without the query.
+    path: str = ""
+
+
+#: The status, duration in milliseconds, method and path pattern of requests that are only counted.
+CounterKey = tuple[int, int, str, str]
 
 
 class ProxyStats:
-    """The requests of one lease. `counts` maps (status, milliseconds) to a number of requests."""
+    """The requests of one lease. Each is either in `counts` or in `records`."""
 
     def __init__(self) -> None:
-        self.counts: dict[tuple[int, int], int] = {}
+        self.counts: dict[CounterKey, int] = {}
         self.records: list[RequestRecord] = []
 
     def __bool__(self) -> bool:
         return bool(self.counts or self.records)
 
-    def count(self, status: int, took_ms: int) -> None:
-        key = status, took_ms
+    def count(self, status: int, took_ms: int, method: str = "", path: str = "") -> None:
+        key = status, took_ms, method, path_pattern(path)
+        if key not in self.counts and len(self.counts) >= MAX_ENDPOINT_COUNTERS:
+            key = status, took_ms, "", ""
         self.counts[key] = self.counts.get(key, 0) + 1
 
     def all(self) -> Iterator[tuple[int, int, int]]:
         """Yield (status, milliseconds, count) for all requests, including those with a record."""
-        yield from ((status, took_ms, number) for (status, took_ms), number in self.counts.items())
+        yield from ((key[0], key[1], number) for key, number in self.counts.items())
         yield from ((record.status, record.took_ms, 1) for record in self.records)
 
     def to_json(self) -> bytes:
-        counts = [(status, took_ms, number) for (status, took_ms), number in self.counts.items()]
+        counts = [
+            (status, took_ms, number, method, path)
+            for (status, took_ms, method, path), number in self.counts.items()
+        ]
         records = [
             record._replace(message=clip(record.message, MAX_MESSAGE_LENGTH))
             for record in self.records
@@ -70,22 +89,39 @@ class ProxyStats:
 
     @classmethod
     def from_json(cls, body: bytes) -> ProxyStats:
-        """Parse the body of a SERVED message. Raises `ProtocolError`."""
+        """Parse the body of a SERVED message. Raises `ProtocolError`.
+
+        Earlier releases send shorter arrays.
+        """
         stats = cls()
         try:
             fields = json.loads(body)
-            for status, took_ms, number in fields["counts"]:
-                stats.counts[_count(status), _count(took_ms)] = _count(number)
-            for id, status, took_ms, code, message, *sizes in fields["receipts"]:
+            for status, took_ms, number, *endpoint in fields["counts"]:
+                key = _count(status), _count(took_ms), *_method_and_path(endpoint)
+                stats.counts[key] = _count(number)
+            for id, status, took_ms, code, message, *rest in fields["receipts"]:
                 texts = (str(text)[:MAX_MESSAGE_LENGTH] for text in (id, code, message))
                 id, code, message = texts
-                numbers = (_count(size) for size in sizes[:3])
+                record = RequestRecord(id, _count(status), _count(took_ms), code, message)
+                body_size, response_size, waited_ms = map(_count, [*rest, 0, 0, 0][:3])
+                method, path = _method_and_path(rest[3:])
                 stats.records.append(
-                    RequestRecord(id, _count(status), _count(took_ms), code, message, *numbers)
+                    record._replace(
+                        body_size=body_size,
+                        response_size=response_size,
+                        waited_ms=waited_ms,
+                        method=method,
+                        path=path,
+                    )
                 )
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise ProtocolError(f"SERVED: {error!r:.100}") from None
         return stats
+
+
+def _method_and_path(values: Sequence[object]) -> tuple[str, str]:
+    method, path = values[:2] or ("", "")
+    return str(method)[:MAX_PATH_CHARS], str(path)[:MAX_PATH_CHARS]
 
 
 def _count(value: object) -> int:

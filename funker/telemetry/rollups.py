@@ -6,7 +6,7 @@ so bucket 12 covers 16 to 19 ms. A quantile may therefore be off by up to an eig
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Self
 
 #: Number of latency histogram buckets. The last is the overflow bucket (a day or more).
@@ -38,11 +38,16 @@ class Rollup(NamedTuple):
     took: Mapping[int, int]
     #: Milliseconds spent in each callee, and under `COLD_START_KEY` the cold starts in `queue_ms`.
     others: Mapping[str, int]
+    #: HTTP responses by status class, such as `5xx`.
+    statuses: Mapping[str, int] = {}
+    #: The `PathCounts` of the top endpoints (see `path_stats`).
+    paths: Mapping[str, Sequence[int]] = {}
 
     @classmethod
     def from_json(cls, values: Mapping[str, Any]) -> Self:
         took = {int(bucket): count for bucket, count in values["took"].items()}
-        return cls(**{**{name: values[name] for name in cls._fields}, "took": took})
+        fields = {name: values[name] for name in cls._fields if name in values}
+        return cls(**{**fields, "took": took})
 
 
 def bucket_of(took_ms: int) -> int:

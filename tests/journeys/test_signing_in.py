@@ -13,6 +13,7 @@ from playwright.sync_api import Page, expect
 
 from tests.integration.dashboard.conftest import axe  # noqa: F401
 from tests.journeys.conftest import LocalHome
+from tests.waiting import until
 
 APP = """
 import json
@@ -155,3 +156,37 @@ def test_only_the_command_line_invites(local_home, tool):
             "/function/funker.page", body, "application/json", token=made["token"]
         )
         assert told[0] == 403, told
+
+
+def test_an_installed_app_can_sign_out_and_be_invited_again(local_home, page: Page):
+    source = local_home.write(
+        "",
+        "pwa",
+        index_html='<h1>the app</h1><script>navigator.serviceWorker.register("/sw.js")</script>',
+        sw_js="""
+            addEventListener("install", (event) => event.waitUntil(
+                caches.open("app").then((cache) => cache.add("/")).then(() => skipWaiting())));
+            addEventListener("fetch", (event) =>
+                event.request.mode === "navigate" && event.respondWith(caches.match("/")));
+        """,
+    )
+    server = "sh -c 'exec python3 -m http.server -b 127.0.0.1 $PORT'"
+    local_home.funker.ok("deploy", source, "--port", "3000", "--command", server)
+    url = local_home.url.replace("127.0.0.1", "pwa.localhost")
+
+    def accept_invitation() -> None:
+        page.goto(local_home.funker.ok("invite", "guest", "--call", "pwa").stdout.strip())
+        page.get_by_role("button", name="Open").click()
+        expect(page.get_by_role("heading")).to_have_text("the app")
+        page.evaluate("navigator.serviceWorker.ready")
+
+    def shows_sign_in() -> bool:
+        page.goto(f"{url}/")
+        return page.get_by_label("Token").is_visible()
+
+    accept_invitation()
+    assert page.goto(f"{url}/").from_service_worker
+    page.goto(f"{url}/.funker/sign-out")
+    expect(page.get_by_text("You are signed out.")).to_be_visible()
+    until(shows_sign_in, "the worker to be unregistered")
+    accept_invitation()

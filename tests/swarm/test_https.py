@@ -13,8 +13,10 @@ import pytest
 from docker import DockerClient
 
 from funker.images.languages.language_versions import DEFAULT_BASE
+from tests.certificates import make_certificate
 from tests.swarm.conftest import Names, task_of
 from tests.swarm.test_plane import UNCHANGED, ends, stack_deploy, tasks
+from tests.waiting import until
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -136,6 +138,38 @@ def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
     server.kill()
     assert "created the service funker_caddy\n" in funker.ok("up", "--https").stdout
     assert get("https://shop.example", "-f")[0] == 0, "the certificate is in Caddy's volume"
+
+
+def test_an_own_wildcard_certificate_is_served_and_replaced_and_text_is_compressed(
+    engine: DockerClient, funker: Funker, caddy: str, names: Names, tmp_path: Path
+) -> None:
+    def install(directory: str) -> tuple[str, str]:
+        """Install a new certificate, and return its text and the output of `funker up`."""
+        cert, key = make_certificate(tmp_path / directory, "*.own.example")
+        words = ("--https", "--acme", DIRECTORY, "--tls-cert", cert, "--tls-key", key)
+        return cert.read_text(), funker.ok("up", *words, env={"FUNKER_CADDY_IMAGE": caddy}).stdout
+
+    def get(trusted: str) -> str:
+        """Return the response's headers, or "" unless the certificate is the trusted one."""
+        curl = "curl -sf -m 30 --compressed --cacert /ca -o /dev/null -D - https://shop.own.example"
+        done = client.exec_run(["sh", "-c", f'echo "$0" > /ca && {curl}', trusted])
+        return "" if done.exit_code else done.output.decode()
+
+    first, changes = install("first")
+    hosts = {"shop.own.example": changes.split()[-1]}
+    name = names("own")
+    (tmp_path / name).mkdir()
+    (tmp_path / name / "handler.py").write_text("def handle(): return 'a' * 2000")
+    funker.ok("deploy", tmp_path / name, "--public", "--http-host", "shop.own.example")
+    client = engine.containers.run(
+        caddy, ["sleep", "inf"], name=names("client"), detach=True, init=True, extra_hosts=hosts
+    )
+    assert "content-encoding: " in until(lambda: get(first))
+    assert funker.ok("up").stdout == UNCHANGED
+    second, _ = install("second")
+    until(lambda: get(second))
+    funker.ok("up", "--tls-cert", "off")
+    assert not engine.secrets.list(filters={"label": "funker.certificate"})
 
 
 def test_a_taken_port_is_an_error_before_anything_is_created(

@@ -100,7 +100,7 @@ class Agent:
         while not (self._shutdown_requests and not self._supervisor and not self._orphans):
             self._supervisor.scan()
             self._start_controller()
-            self._supervisor.reconcile()
+            self._supervisor.reconcile(self._orphans.functions)
             self._server.complete_long_polls(self._supervisor.change_counters())
             timeout_s = self._wakeup() - time.monotonic()
             for key, events in self._selector.select(max(timeout_s, 0.0)):

@@ -22,7 +22,7 @@ from funker.backends.errors import BackendError, NoController, NoPolicy, Unsuppo
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, logs, secret_replacement
 from funker.backends.local.builder import snapshot
-from funker.backends.local.control_plane import lifecycle, saved_settings
+from funker.backends.local.control_plane import certificate, lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.fleet import (
     deployed_function,
@@ -132,13 +132,14 @@ class Local(StoreBackend):
         about: DeployInfo = NO_DEPLOY_INFO,
         expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
+        release: bool = False,
     ) -> Deployment:
         _require_supported(spec)
         function_secrets.require(self._state, spec)
         spec = deployment.assign_version(
             spec, self._running(spec.name), self._versions, about=about
         )
-        rollout = LocalRollout(self._state, spec, permit=permit)
+        rollout = LocalRollout(self._state, spec, permit=permit, release=release)
         return deployment.deploy(spec, rollout, self._versions, network="", expected=expected)
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
@@ -328,10 +329,13 @@ class Local(StoreBackend):
                     row.option, "Remove it: it applies only to a controller on a swarm."
                 )
         saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
+        overrides = certificate.stored(self._state, overrides)
         options = saved_options.updated(overrides, self._environ, reset=reset)
         if options.https:
             _require_caddy(options, self._environ)
-        return lifecycle.up(self._state, environ=self._environ, options=options)
+        changes = lifecycle.up(self._state, environ=self._environ, options=options)
+        certificate.remove_unused(self._state, options.settings)
+        return changes
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
         """Return the controller's runtime version, which all local functions use."""

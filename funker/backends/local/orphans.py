@@ -10,7 +10,7 @@ import time
 
 from funker.backends.local.forked_module import GRACE_PERIOD_S
 from funker.backends.local.paths import CADDY, GATEWAY
-from funker.backends.local.process import ProcessFiles, kill_group
+from funker.backends.local.process import ProcessFiles, kill_tree
 from funker.backends.local.state import StateDirectory
 
 #: How often to poll. There is no portable notification for the exit of a process that isn't a
@@ -41,6 +41,11 @@ class OrphanedProcesses:
     def __len__(self) -> int:
         return len(self._remaining)
 
+    @property
+    def functions(self) -> set[str]:
+        """The functions whose replicas are among the processes."""
+        return {name.partition(".")[0] for name in self._remaining if "." in name}
+
     def check(self) -> None:
         """Remove the files of exited processes, and kill processes past their grace period."""
         for name, (files, kill_at) in list(self._remaining.items()):
@@ -55,7 +60,7 @@ class OrphanedProcesses:
             is_useless = is_useless or ("pid" not in leaders and "worker" in leaders)
             if is_useless or time.monotonic() >= kill_at:
                 for leader in leaders.values():
-                    kill_group(leader)
+                    kill_tree(leader)
 
     def terminate(self) -> None:
         """Send SIGTERM to all processes. Results are dropped, because no new router will start."""

@@ -137,22 +137,21 @@ class ReplicaProcess:
             self.popen.terminate()
 
     def kill(self) -> None:
-        kill_group(self.pid)
         self._kill_worker()
+        kill_group(self.pid)
 
     def _kill_worker(self) -> None:
-        """Kill the worker's process group, unless its PID has been reused."""
-        if process_start_time(self.worker) in ("", self._worker_start_time):
+        """Kill the worker with its descendants, unless its PID has been reused."""
+        start_time = process_start_time(self.worker)
+        if not start_time:  # the worker has exited, but its group may have other members
             kill_group(self.worker)
+        elif start_time == self._worker_start_time:
+            kill_tree(self.worker)
 
     def poll_exit(self) -> str | None:
         """Return how the replica crashed: empty after a clean exit, None if it is still running."""
         status = self.popen.poll()
-        if status is None:
-            return None
-        if status < 0:
-            return f"was killed by {signal_name(-status)}"
-        return f"exited with status {status}" if status else ""
+        return None if status is None else describe_exit(status)
 
     def clean_up(self, log_writer: LogWriter) -> ProcessFiles:
         """Clean up after the replica has exited, and log its remaining output.
@@ -229,6 +228,13 @@ class ProcessFiles:
                 path.unlink(missing_ok=True)
 
 
+def describe_exit(status: int) -> str:
+    """Describe a `Popen.returncode`. Empty for a clean exit."""
+    if status < 0:
+        return f"was killed by {signal_name(-status)}"
+    return f"exited with status {status}" if status else ""
+
+
 def remove_tree(directory: Path) -> None:
     """Remove a directory tree, including read-only directories. Ignores errors."""
 
@@ -256,6 +262,29 @@ def process_start_time(pid: int) -> str:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
     except OSError:
         return ""
+
+
+def kill_tree(leader: int) -> None:
+    """Kill a process group, and the groups of all descendants of its leader.
+
+    A worker normally ends its descendants, which have their own sessions, but can't once it is
+    killed. It adopts orphans, so until then all of them remain its descendants.
+    """
+    if leader <= 1:
+        return
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.kill(leader, signal.SIGSTOP)  # so that it doesn't exit, or replace a killed child
+    children: dict[int, list[int]] = {}
+    for directory in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError, IndexError):  # it has exited meanwhile
+            parent = int((directory / "stat").read_bytes().rpartition(b")")[2].split()[1])
+            children.setdefault(parent, []).append(int(directory.name))
+    descendants = children.pop(leader, [])
+    for pid in descendants:  # grows during the loop
+        descendants += children.pop(pid, [])
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            kill_group(os.getpgid(pid))
+    kill_group(leader)
 
 
 def kill_group(leader: int) -> None:

@@ -6,6 +6,8 @@ Each slot should have one replica of the target, which is the newest revision. R
 - In a rolling update, each slot keeps its old replica until the new one is ready. Until then the
   old revision is also restarted, if it was ever ready: a replica may exit after each call, and a
   broken update must not exhaust the working ones.
+- With `stops_first`, old replicas are stopped at once instead, and a replica starts only when all
+  old ones, and its slot's previous one, have exited.
 - After a rollback, all replicas of the rolled-back revision are stopped immediately.
 - A replica is stopped only once, and then has its grace period to exit.
 """
@@ -75,6 +77,8 @@ class Pool:
     desired: int = 0
     #: The revision that was rolled back.
     rolled_back: str = ""
+    #: Whether replicas of two revisions must never run at the same time.
+    stops_first: bool = False
     #: The last revision that had a ready replica.
     last_good: str = ""
     #: Slots in which the target has been ready.
@@ -127,6 +131,10 @@ class Pool:
                 plan.append(Stop(replica.id, f"scaled down to {self.desired}"))
             elif is_stale:
                 plan.append(Stop(replica.id, "it can't load its handler and is replaced"))
+            elif self.stops_first and not self._is_current(replica):
+                plan.append(Stop(replica.id, "the old version stops first"))
+        if self.stops_first:
+            return [*plan, *self._plan_exclusive_starts(now)]
         by_slot: dict[int, list[Replica]] = {}
         for replica in self.replicas.values():
             if replica.state != "stopping" and replica.revision != self.rolled_back:
@@ -213,6 +221,16 @@ class Pool:
 
     def _is_current(self, replica: Replica) -> bool:
         return replica.revision == self.target and replica.id not in self._outdated
+
+    def _plan_exclusive_starts(self, now: float) -> list[Start | Stop]:
+        if not all(map(self._is_current, self.replicas.values())):
+            return []
+        occupied = {replica.slot for replica in self.replicas.values()}
+        return [
+            Start(slot, self.target, f"slot {slot} is empty")
+            for slot in range(1, self.desired + 1)
+            if slot not in occupied and self._slots.get(slot, _Slot()).next_start_at <= now
+        ]
 
     def _plan_slot(self, slot: int, slot_replicas: list[Replica], now: float) -> list[Start | Stop]:
         current = [replica for replica in slot_replicas if self._is_current(replica)]

@@ -7,12 +7,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 
 from funker.backends import restarts
 from funker.backends.base import Permit
-from funker.backends.deployment import WriteResult, with_old_version_hint, with_replicas
+from funker.backends.deployment import (
+    WriteResult,
+    stopped_for_release,
+    with_old_version_hint,
+    with_replicas,
+)
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Removed, Unverified
 from funker.backends.labelled_store import VersionStore
 from funker.backends.local import agent_api, logs
@@ -21,6 +26,7 @@ from funker.backends.local.control_plane.lifecycle import wait_for_replica
 from funker.backends.local.controller_keys import make_function_key, read_public_key
 from funker.backends.local.fleet import notify_agent
 from funker.backends.local.preflight import run_preflight
+from funker.backends.local.release import run_release
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
 from funker.progress_log import report_progress
@@ -40,8 +46,13 @@ class LocalRollout:
         *,
         immediate: bool = False,
         permit: Permit = nullcontext,
+        release: bool = False,
     ) -> None:
-        """With `immediate`, replicas of the current version stop accepting calls at once."""
+        """With `immediate`, replicas of the current version stop accepting calls at once.
+
+        With `release`, `write` first runs the spec's release command.
+        """
+        self._needs_release = release
         self._immediate = immediate
         self._permit = permit
         self._is_update = False
@@ -65,8 +76,9 @@ class LocalRollout:
         """
         agent_api.send_request(self._state, "status")
         code_snapshot = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
-        is_verified = self._verify_without_replicas()
-        before, after = self._put()
+        with self._released() as stopped:
+            is_verified = self._verify_without_replicas()
+            before, after = self._put(stopped)
         notify_agent(self._state, retry=self._spec.name)
         missing = ", ".join(code_snapshot.packages)
         return WriteResult(
@@ -108,6 +120,41 @@ class LocalRollout:
         notify_agent(self._state)
         return True
 
+    @contextmanager
+    def _released(self) -> Iterator[Record | None]:
+        """Run the release command if it is due, and then the block that writes the record.
+
+        With `stop-first`, the old version is stopped for both, and restarted if either fails. The
+        block then gets the record from before the stop.
+        """
+        before = self._state.record(self._spec.name) if self._needs_release else None
+        if before is None or not (before.spec.stops_first or self._spec.stops_first):
+            if self._needs_release:
+                run_release(self._state, self._spec)
+            yield None
+            return
+        name = self._spec.name
+        report_progress(f"{name}: stopping the old version for the release command")
+        stopped = replace(before.scaled(0), pinned=before.spec.scale is not None)
+        with stopped_for_release(name):
+            with self._permit(), self._state.write_lock():
+                self._state.put(stopped)
+            try:
+                notify_agent(self._state)
+                for status in _status_updates(self._state):
+                    if not status["functions"].get(name, {}).get("replicas"):
+                        break
+                    _require_unchanged(self._state, stopped)
+                run_release(self._state, self._spec)
+                yield before
+            except BaseException:
+                with self._state.write_lock():
+                    current = self._state.record(name)
+                    if current is not None and current.is_unchanged_since(stopped):
+                        self._state.put(before)
+                notify_agent(self._state)
+                raise
+
     def _verify_without_replicas(self) -> bool:
         """Run a preflight if no replica will start to verify the update. Return whether one ran."""
         before = self._state.record(self._spec.name)
@@ -116,19 +163,25 @@ class LocalRollout:
             return False
         if replace(before, spec=spec).revision == before.revision:
             return False
+        if before.spec.replicas and (before.spec.stops_first or spec.stops_first):
+            return False
         with with_old_version_hint(spec.name, VersionStore(FileStore(self._state))):
             run_preflight(self._state, spec)
         return True
 
-    def _put(self) -> tuple[Record | None, Record]:
-        """Write the record. Return the old and the new one: the same object if nothing changed."""
+    def _put(self, stopped: Record | None) -> tuple[Record | None, Record]:
+        """Write the record. Return the old and the new one: the same object if nothing changed.
+
+        `stopped` is the old record if `_released` has scaled the function to zero.
+        """
         now = time.time()
         with self._permit(), self._state.write_lock():
-            before = self._before = self._state.record(self._spec.name)
-            if before is None and self._is_update:
+            current = self._state.record(self._spec.name)
+            if current is None and (self._is_update or stopped):
                 raise Removed(self._spec.name)
+            before = self._before = stopped or current
             spec = with_replicas(self._spec, before.spec.replicas if before else None)
-            if before and before.spec == spec and not before.pinned:
+            if before and before.spec == spec and not (before.pinned or stopped):
                 self._after = before
             else:
                 old = before or Record(spec=spec, created=now, updated=now)
@@ -157,6 +210,8 @@ class LocalRestart:
         return self._before.spec.name
 
     def verify(self, *, stable_s: float) -> None:
+        if self._before.spec.stops_first:  # no second replica may run, so `wait` has to verify it
+            return
         run_preflight(self._state, self._before.spec, variables=self._variables, stable_s=stable_s)
         self.is_verified = True
 

@@ -150,6 +150,8 @@ class StateDirectory:
         self.run = root / "run"
         self.logs = root / "logs"
         self.runtime = root / "runtime"
+        self.releases = root / "releases"
+        self.certificates = root / "certificates"
         self.lock = root / "lock"
         self.controller = root / "controller.json"
         self.options = root / "options.json"

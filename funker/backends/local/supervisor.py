@@ -15,7 +15,7 @@ import selectors
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -169,6 +169,9 @@ class Supervisor:
                 if revision in live_revisions
             }
             function.records[record.revision] = record
+            function.pool.stops_first = any(
+                live.spec.stops_first for live in function.records.values()
+            )
         for name, function in self._functions.items():
             if name not in stored:
                 function.pool.set_target("", 0)
@@ -220,8 +223,11 @@ class Supervisor:
         if id in self._preflights:
             self._preflights[id].pool.set_target("", 0)
 
-    def reconcile(self) -> None:
+    def reconcile(self, with_orphans: Container[str] = ()) -> None:
+        """Start and stop replicas. `with_orphans` still have replicas of a previous agent."""
         for function in sorted(self._all(), key=Function.start_priority):
+            if function.pool.stops_first and function.name in with_orphans:
+                continue
             for step in function.pool.plan(time.monotonic()):
                 match step:
                     case Start() if len(self._starting()) < self._max_concurrent_starts:

@@ -30,6 +30,7 @@ from funker.backends.swarm import function_secrets, key_rotation
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, version_update
+from funker.backends.swarm.rollout.release import remove_releases
 from funker.backends.swarm.services import components, function_keys, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
@@ -115,13 +116,14 @@ class Swarm(StoreBackend):
         about: DeployInfo = NO_DEPLOY_INFO,
         expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
+        release: bool = False,
     ) -> Deployment:
         """Run a preflight of the new version next to the old one, then update the service."""
         with self._engine.errors():
             running = version_update.running_version(self._engine, self._services.named(spec.name))
             spec = deployment.assign_version(spec, running, self._versions, about=about)
             service = version_update.ServiceRollout(
-                self._engine, spec, subnet=self._subnet, permit=permit
+                self._engine, spec, subnet=self._subnet, permit=permit, release=release
             )
             return deployment.deploy(
                 spec, service, self._versions, network=self.network, expected=expected
@@ -217,6 +219,7 @@ class Swarm(StoreBackend):
                 hint=f"Remove it from the stack file, or run `docker stack rm {stack}`.",
             )
         preflight.remove_preflights(self._engine, service["Spec"]["Name"])
+        remove_releases(self._engine, service["Spec"]["Name"])
         # Delete the version history first. If the rest is interrupted, a new function with this
         # name must not inherit it.
         self._versions.remove_all(service["Spec"]["Name"])

@@ -30,17 +30,24 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
     Service,
+    desired_replicas,
     is_routed,
     is_updating,
+    labels_of,
     networks_of,
     policies_of,
     stack_of,
 )
 from funker.backends.swarm.services.service_status import deployed_function
 from funker.backends.swarm.services.store import SwarmStore
-from funker.backends.swarm.services.tasks import crash_loop_reason, missing_replicas_reason
+from funker.backends.swarm.services.tasks import (
+    crash_loop_reason,
+    missing_replicas_reason,
+    stopping_tasks,
+)
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
+from funker.spec.labels import stops_first
 
 #: How long replicas may be missing before `observe` fetches their tasks to find the reason. A
 #: one-shot replica is briefly missing after each call.
@@ -132,10 +139,17 @@ class SwarmFleet:
             try:
                 with self._engine.errors():
                     service = self._observed_services.get(name) or self._services.existing(name)
+                    self._require_stopped(service)
                     self._services.autoscale(service, replicas)
             except FunkerError as error:
                 errors[name] = error
         return errors
+
+    def _require_stopped(self, service: Service) -> None:
+        """Keep a `stop-first` function from waking while its last replica is still exiting."""
+        is_asleep = stops_first(labels_of(service)) and desired_replicas(service["Spec"]) == 0
+        if is_asleep and stopping_tasks(self._services.tasks(service)):
+            raise BackendError("its previous replica is still stopping")
 
     def revive(self, name: str) -> bool:
         with self._engine.errors():

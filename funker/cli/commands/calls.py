@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
 from textwrap import indent
@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
-from funker.cli.call_history import SHORT_ID_LENGTH, open_history
+from funker.cli.call_history import SHORT_ID_LENGTH, display_text, open_history
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render, size
 from funker.cli.session import Session
@@ -36,6 +36,14 @@ _COLUMNS = columns_of(
     "age",
 )
 
+#: The columns for a web app, whose requests have no start time, CPU time or memory of their own.
+_REQUEST_COLUMNS = columns_of(
+    "id", "function", "outcome", "status", "method", "path", "queued", "run", "replica", "age"
+)
+#: The columns that are added if some of the calls are HTTP requests.
+_HTTP_COLUMNS = columns_of("status", "method", "path")
+#: Paths are truncated to this length in tables.
+_MAX_PATH_LENGTH = 60
 _ROLLUP_COLUMNS = {
     "TIME": "at",
     "CALLS": "calls",
@@ -125,7 +133,15 @@ def calls(
         records = [_row(record, now=now) for record in history_records]
     else:
         records = [record.to_json() for record in history_records]
-    output.data(render(records, output_format, columns=_COLUMNS, key="id"))
+    output.data(render(records, output_format, columns=_columns_for(history_records), key="id"))
+
+
+def _columns_for(records: Sequence[CallRecord]) -> Mapping[str, str]:
+    if not any(record.method for record in records):
+        return _COLUMNS
+    if all(record.method and record.cpu_us is None for record in records):
+        return _REQUEST_COLUMNS
+    return {**_COLUMNS, **_HTTP_COLUMNS}
 
 
 def _show_tree(
@@ -158,12 +174,6 @@ def _format_cpu_time(cpu_us: int | None) -> str:
     return f"{cpu_us / 1000:.1f}ms"
 
 
-def _display_name(function: str) -> str:
-    """Truncate a function name and escape control characters. The name is untrusted input."""
-    name = function if function.isprintable() else ascii(function)[1:-1]
-    return name if len(name) <= MAX_NAME_LENGTH else f"{name[: MAX_NAME_LENGTH - 1]}…"
-
-
 def _rollup_row(rollup: Mapping[str, Any]) -> dict[str, object]:
     return {
         "at": datetime.fromtimestamp(rollup["at"]).astimezone().strftime("%Y-%m-%d %H:%M"),
@@ -177,8 +187,11 @@ def _rollup_row(rollup: Mapping[str, Any]) -> dict[str, object]:
 def _row(record: CallRecord, *, now: float) -> dict[str, object]:
     return {
         "id": record.id[:SHORT_ID_LENGTH],
-        "function": _display_name(record.function),
+        "function": display_text(record.function, MAX_NAME_LENGTH),
         "outcome": record.outcome,
+        "status": record.status or "-",
+        "method": display_text(record.method or "-", _MAX_PATH_LENGTH),
+        "path": display_text(record.path or "-", _MAX_PATH_LENGTH),
         "queued": milliseconds(record.queue_ms),
         "start": milliseconds(record.start_ms),
         "run": milliseconds(record.run_ms),

@@ -6,7 +6,7 @@ import contextlib
 import functools
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -215,13 +215,14 @@ def deploy(
         raise typer.Exit(
             watch_canaries(backend, deployer.canaries, weight) if deployer.canaries else code
         )
-    desired = _function_to_deploy(arguments, settings, image=image, flags=flags)
+    kept = functools.partial(_last_settings, session.backend(subnet=subnet)) if keep else None
+    desired = _function_to_deploy(arguments, settings, image=image, flags=flags, kept=kept)
     source_path = desired.config.source
     source = build.fetch_source(desired.config, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
     metadata = deploy_metadata(message, Path(source_path) if source_path else None)
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
-    desired = _with_last_deploy(deployer, desired, keep=keep)
+    _warn_of_lost_options(deployer, desired, keep=keep)
     if dry_run:
         raise typer.Exit(show_dry_run(deployer, [desired], [], output_format))
     with output.progress():
@@ -281,10 +282,12 @@ def _function_to_deploy(
     *,
     image: str | None,
     flags: FunctionOptions,
+    kept: Callable[[str], Mapping[str, Any]] | None = None,
 ) -> DesiredFunction:
     """Return the function named on the command line, merged with its directory's settings file.
 
-    Raises `UsageError`, `SpecError`, `FileError`.
+    `kept` returns the earlier settings to keep, given the function's name. Raises `UsageError`,
+    `SpecError`, `FileError`.
     """
     if len(arguments) > (1 if image else 2):
         raise UsageError(
@@ -294,6 +297,7 @@ def _function_to_deploy(
             else "Usage: funker deploy SRC [NAME]",
         )
     origin = _origin(arguments, image=image, flags=flags)
+    from funker.project.last_applied import merge_with_previous
     from funker.project.merge import merged
     from funker.project.reader import DesiredFunction, read_function_settings
     from funker.spec import FunctionConfig
@@ -303,6 +307,8 @@ def _function_to_deploy(
         {} if image else read_function_settings(origin["source"], os.environ, warn=output.warn)
     )
     settings = merged(file_settings, settings)
+    if kept:
+        settings = merge_with_previous(kept(origin["name"]), settings)
     config = FunctionConfig(**{**with_implied_defaults(settings), **origin})
     return DesiredFunction(config.name, config, settings)
 
@@ -332,34 +338,24 @@ def _origin(
     return {"source": path, "name": arguments[1] if len(arguments) > 1 else default_name(path)}
 
 
-def _with_last_deploy(
-    deployer: Deployer, desired: DesiredFunction, *, keep: bool
-) -> DesiredFunction:
-    """Merge in the last deploy's options if `keep` is set, and warn about options that are lost."""
+def _last_settings(backend: Backend, name: str) -> dict[str, Any]:
+    """Return the settings of the function's last deploy: none if it isn't deployed."""
     from funker.project import last_applied
-    from funker.spec import FunctionConfig
-    from funker.spec.export import with_implied_defaults
+
+    backend.require_ready()
+    deployed = backend.deployed().get(name)
+    return last_applied.read(deployed.labels, deployed.env) if deployed else {}
+
+
+def _warn_of_lost_options(deployer: Deployer, desired: DesiredFunction, *, keep: bool) -> None:
+    from funker.project import last_applied
 
     deployed = deployer.before.get(desired.name)
-    if deployed is None:
-        return desired
-    last_settings = last_applied.read(deployed.labels, deployed.env)
-    settings = (
-        last_applied.merge_with_previous(last_settings, desired.settings)
-        if keep
-        else desired.settings
-    )
-    if lost := last_applied.dropped_options(last_settings, settings):
+    last_settings = last_applied.read(deployed.labels, deployed.env) if deployed else {}
+    if lost := last_applied.dropped_options(last_settings, desired.settings):
         hint = "This deploy's options exclude them" if keep else "`--keep` keeps them"
         flags = ", ".join(lost)
         output.warn(f"{desired.name} loses options of its last deploy: {flags}. {hint}")
-    if not keep:
-        return desired
-    config = desired.config
-    origin = {"name": config.name, "source": config.source, "image": config.image}
-    return desired._replace(
-        settings=settings, config=FunctionConfig(**{**with_implied_defaults(settings), **origin})
-    )
 
 
 def _print_environment_summary(project: Project, urls: Sequence[str]) -> None:

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 #: Tolerated clock skew between a node and the controller, in seconds.
 MAX_CLOCK_SKEW_S = 60.0
+#: Margin around a proxied request, whose record has the time at which the gateway reported it.
+REQUEST_MARGIN_S = 2.0
 
 
 def logs(
@@ -116,15 +118,30 @@ def _lines_from_log(
         duration_ms = (record.queue_ms or 0) + (record.start_ms or 0) + record.run_ms
         since = record.at - duration_ms / 1000 - MAX_CLOCK_SKEW_S
     id_prefix = record.id if record else id
-    lines = [
-        line
-        for line in backend.logs(name, since=since)
-        if line.call and line.call.startswith(id_prefix)
-    ]
+    log = [*backend.logs(name, since=since)]
+    lines = [line for line in log if line.call and line.call.startswith(id_prefix)]
     call_ids = {line.call for line in lines}
     if len(call_ids) > 1:
         raise UsageError(f"--call: {id} matches {len(call_ids)} calls", hint="Give more digits.")
+    if record and record.method and not lines and (lines := _lines_during(record, log)):
+        output.note("its replica's logs at that time, so lines may belong to other requests:")
     return lines
+
+
+def _lines_during(request: CallRecord, log: list[LogLine]) -> list[LogLine]:
+    """Return what a web server has logged around a request. Its lines don't name their request."""
+    from datetime import datetime
+
+    if request.at is None or request.run_ms is None or not request.replica:
+        return []
+    start = request.at - request.run_ms / 1000 - REQUEST_MARGIN_S
+    end = request.at + REQUEST_MARGIN_S
+    return [
+        line
+        for line in log
+        if line.is_from(request.replica) and line.time and not line.call
+        if start <= datetime.fromisoformat(line.time).timestamp() <= end
+    ]
 
 
 def _lines_from_record(record: CallRecord) -> list[LogLine]:

@@ -84,7 +84,8 @@ def up(
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     variables = settings.values
     _check(variables)
-    if "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
+    has_certificate = _load_certificate(variables)
+    if has_certificate or "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
         variables.setdefault("FUNKER_HTTPS", "1")
     email = variables.get("FUNKER_EMAIL", "")
     if (
@@ -132,6 +133,24 @@ def _check(variables: Mapping[str, str]) -> None:
         if value and not re.fullmatch(pattern, value):
             flag = CONTROLLER_SETTINGS[variable].flag
             raise UsageError(f"{flag}: {value} isn't valid", hint=f"Write it like {example}.")
+
+
+def _load_certificate(variables: dict[str, str]) -> bool:
+    """Replace the paths of certificate and key with their PEM text. Return whether there is one."""
+    key_path = variables.pop("FUNKER_TLS_KEY", "")
+    cert_path = variables.get("FUNKER_TLS_CERT", "off")
+    if cert_path == "off":
+        if key_path:
+            raise UsageError("--tls-key needs a certificate", hint="Add `--tls-cert FILE`.")
+        return False
+    from funker.cli.certificate import read_certificate  # `ssl` is slow to import
+
+    certificate = read_certificate(cert_path, key_path)
+    output.note(
+        f"The certificate covers {', '.join(certificate.names)} until {certificate.expires}."
+    )
+    variables["FUNKER_TLS_CERT"] = certificate.pem
+    return True
 
 
 def _require_free(host: str, backend: Backend) -> None:

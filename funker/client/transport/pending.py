@@ -71,6 +71,8 @@ class PendingCalls:
         """Flag that the caller must return this lease soon."""
         if (reader := self._readers.get(id)) is not None:
             reader.is_recalled = True
+            if reader.on_recall is not None:
+                reader.on_recall()
 
     def deliver(self, part: Part) -> None:
         id = part.id

@@ -202,7 +202,7 @@ class AdmitBody(NamedTuple):
 
 
 class RecallLease(NamedTuple):
-    """Tell the caller to return a lease soon, because its replica is draining.
+    """Tell the caller to return a lease soon: its replica is draining, or others need the slot.
 
     A lease is a long-running call with which a gateway holds one slot of a replica's web server.
     `id` is that call's ID.

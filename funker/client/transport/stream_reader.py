@@ -32,6 +32,8 @@ class StreamReader:
 
     #: Whether the router has recalled the lease (`Call.visit`), so the caller must end it soon.
     is_recalled = False
+    #: Called by the transport when `is_recalled` becomes true.
+    on_recall: Callable[[], None] | None = None
 
     def __init__(self, first: Part, update_window: UpdateWindow) -> None:
         #: The fields that describe the entire stream: content_type, http, items and replica.

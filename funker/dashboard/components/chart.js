@@ -9,7 +9,7 @@ const style = { rel: "stylesheet", href: "/page/vendor/uPlot.min.css" };
 document.head.append(Object.assign(document.createElement("link"), style));
 const isDark = matchMedia("(prefers-color-scheme: dark)");
 
-// `series` are `{values, color, kind: "line" | "bars"}`, and `marks` are `{at, text}` annotations, newest first.
+// `series` are `{values, color, fill, kind: "line" | "bars" | "steps"}`, and `marks` are `{at, text}` annotations, newest first.
 // `format` formats the y axis. `onHover` receives the index of the point under the pointer, or null.
 // `onSelect` receives the first and last index of a click or drag.
 export function Chart({ at, series, marks, format, onHover, onSelect, label }) {
@@ -62,7 +62,7 @@ function options(UPlot, box, series, format, latest) {
     cursor: { sync: { key: "minutes" }, points: { show: false }, drag: { x: true, setScale: false }, y: false },
     scales: {
       x: { range: (plot, from, to) => [from - step(plot) / 2, to + step(plot) / 2] },
-      y: { range: (plot) => [0, yMax(plot.data.slice(1))] },
+      y: { range: (plot) => [0, series[0].kind === "steps" ? Math.max(MIN_Y_MAX, 1.1 * Math.max(...plot.data[1])) : yMax(plot.data.slice(1))] },
     },
     axes: [
       { ...axis, grid: { show: false }, size: 24, space: 72, values: ticks },
@@ -70,11 +70,11 @@ function options(UPlot, box, series, format, latest) {
     ],
     series: [
       {},
-      ...series.map(({ color: token, kind }) => ({
+      ...series.map(({ color: token, fill, kind }) => ({
         stroke: color(box, token),
         width: kind === "bars" ? 0 : 1.5,
-        fill: kind === "bars" ? color(box, token) : undefined,
-        paths: kind === "bars" ? UPlot.paths.bars({ size: [0.7, 12] }) : undefined,
+        fill: kind === "bars" ? color(box, token) : fill && color(box, fill),
+        paths: { bars: UPlot.paths.bars({ size: [0.7, 12] }), steps: UPlot.paths.stepped({ align: 1 }) }[kind],
         points: { show: false, filter: kind === "bars" ? null : isolatedPoints, size: 5, width: 0, fill: color(box, token) },
         spanGaps: false,
       })),

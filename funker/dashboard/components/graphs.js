@@ -1,4 +1,4 @@
-// Graphs of a function's calls, errors and latency, and a breakdown of where its time is spent.
+// Graphs of a function's calls, errors, latency, HTTP statuses and replicas, and a breakdown of where its time is spent.
 import { useState } from "preact/hooks";
 import { Chart } from "./chart.js";
 import { ToggleGroup } from "./toggle-group.js";
@@ -7,8 +7,10 @@ import { approximate, duration, percent, rate } from "../format.js";
 import { html } from "../html.js";
 import { setParams } from "../router.js";
 
-const WINDOWS = [["1h", "1 hour"], ["6h", "6 hours"], ["1d", "1 day"], ["7d", "7 days"]];
-export const MINUTES = new Map([["1h", 60], ["6h", 360], ["1d", 1440], ["7d", 10080]]);
+const WINDOWS = [["15m", "15 min"], ["1h", "1 hour"], ["6h", "6 hours"], ["1d", "1 day"], ["7d", "7 days"]];
+export const MINUTES = new Map([["15m", 15], ["1h", 60], ["6h", 360], ["1d", 1440], ["7d", 10080]]);
+// The color of each status class, from the top of a stacked bar to its bottom.
+const STATUS_COLORS = [["1xx", "line"], ["2xx", "fill"], ["3xx", "fill-strong"], ["4xx", "slow-fill"], ["5xx", "bad-fill"]];
 const START = "+start";
 const QUEUE = "+queue";
 
@@ -48,8 +50,48 @@ export function Graphs({ fn, last }) {
           format=${(ms) => (ms ? duration(ms) : "0")}
           series=${[{ values: p95_ms, color: "fill-strong", kind: "line" }, { values: median_ms, color: "ink", kind: "line" }]} />`}
       </section>
+      <${Replicas} fn=${fn} last=${last} index=${isNow ? null : hovered} when=${when} shared=${shared} />
+      <${Statuses} statuses=${fn.minutes.statuses} last=${last} index=${isNow ? null : hovered} when=${when} shared=${shared} />
     </div>
     <${TimeBreakdown} fn=${fn} />`;
+}
+
+// `index` is the point under the pointer, or null. `shared` has the properties that all charts share.
+function Replicas({ fn, last, index, when, shared }) {
+  const { replicas } = fn.minutes;
+  const counts = replicas.filter((count) => count != null);
+  return html`
+    <section>
+      <h2>Replicas <small>${when}</small></h2>
+      <dl class="stats">
+        <div><dt><i class="key bar-calls"></i>Replicas</dt><dd>${(index == null ? fn.wanted : replicas[index]) ?? "–"}</dd></div>
+        <div><dt>Peak</dt><dd>${Math.max(fn.wanted, ...counts)}</dd></div>
+      </dl>
+      ${counts.length === 0
+        ? html`<p class="empty">The graphs update once a minute.</p>`
+        : html`<${Chart} ...${shared} key="replicas-${last}" label="Replicas" format=${(n) => (Number.isInteger(n) ? n : "")}
+            series=${[{ values: replicas, color: "fill-strong", fill: "fill", kind: "steps" }]} />`}
+    </section>`;
+}
+
+function Statuses({ statuses, last, index, when, shared }) {
+  const classes = STATUS_COLORS.filter(([name]) => name in statuses);
+  if (!classes.length) return null;
+  const sum = (values) => values.reduce((total, value) => total + value, 0);
+  // Bars are stacked by drawing the tallest first.
+  const series = classes.map(([name, color], n) => ({
+    values: statuses[name].map((_, point) => sum(classes.slice(n).map(([below]) => statuses[below][point]))),
+    color,
+    kind: "bars",
+  }));
+  return html`
+    <section>
+      <h2>HTTP status <small>${index == null ? "in this time range" : when}</small></h2>
+      <dl class="stats">${classes.map(([name, color]) => html`
+        <div><dt><i class="key" style=${{ background: `var(--${color})` }}></i>${name}</dt><dd>${(index == null ? sum(statuses[name]) : statuses[name][index]).toLocaleString()}</dd></div>`)}
+      </dl>
+      <${Chart} ...${shared} key="statuses-${last}-${classes.join()}" label="Responses by status class" format=${(n) => n.toLocaleString()} series=${series} />
+    </section>`;
 }
 
 // Splits the time of recent calls into own work, cold starts, queueing, and calls of other functions.

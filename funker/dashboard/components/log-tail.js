@@ -1,9 +1,11 @@
 // Tails a function's logs. It scrolls to new lines only while the user is at the end.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useQuery } from "../api.js";
+import { stripAnsi } from "../ansi.js";
 import { clock } from "../clock.js";
 import { seconds } from "../format.js";
 import { html } from "../html.js";
+import { LogText } from "./log-text.js";
 
 const TAIL_LINES = 200;
 
@@ -14,7 +16,7 @@ export function LogTail({ name }) {
   useLayoutEffect(() => {
     if (isAtEnd.current && box.current) box.current.scrollTop = box.current.scrollHeight;
   });
-  const lines = value?.lines.filter((line) => line.text.toLowerCase().includes(filter.toLowerCase()));
+  const lines = value?.lines.filter((line) => stripAnsi(line.text).toLowerCase().includes(filter.toLowerCase()));
   const onScroll = ({ target }) => (isAtEnd.current = target.scrollHeight - target.scrollTop - target.clientHeight < 20);
   const when = (line) => clock(seconds(line.at)).split(", ").at(-1);
   return html`
@@ -32,7 +34,7 @@ export function LogTail({ name }) {
               return html`
                 <p class=${isFirst ? "first" : ""}>
                   ${!isFirst ? html`<span></span>` : line.call ? html`<a href="#/call/${line.call}" title="The call that printed this">${when(line)}</a>` : html`<span>${when(line)}</span>`}
-                  <code>${line.text}</code>
+                  <code><${LogText} text=${line.text} /></code>
                 </p>`;
             })}
           </div>`}

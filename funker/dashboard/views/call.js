@@ -5,6 +5,8 @@ import { Copy } from "../components/copy.js";
 import { bytes, duration, pretty } from "../format.js";
 import { html } from "../html.js";
 import { Placeholder } from "../components/loading.js";
+import { LogText } from "../components/log-text.js";
+import { RequestLogs } from "../components/request-logs.js";
 import { Timeline } from "../components/timeline.js";
 
 // Recorded inputs and results are truncated to this size.
@@ -21,16 +23,19 @@ function Call({ id, me }) {
   const isError = call.outcome !== "ok", sample = call.contents ?? {};
   const job = call.source?.split(":")[1];
   const input = sample.input || sample.query || "", unavailableText = me.may.fleet ? NOT_RECORDED : HIDDEN;
+  // A web app gets requests directly from the gateway, so only their metadata is recorded.
+  const isProxied = call.method && call.replica && call.cpu_us == null && !call.contents && !call.output;
   return html`
     <div class="head">
       <div>
         <h1><a href="#/function/${call.function}">${call.function}</a> ${isError ? "failed after" : "succeeded in"} ${duration(call.took_ms)}</h1>
+        ${call.method && html`<p class="request"><b class="status ${call.status >= 500 ? "failing" : ""}">${call.status ?? "–"}</b> <code>${call.method} ${call.path}</code></p>`}
         <p class="soft">${details(call).filter(Boolean).join(" · ")}${job && me.may.jobs && html` · <a href="#/job/${job}">its job</a>`} · <${Copy} text=${call.id} /></p>
       </div>
-      <a class="button" href="#/function/${call.function}?input=${encodeURIComponent(asJson(sample))}">Call it again</a>
+      ${!isProxied && html`<a class="button" href="#/function/${call.function}?input=${encodeURIComponent(asJson(sample))}">Call it again</a>`}
     </div>
     <${Timeline} calls=${call.tree} id=${call.id} />
-    <div class="halves">
+    ${isProxied ? html`<${ProxiedRequest} call=${call} me=${me} />` : html`<div class="halves">
       <${TextSection} title="Input" text=${pretty(input)} size=${call.body_size}
         none=${call.contents ? (sample.input === null ? "The input is binary." : "No input.") : unavailableText} />
       ${isError
@@ -38,6 +43,15 @@ function Call({ id, me }) {
         : html`<${TextSection} title="Result" text=${pretty(sample.answer ?? "")} size=${call.answer_size}
             none=${call.contents ? (sample.answer === null ? "The result is binary." : "The result was empty or streamed.") : "The result isn’t available either."} />`}
       <${TextSection} title="Logs" text=${call.output} none="No logs." wide />
+    </div>`}`;
+}
+
+function ProxiedRequest({ call, me }) {
+  const hasError = !["ok", "server_error"].includes(call.outcome);
+  return html`
+    <div class="halves">
+      ${hasError && html`<${TextSection} title="Error" text=${call.message || call.outcome} bad wide />`}
+      ${me.may.fleet ? html`<${RequestLogs} call=${call} />` : html`<${TextSection} title="Logs" none=${HIDDEN} wide />`}
     </div>`;
 }
 
@@ -58,6 +72,6 @@ export function TextSection({ title, text, none, size, bad, wide }) {
   return html`
     <section class=${wide ? "wide" : ""}>
       <h2>${title} ${text && size > MAX_SAMPLE_BYTES && html`<small>the first 4 kB of ${bytes(size)}</small>`}</h2>
-      ${text ? html`<pre class=${bad ? "error" : ""} tabindex="0">${text}</pre>` : html`<p class="empty">${none}</p>`}
+      ${text ? html`<pre class=${bad ? "error" : ""} tabindex="0"><${LogText} text=${text} /></pre>` : html`<p class="empty">${none}</p>`}
     </section>`;
 }

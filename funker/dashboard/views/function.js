@@ -7,6 +7,7 @@ import { Graphs, MINUTES } from "../components/graphs.js";
 import { html } from "../html.js";
 import { Placeholder } from "../components/loading.js";
 import { LogTail } from "../components/log-tail.js";
+import { Paths } from "../components/paths.js";
 import { Condition } from "../components/condition.js";
 import { Versions } from "../components/versions.js";
 
@@ -19,6 +20,7 @@ export function FunctionPage({ name, query, me }) {
     ${fn.signature.doc && html`<p class="soft">${fn.signature.doc.split("\n\n")[0]}</p>`}
     ${fn.troubles.map((condition, n) => html`<${Condition} key=${condition.kind} fn=${fn} condition=${condition} isFirst=${n === 0} me=${me} reload=${reload} />`)}
     <${Graphs} fn=${fn} last=${last} />
+    <${Paths} fn=${fn} query=${query} />
     <div class="columns">
       <div>
         <${CallList} name=${name} condition=${fn.troubles[0]} query=${query} minutes=${minutes} />

@@ -14,7 +14,7 @@ import socket
 import struct
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from funker.gateway.http.parser import Head, Refusal, RequestParser
@@ -44,7 +44,7 @@ _LINGER_RESET = struct.pack("ii", 1, 0)
 class RequestHandler:
     """Handles one request. The event callbacks do nothing by default."""
 
-    #: Whether the connection has been upgraded from HTTP to a WebSocket.
+    #: Whether the connection has been upgraded to another protocol, such as WebSocket.
     is_tunnel = False
 
     def start(self) -> None:
@@ -73,13 +73,17 @@ class ServerState:
     """State shared by all connections of a process.
 
     `handler_for` returns the handler of a request. Connections beyond `max_connections` are closed
-    immediately.
+    immediately. `on_request_end` is called once for each request, however it ends.
     """
 
     def __init__(
-        self, handler_for: Callable[[IncomingRequest], RequestHandler], max_connections: int
+        self,
+        handler_for: Callable[[IncomingRequest], RequestHandler],
+        max_connections: int,
+        on_request_end: Callable[[IncomingRequest], None] | None = None,
     ) -> None:
         self.handler_for = handler_for
+        self.on_request_end = on_request_end
         self.max_connections = max_connections
         self.connections: set[ClientConnection] = set()
         #: Whether responses carry `Connection: close`, so that clients move to another server.
@@ -95,13 +99,18 @@ class IncomingRequest:
 
     __slots__ = (
         "_chunks",
+        "_has_continued",
         "buffered_size",
         "connection",
         "head",
         "is_body_complete",
         "is_response_complete",
+        "received_at",
+        "response_headers",
+        "sent_size",
         "serializer",
         "size",
+        "status",
     )
 
     def __init__(self, head: Head, connection: ClientConnection) -> None:
@@ -115,6 +124,14 @@ class IncomingRequest:
         #: Body bytes that the handler hasn't taken yet.
         self.buffered_size = 0
         self._chunks: list[bytes] = []
+        self._has_continued = False
+        #: When the headers arrived, on the monotonic clock.
+        self.received_at = time.monotonic()
+        #: The response's status. 0 until the response begins.
+        self.status = 0
+        self.response_headers: Sequence[Header] = ()
+        #: Bytes written to the client, including headers and framing.
+        self.sent_size = 0
 
     def append_body(self, data: bytes) -> None:
         self._chunks.append(data)
@@ -136,14 +153,16 @@ class IncomingRequest:
         server = self.connection.server
         # A client that waits for `100 Continue` may or may not send its body after the response, so
         # the connection can't be reused.
-        is_body_uncertain = not self.is_body_complete and not self.size and self.awaits_continue
-        if server.is_draining or is_body_uncertain:
+        if server.is_draining or self._is_body_uncertain:
             self.serializer.keeps_alive = False
+        self.status = status
+        self.response_headers = headers
         return self.serializer.begin(status, headers, date=server.date, reason=reason)
 
     def write(self, data: bytes) -> None:
         transport = self.connection.transport
         if data and not transport.is_closing():
+            self.sent_size += len(data)
             transport.write(data)
 
     def end_response(self, data: bytes) -> None:
@@ -151,10 +170,24 @@ class IncomingRequest:
         self.write(data + self.serializer.end())
         self.connection.on_response_complete(self)
 
+    def continue_response(self) -> bytes:
+        """Return `100 Continue` if the client is waiting for it. The caller must write it."""
+        if not self.awaits_continue:
+            return b""
+        self._has_continued = True
+        return self.serializer.interim(100, b"Continue", [])
+
     @property
     def awaits_continue(self) -> bool:
-        """Whether the client sends the body only after `100 Continue`."""
-        return self.head.version != "1.0" and any(
+        """Whether the client is waiting for `100 Continue` before it sends the body."""
+        return not (self._has_continued or self.status) and self._is_body_uncertain
+
+    @property
+    def _is_body_uncertain(self) -> bool:
+        """Whether the client has sent `Expect: 100-continue`, and none of the body yet."""
+        if self.is_body_complete or self.size or self.head.version == "1.0":
+            return False
+        return any(
             name == b"expect" and value.lower() == b"100-continue"
             for name, value in self.head.headers
         )
@@ -220,7 +253,7 @@ class ClientConnection(asyncio.Protocol):
 
     def connection_lost(self, _: Exception | None) -> None:
         self.server.connections.discard(self)
-        self._requests.clear()
+        self._drop_requests()
         self._disconnect_handler()
 
     def pause_writing(self) -> None:
@@ -290,6 +323,7 @@ class ClientConnection(asyncio.Protocol):
         """Called when the response to the oldest request is complete."""
         self._requests.popleft()
         request.is_response_complete = True
+        self._report_end(request)
         self._handler = None
         request.take_body()
         if self.transport.is_closing():
@@ -306,7 +340,7 @@ class ClientConnection(asyncio.Protocol):
 
     def abort_response(self, request: IncomingRequest) -> None:
         """Close the connection so that the client can tell that the response is incomplete."""
-        self._requests.clear()
+        self._drop_requests()
         self._handler = None
         if request.serializer.is_close_delimited:
             self.transport.get_extra_info("socket").setsockopt(
@@ -322,6 +356,8 @@ class ClientConnection(asyncio.Protocol):
             if latest.is_response_complete:
                 self.transport.close()
                 return
+            latest.status = latest.status or error.status
+            self._report_end(latest)
             if self._requests.pop() is latest and not self._requests:
                 self._disconnect_handler()
                 if latest.serializer.is_started:
@@ -336,6 +372,14 @@ class ClientConnection(asyncio.Protocol):
         self.transport.write(serializer.begin(status, headers, date=self.server.date) + body)
         self._close()
 
+    def _drop_requests(self) -> None:
+        while self._requests:
+            self._report_end(self._requests.popleft())
+
+    def _report_end(self, request: IncomingRequest) -> None:
+        if self.server.on_request_end is not None:
+            self.server.on_request_end(request)
+
     def _disconnect_handler(self) -> None:
         handler = self._handler
         self._handler = None
@@ -349,7 +393,7 @@ class ClientConnection(asyncio.Protocol):
         if self._parser.is_finished or self._is_half_closed:
             self.transport.close()
         else:
-            self._requests.clear()
+            self._drop_requests()
             self._linger_deadline = time.monotonic() + LINGER_S
             self.transport.write_eof()
 
@@ -378,8 +422,15 @@ class ClientConnection(asyncio.Protocol):
         if self._is_half_closed:
             self._check_reset()
         elif self._linger_deadline == math.inf and self._request_error is None:
+            # A client that waits for the gateway isn't slow. After a pipelined request, it may wait
+            # for the previous response before it sends more.
+            is_clients_turn = self._is_reading and not (
+                self._latest is not None
+                and self._requests
+                and (self._latest.awaits_continue or self._latest.is_body_complete)
+            )
             try:
-                self._parser.check_timeout(now, is_reading=self._is_reading)
+                self._parser.check_timeout(now, is_reading=is_clients_turn)
             except Refusal as error:
                 self._reject(error)
         self._check_idle_timeout(now)

@@ -88,8 +88,7 @@ class RequestCycle(RequestHandler):
     async def read(self) -> tuple[bytes, bool]:
         """Wait for the next chunk of the body. Return it, and whether more follows."""
         incoming = self._incoming
-        if not (incoming.size or incoming.is_body_complete) and incoming.awaits_continue:
-            self._incoming.write(self._serializer.interim(100, b"Continue", []))
+        incoming.write(incoming.continue_response())
         while not (incoming.buffered_size or incoming.is_body_complete):
             self._body_available.clear()
             await self._body_available.wait()

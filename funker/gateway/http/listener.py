@@ -36,9 +36,13 @@ class Listener:
     """Accepts connections, checks their timeouts, and shuts down gracefully."""
 
     def __init__(
-        self, handler_for: Callable[[IncomingRequest], RequestHandler], *, max_connections: int
+        self,
+        handler_for: Callable[[IncomingRequest], RequestHandler],
+        *,
+        max_connections: int,
+        on_request_end: Callable[[IncomingRequest], None] | None = None,
     ) -> None:
-        self._state = ServerState(handler_for, max_connections)
+        self._state = ServerState(handler_for, max_connections, on_request_end)
 
     async def listen(self, listener: socket.socket) -> asyncio.Server:
         self.on_tick()

@@ -23,6 +23,23 @@ MIN_BODY_PROGRESS_BYTES = 16 * 1024
 #: Size limit of a request's URL and headers, and of chunk extensions and trailers.
 MAX_HEAD_BYTES = 64 * 1024
 
+#: Length limit of a method. The longest registered one has 17 bytes.
+MAX_METHOD_BYTES = 32
+
+#: Request lines that httptools can parse unchanged. It supports only a fixed list of methods, but
+#: a method may be any token (RFC 9110, 9.1). Others are parsed as `_PLACEHOLDER_METHOD`.
+_COMMON_METHODS = (b"GET ", b"POST ", b"PUT ", b"DELETE ", b"HEAD ", b"PATCH ", b"CONNECT ")
+_PLACEHOLDER_METHOD = b"POST"
+_match_token = re.compile(rb"[-!#$%&'*+.^_`|~\w]*").match
+#: The first byte that a TLS client sends.
+_TLS_HANDSHAKE = b"\x16"
+#: Ends the headers, and a chunked body.
+_EMPTY_LINE = b"\r\n\r\n"
+#: Prefixes of the `Upgrade` protocols that are ignored. They carry further HTTP requests, which
+#: would bypass the gateway's checks.
+_IGNORED_UPGRADES = (b"h2", b"http/", b"tls/")
+_FRAMING_HEADERS = frozenset((b"content-length", b"host", b"transfer-encoding", b"upgrade"))
+
 #: Matches a host name or IP address, with an optional port.
 _is_host = re.compile(rb"(?:[\w.~%!$&'()*+,;=-]*|\[[\da-fA-F:.]+\])(?::\d*)?").fullmatch
 #: Matches an absolute-form request target. The groups are the authority and the remainder.
@@ -41,8 +58,10 @@ class Head(NamedTuple):
     version: str = "1.1"
     #: Whether the connection is persistent, so that another request may follow.
     keeps_alive: bool = True
-    #: The `Upgrade` header of a WebSocket handshake. Empty for all other requests.
+    #: The protocols to which the client asks to upgrade, such as `websocket`. Empty for none.
     upgrade: bytes = b""
+    #: The request target as sent, in origin form or `*`. Unlike `query`, it shows an empty query.
+    target: bytes = b""
 
 
 class Refusal(Exception):
@@ -72,7 +91,7 @@ class RequestParser:
         self._parser = httptools.HttpRequestParser(self)
         #: Whether the last request that the connection can carry is complete.
         self.is_finished = False
-        # Whether a WebSocket upgrade was requested, so that further bytes aren't parsed.
+        # Whether an upgrade was requested, so that further bytes aren't parsed.
         self._is_upgraded = False
         # Whether the current request asks for an upgrade to an unsupported protocol.
         self._is_unsupported_upgrade = False
@@ -81,9 +100,15 @@ class RequestParser:
         self._has_begun = False
         # Whether its request line is incomplete.
         self._in_request_line = False
+        # The start of a method whose end hasn't arrived yet.
+        self._partial_method = b""
+        # The current request's method, if httptools got a placeholder instead.
+        self._uncommon_method = b""
+        # Bytes still missing from a body with a `Content-Length`.
+        self._body_remaining = 0
         self._url = b""
         self._headers: list[Header] = []
-        # The headers that affect routing and framing: Host, Transfer-Encoding and Upgrade.
+        # The headers that affect routing and framing.
         self._framing_headers: list[Header] = []
         # Bytes received since the last body byte.
         self._head_size = 0
@@ -100,17 +125,20 @@ class RequestParser:
 
     def feed(self, data: bytes, now: float) -> None:
         """Parse the next bytes. Raises `Refusal`."""
-        if self._is_upgraded:
-            self._callbacks.on_body(data)
-        if self._is_upgraded or self.is_finished:
-            return
         self._now = now
-        if self.is_idle:
-            self._deadline = now + READ_TIMEOUT_S
-        self._head_size += len(data)
-        self._parse(self._with_escaped_url(data))
-        if self._head_size > 2 * MAX_HEAD_BYTES:  # `on_headers_complete` counts exactly
-            raise self._too_large()
+        start = 0
+        while start < len(data) and not (self._is_upgraded or self.is_finished):
+            end = self._segment_end(data, start)
+            segment = self._with_parsable_request_line(data[start:end])
+            if self.is_idle and (segment or self._partial_method):
+                self._deadline = now + READ_TIMEOUT_S
+            self._head_size += end - start
+            self._parse(segment)
+            if self._head_size > 2 * MAX_HEAD_BYTES:  # `on_headers_complete` counts exactly
+                raise self._too_large()
+            start = end
+        if self._is_upgraded and start < len(data):
+            self._callbacks.on_body(data[start:])
 
     def check_timeout(self, now: float, *, is_reading: bool) -> None:
         """Raise `Refusal` if the client is too slow. Time with reading paused doesn't count."""
@@ -121,6 +149,21 @@ class RequestParser:
         elif now > self._deadline:
             message = f"The request timed out: too little of it arrived in {READ_TIMEOUT_S:.0f} s."
             raise Refusal(408, message)
+
+    def _segment_end(self, data: bytes, start: int) -> int:
+        """Return the next offset at which a request may end.
+
+        httptools doesn't report offsets, so each request has to begin a separate call of `_parse`.
+        """
+        if self._body_remaining:
+            return min(start + self._body_remaining, len(data))
+        search_from = start
+        if start < len(_EMPTY_LINE):  # the empty line may have begun in the previous read
+            if data.startswith((b"\n", b"\r\n"), start):
+                return data.index(b"\n", start) + 1
+            search_from = max(start - len(_EMPTY_LINE) + 1, 0)
+        offset = data.find(_EMPTY_LINE, search_from)
+        return len(data) if offset < 0 else offset + len(_EMPTY_LINE)
 
     def _parse(self, data: bytes) -> None:
         try:
@@ -133,9 +176,6 @@ class RequestParser:
                 self._callbacks.on_body(rest)
         except httptools.HttpParserCallbackError as error:
             raise (error.__context__ or error) from None
-        except httptools.HttpParserInvalidMethodError:
-            message = "The request has an unknown method. Use http://, not https://, on this port."
-            raise Refusal(501, message) from None
         except httptools.HttpParserError as error:
             if self.is_finished:  # these bytes follow the last request
                 return
@@ -154,17 +194,42 @@ class RequestParser:
         self._parser = httptools.HttpRequestParser(self)
         self._parse(b"\r\n".join([*lines, b"", rest]))
 
-    def _with_escaped_url(self, data: bytes) -> bytes:
-        """Percent-encode non-ASCII bytes in the request line.
+    def _with_parsable_request_line(self, data: bytes) -> bytes:
+        """Replace an uncommon method, and percent-encode non-ASCII bytes in the request line.
 
-        `curl` sends a URL as typed, but the parser accepts only ASCII.
+        `curl` sends a URL as typed, but httptools accepts only ASCII.
         """
-        if self._has_begun and not self._in_request_line:
+        if not self._has_begun:
+            self._uncommon_method = b""
+            if self._partial_method or not data.startswith(_COMMON_METHODS):
+                data = self._with_common_method((self._partial_method + data).lstrip(b"\r\n"))
+        elif not self._in_request_line:
             return data
         length = data.find(b"\n") + 1
         self._in_request_line = not length
         line = data[: length or None]
         return data if line.isascii() else quote(line, printable).encode() + data[len(line) :]
+
+    def _with_common_method(self, data: bytes) -> bytes:
+        """Return a request's first bytes for httptools, or none while the method is incomplete."""
+        token = _match_token(data)
+        method = token[0] if token else b""
+        rest = data[len(method) :]
+        if len(method) > MAX_METHOD_BYTES:
+            raise Refusal(501, f"The method has more than {MAX_METHOD_BYTES} bytes.")
+        self._partial_method = b"" if rest else method
+        if not rest:
+            return b""
+        if data.startswith(_TLS_HANDSHAKE):
+            raise Refusal(400, "This port doesn't speak TLS. Use http://, not https://.")
+        if not (method and rest.startswith(b" ")):
+            raise Refusal(400, "The request is not valid HTTP: it doesn't begin with a method.")
+        if method == b"PRI":  # the connection preface of HTTP/2
+            raise Refusal(505, "Use HTTP/1.1. This port supports neither HTTP/2 nor gRPC.")
+        if data.startswith(_COMMON_METHODS):
+            return data
+        self._uncommon_method = method
+        return _PLACEHOLDER_METHOD + rest
 
     # httptools callbacks
 
@@ -184,11 +249,11 @@ class RequestParser:
         name = name.lower()
         value = value.rstrip(b" \t")
         self._headers.append((name, value))
-        if name in (b"host", b"transfer-encoding", b"upgrade"):
+        if name in _FRAMING_HEADERS:
             self._framing_headers.append((name, value))
 
     def on_headers_complete(self) -> None:
-        method = self._parser.get_method()
+        method = self._uncommon_method or self._parser.get_method()
         version = self._parser.get_http_version()
         path = self._url
         headers = self._headers
@@ -202,19 +267,21 @@ class RequestParser:
         if self._parser.should_upgrade():
             if method == b"CONNECT":
                 raise Refusal(400, "CONNECT is not supported.")
-            protocol = next((value for name, value in headers if name == b"upgrade"), b"")
-            # An upgrade to `h2c` would let requests bypass the gateway's checks.
-            if method != b"GET" or protocol.lower() != b"websocket":
+            upgrade = b"" if version == "1.0" else self._upgrade_protocols()
+            if not upgrade:
                 self._is_unsupported_upgrade = True
                 return
-            upgrade = protocol
             self._is_upgraded = True
         if not path.startswith(b"/") and path != b"*":
             if not ((url := _match_absolute_url(path)) and _is_host(url[1])):
                 raise Refusal(400, "The request target must be a path or an absolute URL.")
             headers = [(b"host", url[1]), *(header for header in headers if header[0] != b"host")]
             path = url[2]
-        path, _, query = path.partition(b"#")[0].partition(b"?")
+        target = path.partition(b"#")[0]
+        path, _, query = target.partition(b"?")
+        for name, value in self._framing_headers:
+            if name == b"content-length":
+                self._body_remaining = int(value.lstrip(b"0") or b"0")  # validated by httptools
         self._headers = []
         self._head_size = 0
         self._body_size = 0
@@ -230,12 +297,15 @@ class RequestParser:
                 version=version,
                 keeps_alive=self._keeps_alive,
                 upgrade=upgrade,
+                target=target,
             )
         )
 
     def on_body(self, data: bytes) -> None:
         self._head_size = 0
         self._body_size += len(data)
+        if self._body_remaining:
+            self._body_remaining -= len(data)
         if self._body_size >= MIN_BODY_PROGRESS_BYTES:
             self._body_size = 0
             self._deadline = self._now + READ_TIMEOUT_S
@@ -249,6 +319,18 @@ class RequestParser:
         self._has_begun = False
         self.is_finished = not self._keeps_alive
         self._callbacks.on_complete()
+
+    def _upgrade_protocols(self) -> bytes:
+        """Return the requested protocols that can be tunnelled. None can if there is a body."""
+        protocols = []
+        for name, value in self._framing_headers:
+            if name == b"transfer-encoding" or (name == b"content-length" and value.strip(b"0")):
+                return b""
+            if name == b"upgrade":
+                protocols += [protocol.strip() for protocol in value.split(b",")]
+        return b", ".join(
+            name for name in protocols if name and not name.lower().startswith(_IGNORED_UPGRADES)
+        )
 
     def _validate_head(self, version: str) -> None:
         """Raise `Refusal` for an unsupported version, or an ambiguous host or message length."""

@@ -58,7 +58,10 @@ class ResponseSerializer:
             headers = [(b"date", date), *headers]
         lines = self._serialize_head(status, reason, headers)
         if status == SWITCHING_PROTOCOLS:
-            return lines + b"connection: upgrade\r\nupgrade: " + self._head.upgrade + b"\r\n\r\n"
+            lines += b"connection: upgrade\r\n"
+            if b"upgrade" not in names:
+                lines += b"upgrade: " + self._head.upgrade + b"\r\n"
+            return lines + b"\r\n"
         self._has_body = status not in (204, 304) and self._head.method != "HEAD"
         if self._has_body and b"content-length" not in names:
             self._is_chunked = self._head.version != "1.0"

@@ -4,5 +4,6 @@ dispatch         decides whether a request is proxied or handled by the gateway'
 leases           leases replica slots from the router
 proxy_request    forwards one request and its response
 upstream         a connection to a replica's web server
+sticky           the cookie of sticky sessions (pure)
 cold_start_page  the page that users see while an app starts
 """

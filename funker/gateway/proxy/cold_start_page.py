@@ -35,19 +35,19 @@ class ColdStartPage(RequestHandler):
         """`start_s` is the duration of the app's last cold start, if known."""
         self.is_waiting = True
         self._incoming = incoming
-        self._request = request
+        self.request = request
         self._pool = pool
         self._start_s = start_s
 
     def start(self) -> None:
-        waited_s = (time.time_ns() - self._request.started) / 1e9
+        waited_s = (time.time_ns() - self.request.started) / 1e9
         headers = [
             (b"content-type", html_pages.HTML.encode()),
             (b"retry-after", b"%d" % math.ceil(max((self._start_s or 0) - waited_s, 1))),
             (b"x-accel-buffering", b"no"),  # nginx would otherwise buffer the page until it ends
             *html_pages.HEADERS,
         ]
-        name = self._request.target.function
+        name = self.request.target.function
         page = html_pages.cold_start(name, waited_s=waited_s, start_s=self._start_s).encode()
         # Not 200, or caches and search engines would mistake this page for the app.
         self._incoming.write(
@@ -62,7 +62,7 @@ class ColdStartPage(RequestHandler):
         self._end(html_pages.RELOAD_HTML)
 
     def reject(self, error: Error) -> None:
-        name = self._request.target.function
+        name = self.request.target.function
         error_html = html_pages.error_section(name, error.code, hint_for(error, name))
         self._end(html_pages.RELOAD_HTML if error.code in _RELOAD_CODES else error_html.encode())
 

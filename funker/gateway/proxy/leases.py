@@ -2,7 +2,7 @@
 
 A lease is a long-running call (`visit` on the wire), to which the router assigns a slot. The
 gateway reuses the slot for one request after another. It returns the slot when the lease is idle,
-when the replica drains, or after `MAX_LEASE_AGE_S`, so that load spreads over other gateways and
+when the router recalls it, or after `MAX_LEASE_AGE_S`, so that load spreads over other gateways and
 new replicas. A request that finds an idle lease bypasses the router. All others queue there like
 calls.
 """
@@ -14,12 +14,14 @@ import contextlib
 import json
 import time
 from collections import deque
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport, empty_until
 from funker.gateway.proxy.upstream import UpstreamAddress, UpstreamConnection, connect
+from funker.gateway.request.function_request import Request
+from funker.protocol.call_record import MAX_PATH_CHARS
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.errors import (
     CallError,
@@ -43,6 +45,11 @@ MAX_LEASE_AGE_S = 3.0
 MAX_PENDING_LEASES = 256
 #: Maximum request records per lease and report. Further requests are only counted.
 MAX_RECORDS_PER_REPORT = 20
+#: Each function gets records of ordinary requests from a token bucket of this size, so that all
+#: requests of a quiet app are listed.
+SAMPLE_BURST = 100
+#: Tokens that each report adds to that bucket.
+SAMPLES_PER_REPORT = 2
 #: Minimum interval between closing keep-alive connections to unblock a single-threaded upstream.
 UNBLOCK_INTERVAL_S = 0.05
 #: A request that waits this long for a lease gets a record, so that the wait isn't attributed to
@@ -60,9 +67,19 @@ class LeaseWaiter(Protocol):
     """A request that waits for a lease."""
 
     is_waiting: bool
+    request: Request
 
     def admit(self, lease: Lease) -> None: ...
     def reject(self, error: Error) -> None: ...
+
+
+class PoolKey(NamedTuple):
+    """Requests with the same key can share leases. The fields are those of the lease's `Call`."""
+
+    function: str
+    credential: str
+    affinity: str = ""
+    probe: bool = False
 
 
 class UpstreamState:
@@ -117,6 +134,11 @@ class Lease:
     def is_revoked(self) -> bool:
         return self._reader is not None and self._reader.is_recalled
 
+    @property
+    def replica(self) -> str:
+        """The name of the replica that has granted the lease."""
+        return "" if self._reader is None else self._reader.head.replica
+
     async def run(self, router: LoopTransport) -> None:
         """Request the lease, and return when it has ended. Raises `CallError`."""
         outcome = await router.begin_routed(self.call, body=empty_until(self._end))
@@ -125,6 +147,7 @@ class Lease:
         if not isinstance(outcome, AsyncStreamReader):
             raise ProtocolError("the replica didn't send the address of its web server")
         self._reader = outcome
+        outcome.on_recall = self._on_recall
         chunk_reader = ChunkReader()
         async for data in outcome:
             for grant in chunk_reader.chunks(data):
@@ -145,6 +168,9 @@ class Lease:
         self.read_timeout_s = max_stream
         self.granted_at = time.monotonic()
         self._pool.on_granted(self)
+
+    def _on_recall(self) -> None:
+        asyncio.get_running_loop().call_soon(self._pool.end_if_idle, self)
 
     def end(self) -> None:
         """Return the slot to the router."""
@@ -187,15 +213,22 @@ class Lease:
             self.connection = None
 
     def record_request(self, record: RequestRecord) -> None:
-        """Count a request, or keep its record if it failed, waited, or is the slowest so far."""
-        is_notable = record.code or record.status >= 500 or record.took_ms > self._slowest_ms
-        if (is_notable or record.waited_ms >= LONG_WAIT_MS) and len(
-            self._stats.records
-        ) < MAX_RECORDS_PER_REPORT:
+        """Keep a record if the request failed, waited, is the slowest so far, or is sampled.
+
+        Other requests are only counted.
+        """
+        is_notable = (
+            record.code
+            or record.status >= 500
+            or record.took_ms > self._slowest_ms
+            or record.waited_ms >= LONG_WAIT_MS
+        )
+        has_room = len(self._stats.records) < MAX_RECORDS_PER_REPORT
+        if (is_notable and has_room) or self._pool.leases.take_sample(self.call.function):
             self._slowest_ms = max(record.took_ms, self._slowest_ms)
             self._stats.records.append(record)
         else:
-            self._stats.count(record.status, record.took_ms)
+            self._stats.count(record.status, record.took_ms, record.method, record.path)
 
     def report(self) -> None:
         """Send the router the stats of the requests since the last report."""
@@ -206,12 +239,11 @@ class Lease:
 
 
 class LeasePool:
-    """The leases for one function and one credential, and the requests that wait for them."""
+    """The leases for one `PoolKey`, and the requests that wait for them."""
 
-    def __init__(self, leases: Leases, name: str, credential: str) -> None:
+    def __init__(self, leases: Leases, key: PoolKey) -> None:
         self.leases = leases
-        self._name = name
-        self._credential = credential
+        self._key = key
         self._idle: list[Lease] = []
         self._waiters: deque[LeaseWaiter] = deque()
         #: Leases that were requested but not yet granted, as an ordered set.
@@ -250,6 +282,11 @@ class LeasePool:
         else:
             self._assign(lease, now)
 
+    def end_if_idle(self, lease: Lease) -> None:
+        if lease in self._idle:
+            self._idle.remove(lease)
+            lease.end()
+
     def on_granted(self, lease: Lease) -> None:
         self._pending.pop(lease, None)
         self.active.add(lease)
@@ -267,9 +304,13 @@ class LeasePool:
 
     def _request_leases(self) -> None:
         while len(self._pending) < min(len(self._waiters), MAX_PENDING_LEASES):
-            call = request(self._name, b"", deadline=self.leases.timeout_s)
+            waiting = self._waiters[len(self._pending)].request
+            # The router records this method and path if the lease isn't granted.
+            path = waiting.function_path[:MAX_PATH_CHARS]
+            http = {"method": waiting.method, "path": path, "query": "", "headers": []}
+            call = request(self._key.function, b"", deadline=self.leases.timeout_s)
             call = call.replace(
-                visit=True, upload=True, stream=WINDOW_BYTES, credential=self._credential
+                visit=True, upload=True, stream=WINDOW_BYTES, http=http, **self._key._asdict()
             )
             lease = Lease(call, self)
             self._pending[lease] = None
@@ -322,7 +363,7 @@ class LeasePool:
         has_expired_lease = any([now > lease.granted_at + MAX_LEASE_AGE_S for lease in self.active])  # noqa: C419
         if (
             has_expired_lease
-            and self._credential
+            and self._key.credential
             and (self._key_check_task is None or self._key_check_task.done())
         ):
             self._key_check_task = asyncio.create_task(self._check_key())
@@ -332,7 +373,9 @@ class LeasePool:
         """Abort long-running requests, such as WebSockets, if their key has been revoked."""
         with contextlib.suppress(CallError):
             router = self.leases.router
-            reply = await router.query("function", function=self._name, credential=self._credential)
+            reply = await router.query(
+                "function", function=self._key.function, credential=self._key.credential
+            )
             if reply.get("code") == Unauthorized.code:
                 for lease in [*self.active]:
                     if lease.connection is not None:
@@ -346,18 +389,19 @@ class Leases:
     def __init__(self, router: LoopTransport, *, timeout_s: float) -> None:
         self.router = router
         self.timeout_s = timeout_s
-        self._pools: dict[tuple[str, str], LeasePool] = {}
+        self._pools: dict[PoolKey, LeasePool] = {}
+        # Tokens missing from each function's sample bucket.
+        self._samples_taken: dict[str, int] = {}
         self._upstreams: dict[UpstreamAddress, UpstreamState] = {}
         self._is_ticking = False
 
-    def pool_for(self, function: str, credential: str) -> LeasePool:
-        """Return the pool for a function and credential.
+    def pool_for(self, key: PoolKey) -> LeasePool:
+        """Return the pool for a key.
 
         Unused pools are discarded, so keep the reference only for the duration of a request.
         """
-        key = function, credential
         if (pool := self._pools.get(key)) is None:
-            pool = self._pools[key] = LeasePool(self, function, credential)
+            pool = self._pools[key] = LeasePool(self, key)
             if not self._is_ticking:
                 self._is_ticking = True
                 asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)
@@ -366,8 +410,21 @@ class Leases:
     def upstream_state(self, address: UpstreamAddress) -> UpstreamState:
         return self._upstreams.setdefault(address._replace(key=b""), UpstreamState())
 
+    def take_sample(self, function: str) -> bool:
+        """Return whether an ordinary request to the function may get a record."""
+        taken = self._samples_taken.get(function, 0)
+        if taken >= SAMPLE_BURST:
+            return False
+        self._samples_taken[function] = taken + 1
+        return True
+
     def report(self) -> None:
-        """Send the router the request stats of all active leases."""
+        """Send the router the request stats of all active leases. Call this once a second."""
+        self._samples_taken = {
+            function: taken - SAMPLES_PER_REPORT
+            for function, taken in self._samples_taken.items()
+            if taken > SAMPLES_PER_REPORT
+        }
         for lease in self._active_leases():
             lease.report()
 

@@ -7,7 +7,7 @@ A `ProxyRequest` waits for a lease (see `leases`), and then streams both bodies 
 - A request is sent at most once. It moves to another replica only if connecting fails.
 - Body lengths come from the parsers and messages are re-framed, which prevents request smuggling
   and response splitting through the headers of a client or an upstream.
-- After a 101 response, a WebSocket is tunnelled as raw bytes, without a timeout.
+- After a 101 response, the connection is tunnelled as raw bytes, without a timeout.
 """
 
 from __future__ import annotations
@@ -21,23 +21,35 @@ from typing import TYPE_CHECKING
 
 from funker.gateway.http.connection import BODY_HIGH_WATER_MARK, IncomingRequest, RequestHandler
 from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
+from funker.gateway.proxy import sticky
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
+from funker.gateway.proxy.leases import Lease, Leases, PoolKey
 from funker.gateway.proxy.upstream import UpstreamConnection, connect
+from funker.gateway.request import user_agents
 from funker.gateway.request.headers import hop_by_hop
+from funker.gateway.response import service_worker
 from funker.gateway.response.from_outcome import finalize_headers, respond
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
+from funker.protocol.affinity import affinity_id
+from funker.protocol.call_record import MAX_PATH_CHARS
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import NO_LEASES, RequestRecord
 
 if TYPE_CHECKING:
-    from funker.gateway.proxy.leases import Lease, Leases
     from funker.gateway.request.function_cache import FunctionCache
     from funker.gateway.request.function_request import Request
     from funker.gateway.request.tracing import RequestTrace
 
 #: The error code in the record of a request whose client has disconnected.
 CANCELLED = "cancelled"
+#: If a server hasn't reacted to `Expect: 100-continue` for this long, the gateway tells the client
+#: to continue. Some servers ignore the header and wait for the body.
+CONTINUE_DELAY_S = 1.0
+#: The status with which a server demands an upgrade to the protocol in its `Upgrade` header.
+UPGRADE_REQUIRED = 426
+_EVENT_STREAM = b"text/event-stream"
+_USER_HEADER = b"x-forwarded-user"
 _COLD_START_HINT = (
     "Try again in a moment. With `--min 1` the app never sleeps, and FUNKER_HTTP_TIMEOUT of "
     "`funker up` lets requests wait longer."
@@ -69,7 +81,7 @@ class ProxyRequest(RequestHandler):
         self.is_waiting = True
         self._incoming = incoming
         self._serializer = incoming.serializer
-        self._request = request
+        self.request = request
         self._connection = incoming.connection
         self._cache = cache
         self._trace = trace
@@ -92,7 +104,10 @@ class ProxyRequest(RequestHandler):
         self._lease: Lease | None = None
         self._connect_task: asyncio.Task[None] | None = None
         request.request_id = request.request_id or _new_request_id()
-        self._pool = leases.pool_for(request.target.function, request.credential)
+        self._affinity = sticky.affinity_of(request) if request.function.is_sticky else ""
+        self._pool = leases.pool_for(
+            PoolKey(request.target.function, request.credential, self._affinity, request.is_probe)
+        )
 
     def start(self) -> None:
         if (lease := self._pool.acquire(self)) is not None:
@@ -118,7 +133,7 @@ class ProxyRequest(RequestHandler):
         if error.code == NO_LEASES:
             self._connection.start_handler(self._as_call(self._incoming))
             return
-        self._request.request_id = error.id or self._request.request_id
+        self.request.request_id = error.id or self.request.request_id
         if error.code == DeadlineExceeded.code and self._is_starting():
             error = error.replace(
                 message=f"the app is starting: {error.message}", hint=_COLD_START_HINT
@@ -127,13 +142,14 @@ class ProxyRequest(RequestHandler):
 
     def _is_starting(self) -> bool:
         """Whether the app is in a cold start: it has no replicas, as opposed to only busy ones."""
-        function = self._cache.function_for(self._request.target)
+        function = self._cache.function_for(self.request.target)
         return function.is_app and not function.status.replicas
 
     def _show_cold_start_page(self) -> bool:
         """Switch to the cold start page if this is a page view during a cold start."""
-        request = self._request
-        if not (request.is_page_view and self._is_starting()):
+        request = self.request
+        is_navigation = request.is_page_view and user_agents.is_navigation(request.client_headers)
+        if not (is_navigation and self._is_starting()):
             return False
         start_s = self._cache.function_for(request.target).status.start_s
         self.is_waiting = False
@@ -177,15 +193,22 @@ class ProxyRequest(RequestHandler):
             self.pause_response()
 
     def _serialize_head(self) -> bytes:
-        request = self._request
-        upgrade = self._incoming.head.upgrade
-        path = request.target.path.encode("latin-1") or b"/"
-        if request.query:
-            path += b"?" + request.query
-        lines = [b"%b %b HTTP/1.1" % (request.method.encode(), path)]
-        lines += [name + b": " + value for name, value in request.function_headers()]
-        if self._lease is not None and self._lease.caller:
-            lines.append(b"x-forwarded-user: " + self._lease.caller)
+        request = self.request
+        head = self._incoming.head
+        upgrade = head.upgrade
+        target = request.function_path.encode("latin-1") or b"/"
+        if head.target == b"*":
+            target = head.target
+        elif request.query or head.target.endswith(b"?"):
+            target += b"?" + request.query
+        headers = request.function_headers()
+        if service_worker.is_script_request(request):
+            headers = service_worker.request_headers(headers)
+        lines = [b"%b %b HTTP/1.1" % (request.method.encode(), target)]
+        lines += [name + b": " + value for name, value in headers]
+        # With `--forward-identity`, a login proxy's user takes precedence over its key.
+        if self._lease is not None and self._lease.caller and _USER_HEADER not in dict(headers):
+            lines.append(b"%b: %b" % (_USER_HEADER, self._lease.caller))
         if b"host" not in request.client_headers:  # optional in HTTP/1.0
             lines.append(b"host: localhost")
         if self._is_chunked:
@@ -236,25 +259,42 @@ class ProxyRequest(RequestHandler):
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None:
         dropped = hop_by_hop(dict(headers).get(b"connection", b""))
+        if status in (SWITCHING_PROTOCOLS, UPGRADE_REQUIRED):
+            dropped -= {b"upgrade"}
         forwarded = [header for header in headers if header[0] not in dropped]
-        if (
-            status < 200 and status != SWITCHING_PROTOCOLS
-        ):  # informational: the final response follows
-            forwarded = rewrite_for_prefix(forwarded, self._request)
-            self._write_buffer.append(self._serializer.interim(status, reason, forwarded))
+        if status < 200 and status != SWITCHING_PROTOCOLS:
+            self._on_interim_response(status, reason, forwarded)
             return
         assert self._lease is not None
         assert self._upstream is not None
+        request = self.request
+        if request.function.is_sticky:
+            affinity = affinity_id(self._lease.replica)
+            if affinity != self._affinity and not sticky.is_shared(forwarded):
+                forwarded.append(sticky.cookie(request, affinity))
+        script_headers = None
+        if service_worker.is_script_request(request):
+            script_headers = service_worker.response_headers(status, forwarded)
         self._status = status
         self._lease.upstream.pending.pop(self._lease, None)
-        forwarded = finalize_headers(forwarded, self._request, time.time_ns())
+        forwarded = finalize_headers(script_headers or forwarded, request, time.time_ns())
         self._write_buffer.append(self._incoming.begin_response(status, forwarded, reason))
+        if script_headers:
+            self.on_chunk(service_worker.PREAMBLE)
         self._reset_timeout()
         if status == SWITCHING_PROTOCOLS:
             self.is_tunnel = True
             self._upstream.transport.write(self._incoming.take_body())
-        elif self._request.is_head:
+        elif self.request.is_head:
             self.on_end()
+
+    def _on_interim_response(self, status: int, reason: bytes, headers: list[Header]) -> None:
+        """Forward an informational (1xx) response. The final response follows."""
+        if status == 100 and self._incoming.awaits_continue:
+            self._write_buffer.append(self._incoming.continue_response())
+        else:
+            headers = rewrite_for_prefix(headers, self.request)
+            self._write_buffer.append(self._serializer.interim(status, reason, headers))
 
     def on_chunk(self, data: bytes) -> None:
         self._response_size += len(data)
@@ -315,6 +355,11 @@ class ProxyRequest(RequestHandler):
             and self._show_cold_start_page()
         ):
             return
+        if self._upstream is not None and now > self._admitted_at + CONTINUE_DELAY_S:
+            self._incoming.write(self._incoming.continue_response())
+        if self.request.function.stops_first and self._blocks_update():
+            self._abort(CANCELLED, "the stream was closed for an update")
+            return
         if now < self._deadline or self.is_tunnel or self._connect_task is not None:
             return
         if self._lease is None:
@@ -330,6 +375,17 @@ class ProxyRequest(RequestHandler):
             self._abort(code, f"the server's response stalled for {lease.read_timeout_s:g} s")
         else:
             self._fail(code, f"the server didn't respond within {lease.response_timeout_s:g} s")
+
+    def _blocks_update(self) -> bool:
+        """Whether this is a WebSocket or an event stream to a replica that is draining.
+
+        With `stop-first`, all other requests would wait until it ends. Its client reconnects.
+        """
+        content_type = dict(self._incoming.response_headers).get(b"content-type", b"")
+        if self._lease is None or not (self.is_tunnel or content_type.startswith(_EVENT_STREAM)):
+            return False
+        replicas = self._cache.function_for(self.request.target).status.replicas
+        return any(status.leaving and status.replica == self._lease.replica for status in replicas)
 
     def on_disconnect(self) -> None:
         self._is_finished = True
@@ -383,7 +439,7 @@ class ProxyRequest(RequestHandler):
         self._send_error(Error(code=code, message=message))
 
     def _send_error(self, error: Error) -> None:
-        status, headers, body = respond(self._request, error, time.time_ns())
+        status, headers, body = respond(self.request, error, time.time_ns())
         if self._trace is not None:
             self._trace.end(status, 0, error.code, error.message)
         self._is_finished = True
@@ -407,15 +463,17 @@ class ProxyRequest(RequestHandler):
             waited_ms = round((self._admitted_at - self._started_at) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)
-            request_id = self._request.request_id
+            request = self.request
+            endpoint = request.method, request.function_path[:MAX_PATH_CHARS] or "/"
+            outcome = self._status, took_ms, code, message
             lease.record_request(
-                RequestRecord(request_id, self._status, took_ms, code, message, *sizes, waited_ms)
+                RequestRecord(request.request_id, *outcome, *sizes, waited_ms, *endpoint)
             )
             upstream.idle_since = now
             is_clean = self._is_request_sent and self._serializer.is_started and not code
             if (
                 not (is_clean and upstream.is_reusable)
-                or self._request.is_head
+                or self.request.is_head
                 or self.is_tunnel
                 or lease.upstream.should_unblock(now)
             ):

@@ -6,6 +6,8 @@ cache_refresh     keeps the function cache up to date
 function_request  turns a request into a call (pure)
 headers           removes hop-by-hop headers and Funker tokens (pure)
 forwarded         `X-Forwarded-*` headers and trusted proxies (pure)
+public_paths      the paths of a private function that need no token (pure)
+user_agents       recognizes browsers and uptime monitors (pure)
 sessions          session cookies of private web apps (pure)
 tracing           OpenTelemetry spans
 """

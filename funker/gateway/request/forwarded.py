@@ -63,6 +63,15 @@ class _Address(NamedTuple):
     is_trusted: bool
 
 
+class _Forwarding(NamedTuple):
+    #: The forwarding headers, except `X-Forwarded-Prefix`.
+    headers: list[tuple[bytes, bytes]]
+    #: The path prefix that a trusted proxy has stripped.
+    outer_prefix: bytes
+    #: Whether the peer, or the client of the gateway's own Caddy, is a trusted proxy.
+    is_from_proxy: bool
+
+
 #: The placeholder for a client address that can't be parsed.
 _UNKNOWN = _Address(b"unknown", b"unknown", is_trusted=False)
 
@@ -110,15 +119,25 @@ class ClientAddresses:
         the peer.
         """
         relevant = tuple([header for header in headers if header[0] in _CACHE_KEY_HEADERS])
-        forwarding_headers, outer_prefix = self._cached(peer, relevant)
+        forwarding_headers, outer_prefix, _ = self._cached(peer, relevant)
         if outer_prefix or prefix:
             return [*forwarding_headers, (_PREFIX, outer_prefix + prefix)]
         return list(forwarding_headers)
 
-    def _without_prefix(
+    def identity(
         self, peer: str, headers: Sequence[tuple[bytes, bytes]]
-    ) -> tuple[list[tuple[bytes, bytes]], bytes]:
-        """Return the forwarding headers, and the path prefix that a trusted proxy has stripped."""
+    ) -> list[tuple[bytes, bytes]]:
+        """Return a trusted proxy's other `X-Forwarded-*` headers, such as `X-Forwarded-User`."""
+        relevant = tuple([header for header in headers if header[0] in _CACHE_KEY_HEADERS])
+        if not self._cached(peer, relevant).is_from_proxy:
+            return []
+        return [
+            (name, value)
+            for name, value in headers
+            if name.startswith(b"x-forwarded-") and name not in _PARSED_HEADERS
+        ]
+
+    def _without_prefix(self, peer: str, headers: Sequence[tuple[bytes, bytes]]) -> _Forwarding:
         header_map = dict(headers)
         proxy_values: dict[bytes, bytes] = {}
         if self._is_secret(header_map.get(SECRET_HEADER, b"")):
@@ -137,7 +156,8 @@ class ClientAddresses:
             self._warn_untrusted(address)
         prefix = proxy_values.get(_PREFIX, b"")
         forwarding_headers = _build_headers(chain, proxy_values, header_map.get(b"host", b""))
-        return forwarding_headers, prefix.rstrip(b"/") if _is_prefix(prefix) else b""
+        prefix = prefix.rstrip(b"/") if _is_prefix(prefix) else b""
+        return _Forwarding(forwarding_headers, prefix, is_from_proxy=address.is_trusted)
 
     def _warn_untrusted(self, address: _Address) -> None:
         if (

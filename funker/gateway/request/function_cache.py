@@ -6,10 +6,12 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from funker.gateway.http.types import Header
+from funker.gateway.request.public_paths import is_public_path
 from funker.gateway.request.routes import HostNames, Target, target_of
 from funker.names.lookup import FunctionNames
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
+from funker.spec.route import Address
 
 
 class CachedFunction(NamedTuple):
@@ -26,6 +28,21 @@ class CachedFunction(NamedTuple):
     #: The origins that may call the function (CORS).
     origins: Sequence[str] = ()
     status: FunctionStatus = FunctionStatus()
+    #: Path prefixes that need no token.
+    public_paths: Sequence[str] = ()
+    #: Maps each host name that is redirected to the main one.
+    redirects: Mapping[str, str] = {}
+    #: Whether the function sees the whole path, including the prefix that selects it.
+    keeps_prefix: bool = False
+    is_sticky: bool = False
+    #: Whether the function gets all `X-Forwarded-*` headers of a trusted proxy.
+    forwards_identity: bool = False
+    #: Whether the next version can start only after the current replicas have exited.
+    stops_first: bool = False
+
+    def is_public_at(self, path: str) -> bool:
+        """Whether `path`, as the function sees it, is below one of `public_paths`."""
+        return bool(self.public_paths) and is_public_path(path, self.public_paths)
 
 
 #: The defaults for a name that matches no function, or more than one.
@@ -57,6 +74,7 @@ def _from_status(status: FunctionStatus) -> CachedFunction:
     is_retried = policy is not None and bool(policy.retries or policy.idempotent)
     # Only replicas report whether they accept leases. Without replicas, infer it from the port.
     has_server = status.visits or (not status.replicas and bool(http.get("port")))
+    hosts = [address.host for address in Address.read_all(http)] if http.get("redirect") else []
     return CachedFunction(
         is_public=bool(http.get("public")),
         is_proxied=has_server and not is_retried,
@@ -64,6 +82,12 @@ def _from_status(status: FunctionStatus) -> CachedFunction:
         is_app=bool(http.get("port")),
         origins=http.get("origins") or (),
         status=status,
+        public_paths=http.get("public_paths") or (),
+        redirects=dict.fromkeys(hosts[1:], hosts[0]) if hosts else {},
+        keeps_prefix=bool(http.get("keep_prefix")),
+        is_sticky=bool(http.get("sticky")),
+        forwards_identity=bool(http.get("forward_identity")),
+        stops_first=bool(http.get("stop_first")),
     )
 
 

@@ -11,6 +11,7 @@ import re
 from funker.client.call_encoding import request
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
+from funker.gateway.request import user_agents
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_cache import UNKNOWN, CachedFunction
 from funker.gateway.request.headers import PARENT_HEADER, filter_request_headers
@@ -18,6 +19,7 @@ from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import CallError, FunctionNotFound
+from funker.protocol.http_tokens import PUBLIC_PATH_CREDENTIAL
 from funker.protocol.messages import BYTES, JSON, Call, encode
 from funker.spec.parse.values import SpecError, parse_duration
 
@@ -31,6 +33,7 @@ MAX_CALL_HEADER_BYTES = 15 * 1024
 #: Worst-case growth of a string through JSON escaping (`\u00ff`).
 _MAX_JSON_EXPANSION = 6
 
+_PREFIX_HEADER = b"x-forwarded-prefix"
 _is_function = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 _is_request_id = re.compile(r"[!-~]{1,128}").fullmatch
@@ -74,21 +77,37 @@ class Request:
         self.query = head.query
         #: The headers as the client sent them. For a repeated header, the last value.
         self.client_headers: dict[bytes, bytes] = dict(head.headers)
+        #: The path that the function sees.
+        self.function_path = head.path.decode("latin-1") if function.keeps_prefix else target.path
+        is_anonymous = function.is_public_at(self.function_path)
+        is_public = function.is_public or is_anonymous
+        #: Whether an uptime monitor checks an app that may scale to zero (see `Call.probe`).
+        self.is_probe = (
+            is_public
+            and bool(function.status.sleeps)
+            and function.is_app
+            and head.method in ("GET", "HEAD")
+            and user_agents.is_monitor(self.client_headers)
+        )
         headers = head.headers
         session = ""
         if b"cookie" in self.client_headers:
             headers, session = sessions.extract(headers, started / 1e9)
-            session = session if target.own_host and not function.is_public else ""
+            session = session if target.own_host and not is_public else ""
         self.headers, token = filter_request_headers(
             headers,
             self.client_headers,
             clients,
             peer=head.client,
             prefix=head.path[: len(head.path) - len(target.path)],
-            is_public=function.is_public or bool(session),  # `Authorization` may be the app's own
+            is_public=is_public or bool(session),  # `Authorization` may be the app's own
+            forwards_identity=function.forwards_identity,
         )
         #: The SHA-256 of the client's token. Empty without a token or a session.
         self.credential = token or session
+        if is_anonymous and not function.is_public:
+            token = ""
+            self.credential = PUBLIC_PATH_CREDENTIAL
         self.has_session = bool(session) and not token
         #: The W3C trace context for the calls that the function makes.
         self.traceparent = self._header(b"traceparent")
@@ -103,8 +122,14 @@ class Request:
 
     @property
     def prefix(self) -> bytes:
-        """The path prefix that the function doesn't see, including that of a proxy in front."""
-        return dict(self.headers).get(b"x-forwarded-prefix", b"")
+        """The path prefix that selects the function, including that of a proxy in front."""
+        return dict(self.headers).get(_PREFIX_HEADER, b"")
+
+    @property
+    def outer_prefix(self) -> bytes:
+        """The path prefix that a proxy in front has stripped."""
+        prefix = self.prefix
+        return prefix[: len(prefix) - len(self.path) + len(self.target.path)]
 
     @property
     def scheme(self) -> str:
@@ -125,7 +150,8 @@ class Request:
         `upload` means that the body follows as a stream. Raises `FunctionNotFound` for an invalid
         name, `PayloadTooLarge` or `HeadersTooLarge`.
         """
-        function, path = self.target[:2]
+        function = self.target.function
+        path = self.function_path
         if not _is_function(function):
             raise FunctionNotFound(f"no function {function[:128]!r}", hint=URL_HINT)
         default_type = BYTES if body or upload else JSON
@@ -148,6 +174,7 @@ class Request:
             parent=self.parent if _is_id(self.parent) else None,
             firm=timeout is not None,
             upload=upload,
+            probe=self.is_probe,
         )
         size = len(path) + len(query) + sum(len(name) + len(value) for name, value in headers)
         if size * _MAX_JSON_EXPANSION > MAX_CALL_HEADER_BYTES // 2 and (
@@ -164,7 +191,11 @@ class Request:
         added = [(b"x-call-id", self.request_id.encode()), (b"x-start-time", b"%d" % self.started)]
         if self.traceparent:
             added.append((b"traceparent", self.traceparent.encode("latin-1")))
-        return self.headers + added
+        if not self.function.keeps_prefix:
+            return self.headers + added
+        if self.outer_prefix:
+            added.append((_PREFIX_HEADER, self.outer_prefix))
+        return [header for header in self.headers if header[0] != _PREFIX_HEADER] + added
 
     def client_timeout(self) -> float | None:
         """Return the client's `X-Timeout` in seconds, or None if it is missing or invalid."""
@@ -181,13 +212,9 @@ class Request:
 
     @property
     def is_page_view(self) -> bool:
-        """Whether a browser navigates to a web app.
-
-        This checks `Accept`, because browsers send `Sec-Fetch-Mode` only over HTTPS.
-        """
-        return (
-            self.function.is_app and self.method == "GET" and "text/html" in self._header(b"accept")
-        )
+        """Whether the client requests a page of a web app, and so expects errors as HTML."""
+        is_get = self.function.is_app and self.method == "GET"
+        return is_get and user_agents.prefers_html(self.client_headers)
 
     @property
     def has_sign_in(self) -> bool:

@@ -22,8 +22,12 @@ HOP_BY_HOP = frozenset(
 )
 #: Carries the id of the call that sends the request. Never forwarded to the function.
 PARENT_HEADER = b"x-parent-call-id"
+#: Carries a Funker token if the function needs `Authorization` for itself. Never forwarded.
+TOKEN_HEADER = b"funker-authorization"
 #: Headers that the gateway removes from each request, and consumes or sets itself.
-REGENERATED_HEADERS = frozenset((b"traceparent", b"x-call-id", b"x-start-time", PARENT_HEADER))
+REGENERATED_HEADERS = frozenset(
+    (b"traceparent", b"x-call-id", b"x-start-time", PARENT_HEADER, TOKEN_HEADER)
+)
 #: Headers that `Connection` can't mark as hop-by-hop. Without its length, the upstream would parse
 #: a body as the next request (request smuggling).
 _NEVER_HOP_BY_HOP = frozenset((b"content-length", b"host"))
@@ -47,6 +51,7 @@ def filter_request_headers(
     peer: str,
     prefix: bytes = b"",
     is_public: bool = False,
+    forwards_identity: bool = False,
 ) -> FilteredHeaders:
     """Return the headers to forward to a function, excluding `REGENERATED_HEADERS`.
 
@@ -55,16 +60,22 @@ def filter_request_headers(
     """
     dropped = _stripped_headers(header_map.get(b"connection", b""))
     token_hash = ""
+    if value := header_map.get(TOKEN_HEADER, b"").decode("latin-1"):
+        token_hash = credential_of(value) or credential(value)  # the scheme is optional
     if authorization := header_map.get(b"authorization"):
-        token_hash = _credential(authorization.decode("latin-1"), is_public=is_public)
-        if token_hash or not is_public:
+        is_for_app = is_public or bool(token_hash)
+        authorization_hash = _credential(authorization.decode("latin-1"), is_public=is_for_app)
+        if authorization_hash or not is_for_app:
             dropped |= {b"authorization"}
+        token_hash = token_hash or authorization_hash
     forwarded = [
         header
         for header in headers
         if not (header[0] in dropped or _is_forwarding_header(header[0]))
     ]
     forwarded += clients.forwarded(peer, headers, prefix=prefix)
+    if forwards_identity:
+        forwarded += [pair for pair in clients.identity(peer, headers) if pair[0] not in dropped]
     return FilteredHeaders(forwarded, token_hash)
 
 

@@ -56,10 +56,10 @@ class HostNames:
         # By lowercase name, since browsers lowercase host names. `add` wins over `Add`.
         self._names = {name.lower(): name for name in sorted(functions)}
         for function, status in functions.items():
-            address = Address.read(status.http or {})
-            # A function at the dashboard's host could read the user's key.
-            if address and address.host != dashboard_host:
-                self._hosts.setdefault(address.host, []).append((address.path, function))
+            for address in Address.read_all(status.http or {}):
+                # A function at the dashboard's host could read the user's key.
+                if address.host != dashboard_host:
+                    self._hosts.setdefault(address.host, []).append((address.path, function))
             for name in status.names or ():  # full names take precedence
                 self._names.setdefault(name.lower(), name)
         for paths in self._hosts.values():

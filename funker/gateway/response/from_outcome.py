@@ -12,11 +12,12 @@ from funker.gateway.http.response import Response, error_response, text_response
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import HeadersTooLarge, Request
 from funker.gateway.request.headers import HOP_BY_HOP
-from funker.gateway.response import cors, html_pages
+from funker.gateway.response import cors, html_pages, service_worker
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.errors import CODES, ProtocolError
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
+from funker.telemetry.proxy_stats import ASLEEP
 
 #: Default hints by error code, for errors that have none.
 _HINTS = {
@@ -36,6 +37,7 @@ _NO_TOKEN_HINT = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
 )
 
+_SECOND_HEADER_HINT = " If the app uses `Authorization` itself, send `Funker-Authorization`."
 #: Response headers that the gateway controls. A function's values are dropped.
 _RESERVED_HEADERS = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
 
@@ -98,6 +100,10 @@ def hint_for(error: Error, function: str) -> str:
 
 
 def _error_response(request: Request, error: Error, tracebacks: bool) -> Response:
+    if error.code == ASLEEP and request.is_probe:
+        return _asleep_response(request)
+    if error.code == "unauthorized" and service_worker.is_script_request(request):
+        return service_worker.unregistering_script()
     status = STATUS.get(error.code, 500)
     name = request.target.function
     hint = hint_for(error, name)
@@ -115,6 +121,8 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         status = 401
         hint = _NO_TOKEN_HINT
         headers.append((b"www-authenticate", challenge + b' realm="funker"'))
+    if error.code == "unauthorized" and request.function.is_app:
+        hint += _SECOND_HEADER_HINT
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:
@@ -128,6 +136,17 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     return error_response(status, fields, headers, is_plain=request.prefers_text)
 
 
+def _asleep_response(request: Request) -> Response:
+    """Respond to an uptime monitor in place of an app that has no replicas."""
+    name = request.target.function
+    status = request.function.status
+    headers = [(b"cache-control", b"no-store")]
+    if status.failing or (status.problem and not status.warned):
+        # The reason is omitted because it may quote the app's output.
+        return text_response(503, f"{name} can't start", headers)
+    return text_response(200, f"{name} is asleep", headers)
+
+
 def _result_response(result: Result | Part, *, is_head: bool) -> Response:
     """Create the response for a result. Raises `ProtocolError` for an invalid status or header.
 
@@ -139,8 +158,11 @@ def _result_response(result: Result | Part, *, is_head: bool) -> Response:
     if not 200 <= status <= 599:
         raise ProtocolError(f"the function returned the invalid status {status}")
     function_headers = [(name.lower(), value) for name, value in http["headers"]]
-    if not any(name == "content-type" for name, _ in function_headers):
+    # A default type would overwrite that of a cached response (RFC 9111, 4.3.4).
+    if status != 304 and not any(name == "content-type" for name, _ in function_headers):
         function_headers.append(("content-type", result.content_type))
+    # An empty type means that a web server has sent none.
+    function_headers = [header for header in function_headers if header != ("content-type", "")]
     headers: list[Header] = []
     for name, value in function_headers:
         if not (_is_header_name(name) and _is_header_value(value)):

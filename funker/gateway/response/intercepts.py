@@ -2,38 +2,19 @@
 
 from __future__ import annotations
 
-import functools
-import re
-
 from funker.gateway.http.response import Response, error_response, text_response
-from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import Request
+from funker.gateway.request.routes import host_of
 from funker.gateway.response import cors
-
-#: Matches the `User-Agent` of uptime monitors. "monitor" alone would also match real clients of an
-#: app.
-_MONITORS = re.compile(
-    rb"uptime|pingdom|statuscake|updown\.io|gatus|blackbox|kube-probe|freshping|hetrixtools"
-    rb"|elb-healthchecker|route53-health-check|monitoring-plugins",
-    re.IGNORECASE,
-)
-_is_monitor = functools.lru_cache(256)(_MONITORS.search)
-_NO_STORE: Header = (b"cache-control", b"no-store")
 
 
 def intercept(request: Request) -> Response | None:
     """Return the gateway's response, or None if the request must reach the function."""
     function = request.function
-    if request.method == "OPTIONS":
-        return _preflight(request) if function.origins else None
-    if request.method not in ("GET", "HEAD") or not function.is_app:
-        return None
-    if (
-        function.is_public
-        and function.status.sleeps
-        and _is_monitor(request.client_headers.get(b"user-agent", b""))
-    ):
-        return _monitor_response(request)
+    if request.method == "OPTIONS" and function.origins:
+        return _preflight(request)
+    if function.redirects and (redirect := _redirect_to_main_host(request)):
+        return redirect
     if not request.target.path and request.is_page_view:
         return _redirect_with_slash(request)
     return None
@@ -54,14 +35,19 @@ def _preflight(request: Request) -> Response | None:
     return error_response(403, fields)
 
 
-def _monitor_response(request: Request) -> Response:
-    """Respond to an uptime monitor, whose checks would keep the app from scaling to zero."""
-    name = request.target.function
-    status = request.function.status
-    if not status.replicas and (status.failing or (status.problem and not status.warned)):
-        # The reason is omitted because it may quote the app's output.
-        return text_response(503, f"{name} can't start", [_NO_STORE])
-    return text_response(200, f"{name} is {'awake' if status.replicas else 'asleep'}", [_NO_STORE])
+def _redirect_to_main_host(request: Request) -> Response | None:
+    """Redirect a request for one of the function's other host names. None for other requests."""
+    host = host_of(request.client_headers.items())
+    if not request.target.own_host or host not in request.function.redirects:
+        return None
+    port = dict(request.headers).get(b"x-forwarded-port", b"80").decode()
+    authority = request.function.redirects[host]
+    if (request.scheme, port) not in (("http", "80"), ("https", "443")):
+        authority += f":{port}"
+    location = f"{request.scheme}://{authority}".encode() + request.outer_prefix + request.path
+    if request.query:
+        location += b"?" + request.query
+    return text_response(308, f"The address is {authority}.", [(b"location", location)])
 
 
 def _redirect_with_slash(request: Request) -> Response:

@@ -22,7 +22,7 @@ def rewrite_for_prefix(headers: list[Header], request: Request) -> list[Header]:
     """Return response headers with cookies and redirects rewritten. Names are lowercase."""
     if len(request.path) == len(request.target.path):
         return headers
-    if request.function.is_app:
+    if request.function.is_app and not request.function.keeps_prefix:
         headers = [
             (name, rewrite_location(value, request)) if name == b"location" else (name, value)
             for name, value in headers
@@ -37,10 +37,8 @@ def rewrite_location(location: bytes, request: Request) -> bytes:
     function_path = request.target.path.encode("latin-1")
     if url is None or url[2] not in (None, dict(request.headers).get(b"x-forwarded-host")):
         return location
-    # The prefix that a proxy in front has stripped.
-    outer_prefix = prefix[: len(prefix) - len(request.path) + len(function_path)]
     function_prefixes = tuple(
-        b"%b%b/" % (outer_prefix, path.encode()) for path in request.target.neighbours
+        b"%b%b/" % (request.outer_prefix, path.encode()) for path in request.target.neighbours
     )
     # A redirect that only appends a slash to a directory always stays within the app.
     if (url[3] + b"/").startswith(function_prefixes) and url[3] != function_path + b"/":

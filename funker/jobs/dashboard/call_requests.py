@@ -29,6 +29,8 @@ class Calls(DashboardRequest):
     function: str = ""
     failed: bool = False
     slowest: bool = False
+    #: Only requests with this method and path pattern.
+    endpoint: str = Field(default="", max_length=1000)
     since: float = 0.0
     until: float = 0.0
     after: str = Field(default="", pattern="^([0-9a-f]{32})?$")
@@ -59,6 +61,9 @@ def _summarize(record: CallRecord, sample: PayloadSample | None) -> dict[str, An
         "queue_ms": record.queue_ms or 0,
         "cold_ms": record.cold_ms or 0,
         "input": input_text[:MAX_PREVIEW_CHARS],
+        "method": record.method,
+        "path": record.path,
+        "status": record.status,
     }
 
 

@@ -17,9 +17,12 @@ from funker.protocol.errors import (
     FunctionNotFound,
 )
 from funker.protocol.key_permissions import FLEET, JOBS
+from funker.protocol.status import FunctionStatus
 from funker.spec.signature import read as read_signature
 from funker.telemetry.function_conditions import is_stopped
 from funker.telemetry.latency_regression import OWN_KEY, QUEUE_KEY, CallTotals
+from funker.telemetry.path_stats import PathStats
+from funker.telemetry.replica_counts import ReplicaChange, peak_counts
 from funker.telemetry.rollups import COLD_START_KEY, MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
 
 #: Maximum number of points in a graph. Over longer spans, each point aggregates several minutes.
@@ -111,9 +114,16 @@ class Function(DashboardRequest):
         scaling = snapshot.functions[name].scaling or {}
         version = snapshot.functions[name].version
         info = await context.fleet(fleet_api.inspect(name), version=version)
+        first = until - self.minutes * MINUTE_S
+        changes = await context.history.replica_changes(name, first)
+        starts = range(first, until, math.ceil(self.minutes / MAX_GRAPH_POINTS) * MINUTE_S)
         details = {
             **snapshot.describe(name, can_see),
-            "minutes": _series(rollups, until, self.minutes),
+            "minutes": {
+                **_series(rollups, starts),
+                "replicas": _replica_series(snapshot.functions[name], changes, starts),
+            },
+            "paths": _paths(rollups),
             "spent": spent,
             "callers": [*filter(can_see, snapshot.callers(name))],
             "scaling": scaling.get("reason", ""),
@@ -143,22 +153,58 @@ def _is_visible(component: str, can_see: CanSee) -> bool:
     return component in (OWN_KEY, QUEUE_KEY, COLD_START_KEY) or can_see(component)
 
 
-def _series(rollups: Sequence[Rollup], until: int, minutes: int) -> dict[str, Any]:
-    """Aggregate the rollups of the `minutes` before `until` into one time series per metric."""
-    step_s = math.ceil(minutes / MAX_GRAPH_POINTS) * MINUTE_S
-    first = until - minutes * MINUTE_S
-    buckets: list[list[Rollup]] = [[] for _ in range(first, until, step_s)]
+def _series(rollups: Sequence[Rollup], starts: range) -> dict[str, Any]:
+    """Aggregate the rollups into one time series per metric. `starts` has each point's time."""
+    buckets: list[list[Rollup]] = [[] for _ in starts]
     for rollup in rollups:
-        if first <= rollup.at < until:
-            buckets[(rollup.at - first) // step_s].append(rollup)
+        if starts.start <= rollup.at < starts.stop:
+            buckets[(rollup.at - starts.start) // starts.step].append(rollup)
+    status_classes = sorted({name for rollup in rollups for name in rollup.statuses})
     counts = [CallTotals.of(bucket) for bucket in buckets]
     return {
-        "first": first,
-        "step_s": step_s,
+        "first": starts.start,
+        "step_s": starts.step,
+        "statuses": {
+            name: [sum(rollup.statuses.get(name, 0) for rollup in bucket) for bucket in buckets]
+            for name in status_classes
+        },
         "calls": [point.calls for point in counts],
         "errors": [point.errors for point in counts],
         "median_ms": [quantile_ms(point.took, 0.5) for point in counts],
         "p95_ms": [quantile_ms(point.took, 0.95) for point in counts],
+    }
+
+
+def _replica_series(
+    status: FunctionStatus, changes: Sequence[ReplicaChange], starts: range
+) -> list[int | None]:
+    """Return the highest replica count for each point, or None before the function existed."""
+    created = status.created or 0.0
+    own_changes = [change for change in changes if change.at >= created]
+    peaks = peak_counts(own_changes, status.wanted or 0, starts)
+    return [
+        peak if start + starts.step > created else None
+        for start, peak in zip(starts, peaks, strict=True)
+    ]
+
+
+def _paths(rollups: Sequence[Rollup]) -> dict[str, list[dict[str, Any]]]:
+    """Return the endpoints with the most errors, and those with the highest mean latency."""
+    stats = PathStats()
+    for rollup in rollups:
+        stats.merge(rollup.paths)
+    rankings = {"failing": stats.most_failing(), "slowest": stats.slowest()}
+    return {
+        ranking: [
+            {
+                "endpoint": endpoint,
+                "calls": counts.calls,
+                "errors": counts.errors,
+                "mean_ms": round(counts.mean_ms),
+            }
+            for endpoint, counts in endpoints.items()
+        ]
+        for ranking, endpoints in rankings.items()
     }
 
 

@@ -1,1 +1,1 @@
-"""The call history: call records and per-minute rollups."""
+"""The call history: call records, per-minute rollups and replica counts."""

@@ -16,12 +16,14 @@ from typing import Any, TypeVar
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.history.records import CallHistoryStore, HistoryQuery, RouterProgress
+from funker.jobs.history.replica_store import ReplicaStore
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store_thread import retry_until_available
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import CallError
 from funker.protocol.key_permissions import FLEET, covers
 from funker.telemetry.payload_samples import PayloadSample
+from funker.telemetry.replica_counts import ReplicaChange
 from funker.telemetry.rollups import Rollup
 
 T = TypeVar("T")
@@ -38,16 +40,22 @@ class CallHistory:
     """Collects and queries the call history. Not thread-safe."""
 
     def __init__(
-        self, store: CallHistoryStore, rollups: RollupStore, router: LoopTransport
+        self,
+        store: CallHistoryStore,
+        rollups: RollupStore,
+        replicas: ReplicaStore,
+        router: LoopTransport,
     ) -> None:
         self._store = store
         self._rollups = rollups
+        self._replicas = replicas
         self._router = router
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-history")
         self._writers = {
             "receipts": self._store_records,
             "minutes": self._store_rollups,
             "contents": self._store_payload_samples,
+            "replicas": self._store_replica_changes,
         }
 
     async def run(self) -> None:
@@ -102,6 +110,9 @@ class CallHistory:
             return {}
         return await self._run(lambda store: store.payload_samples(ids))
 
+    async def replica_changes(self, function: str, since: float) -> list[ReplicaChange]:
+        return await self._run(lambda _: self._replicas.since(since, function))
+
     async def read(self, work: Callable[[], T]) -> T:
         """Run a query in the history's database thread."""
         return await self._run(lambda _: work())
@@ -119,6 +130,7 @@ class CallHistory:
         while await self._run(lambda store: store.remove_old(before)):
             pass
         await self._run(lambda _: self._rollups.remove_old(before))
+        await self._run(lambda _: self._replicas.remove_old(before))
 
     async def close(self) -> None:
         """Fetch the remaining records on shutdown, because the router may be stopping too."""
@@ -143,6 +155,12 @@ class CallHistory:
         rollups = [Rollup.from_json(row) for row in _rows(reply)]
         epoch = reply["epoch"]
         await retry_until_available(lambda: self._run(lambda _: self._rollups.add(rollups, epoch)))
+
+    async def _store_replica_changes(self, reply: Mapping[str, Any]) -> None:
+        changes = [
+            ReplicaChange(*(row[name] for name in ReplicaChange._fields)) for row in _rows(reply)
+        ]
+        await retry_until_available(lambda: self._run(lambda _: self._replicas.add(changes)))
 
     async def _store_payload_samples(self, reply: Mapping[str, Any]) -> None:
         samples = [PayloadSample.from_json(row) for row in _rows(reply)]

@@ -19,6 +19,7 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database, distinct_values
 from funker.jobs.db.schema import json_sum_backfill, metadata
 from funker.protocol.call_record import CallRecord
+from funker.telemetry.path_stats import endpoint_of
 from funker.telemetry.payload_samples import PayloadSample
 
 #: Storage limit for call records.
@@ -56,6 +57,8 @@ _records = sa.Table(
         server_default="0",
         info=json_sum_backfill("record", "queue_ms", "start_ms", "run_ms"),
     ),
+    # The method and path pattern of an HTTP request (see `path_stats`), or empty.
+    sa.Column("endpoint", sa.Text, nullable=False, server_default=""),
 )
 _c = _records.c
 _HAS_PARENT = _c.parent != sa.literal_column("''")
@@ -120,6 +123,8 @@ class HistoryQuery(NamedTuple):
     #: Sort by duration instead of by end time, both descending.
     slowest: bool = False
     until: float = 0.0
+    #: A method and path pattern, such as `GET /orders/:id`.
+    endpoint: str = ""
 
 
 class CallHistoryStore:
@@ -144,6 +149,7 @@ class CallHistoryStore:
                     "record": text,
                     "parent": record.parent or "",
                     "took_ms": record.took_ms,
+                    "endpoint": _endpoint(record),
                 }
             )
         with self._database.transaction():
@@ -183,6 +189,8 @@ class CallHistoryStore:
             query = query.where(_c.ended_at >= search.since)
         if search.until:
             query = query.where(_c.ended_at < search.until)
+        if search.endpoint:
+            query = query.where(_c.endpoint == _storable(search.endpoint))
         if search.failed:
             query = query.where(_c.failed)
         with self._database.reading() as connection:
@@ -271,3 +279,12 @@ class CallHistoryStore:
             return (
                 connection.scalar(newest.offset(max(int(count * max_bytes / total) - 1, 0))) or 0.0
             )
+
+
+def _endpoint(record: CallRecord) -> str:
+    return _storable(endpoint_of(record.method, record.path or "")) if record.method else ""
+
+
+def _storable(text: str) -> str:
+    """Escape NUL and lone surrogates, which databases reject. Callers can send any text."""
+    return text.encode("unicode_escape").decode()

@@ -35,6 +35,8 @@ from funker.spec.versions import (
 
 #: Maximum number of log lines in one response.
 MAX_LOG_LINES = 1000
+#: How many of the newest log lines are searched for those of an earlier time.
+MAX_SEARCHED_LOG_LINES = 50_000
 #: Number of characters of log text after which a response gets no further lines.
 MAX_LOG_CHARS = 4 * 1024 * 1024
 
@@ -86,6 +88,8 @@ class Logs(_FunctionRequest):
     do = "logs"
     tail: int = Field(default=MAX_LOG_LINES, ge=0, le=MAX_LOG_LINES)
     since: Annotated[AwareDatetime | None, BeforeValidator(lambda text: text or None)] = None
+    #: If set, return only the lines before this time.
+    before: AwareDatetime | None = None
     #: If set, return only the lines of this replica.
     instance: str = ""
 
@@ -93,11 +97,19 @@ class Logs(_FunctionRequest):
         name = fleet.find(self.name).name
         until = self.since or datetime.now(UTC)
         since = None if self.since is None else self.since.timestamp()
-        lines = list(fleet.backend.logs(name, tail=MAX_LOG_LINES, since=since))
+        if self.before is None:
+            lines = list(fleet.backend.logs(name, tail=MAX_LOG_LINES, since=since))
+        else:
+            later_lines = fleet.backend.logs(name, tail=MAX_SEARCHED_LOG_LINES, since=since)
+            lines = [
+                line
+                for line in later_lines
+                if line.time and datetime.fromisoformat(line.time) < self.before
+            ]
         # The next request starts after the last line. The engine's own errors have no timestamp.
         if times := [line.time for line in lines if line.time]:
             until = datetime.fromisoformat(times[-1]) + timedelta(microseconds=1)
-        lines = [line for line in lines if self.instance in ("", line.replica, line.task)]
+        lines = [line for line in lines if line.is_from(self.instance)]
         return {
             "lines": [
                 {"at": line.time, "replica": line.replica, "call": line.call, "text": line.text}

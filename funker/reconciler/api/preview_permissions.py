@@ -40,16 +40,16 @@ def authorize_preview(
     """
     environment = _validated_environment(config, preview_name, now)
     host = config.address.host if config.address else ""
-    if host and host not in [
-        previews.placeholder_host(name + environment.suffix) for name in environment.names
-    ]:
+    own_hosts = [previews.placeholder_host(name + environment.suffix) for name in environment.names]
+    if len(config.addresses) > 1 or (host and host not in own_hosts):
         raise SpecError(
             "http-host", "the operator chooses a preview's host names", hint=_PREVIEW_SETTINGS_HINT
         )
     for other in deployed:
         owner = other.labels.get(PROJECT_LABEL, "")
         names = (other.name, *other.names)
-        hosts = (*(other.spec.address or ())[:1], *map(previews.placeholder_host, names))
+        hosts = [address.host for address in other.spec.addresses]
+        hosts += map(previews.placeholder_host, names)
         has_same_host = host and (host in hosts or previews.with_domain(domain, host) in hosts)
         if owner != preview_name and (config.name in names or has_same_host):
             raise NameTaken(
@@ -70,11 +70,11 @@ def authorize_preview(
         name=config.name,
         may_call=config.may_call,
         triggers=Triggers(subscribe=config.triggers.subscribe),  # to the preview's own events
-        **previews.address_settings(config.address),
+        **previews.address_settings(config.addresses),
     )
     try:
         return with_operator_settings(
-            config.changed(**previews.address_settings(config.address)), allowed, secrets
+            config.changed(**previews.address_settings(config.addresses)), allowed, secrets
         )
     except SpecError as error:
         raise SpecError(error.field, error.problem, hint=_PREVIEW_SETTINGS_HINT) from None

@@ -389,6 +389,8 @@ class CallStates:
                 LogDispatch(call.id, replica.peer),
                 Send(replica.peer, forwarded, call.id),
             ]
+        if pool.supports_leases and pool.queue:
+            self.actions += self._leases.recall_for_waiters(pool)
 
     def close(self, now: float) -> None:
         """Return all queued calls with BUSY, which proves to the next router that none has run."""
@@ -521,6 +523,9 @@ class CallStates:
         if call is not None and call.replica == peer:
             self._mark_streaming(call, now)
         self.on_accept(peer, id, frames, now)
+        if call is not None and replica is not None and _grants_lease(call, peer, frames):
+            self._leases.record_grant(call)
+            self.dispatch(replica.pool, now)
 
     def _mark_streaming(self, call: OpenCall, now: float) -> None:
         """Mark the call as streaming: it can't be restarted, and its deadline is lifted."""
@@ -601,7 +606,7 @@ class CallStates:
         assert call.replica is not None
         replica = self._replicas.require(call.replica)
         self._replicas.remove_running(replica, call.id)
-        if call.sent_at is not None and not (refused or call.message.visit):
+        if call.sent_at is not None and not (refused or call.message.visit or call.message.probe):
             replica.pool.demand.service.add(now - call.sent_at, now)
         if error is not None and self._schedule_retry(call, error, now):
             # Acknowledge on the caller's behalf. The caller never sees this attempt's error.
@@ -633,6 +638,8 @@ class CallStates:
         if replica.ready.once:
             self.actions.append(LogDispatch(call.id, replica.peer, completed=True))
         enter(call, Phase.COMPLETED)
+        if call.message.visit:
+            self._leases.record_end(call)
         call.error = error
         if call.message.seen and not call.is_background:
             # The replica retains the outcome for this long.
@@ -948,6 +955,8 @@ class CallStates:
     def _forget(self, call: OpenCall) -> None:
         """Remove all state of the call, except its entry in `ended`."""
         _log_step(call, None)
+        if call.message.visit:
+            self._leases.record_end(call)
         if call.phase is Phase.QUEUED:
             self._scheduler.remove(call)
         if self._open.pop(call.id, None) is not None and call.parent is not None:
@@ -1001,6 +1010,12 @@ class CallStates:
         if self._replicas.policy(call.function).record:
             sample = _payload_sample(call, error, frames)
         self.actions.append(LogCall(ended, header, call.downstream_ms, sample))
+
+
+def _grants_lease(call: OpenCall, peer: bytes, frames: Sequence[bytes]) -> bool:
+    """Return whether the message carries the server's address for a lease."""
+    is_running = call.replica == peer and call.phase is Phase.RUNNING
+    return call.message.visit and is_running and frames[0] == b"PART"
 
 
 def _payload_sample(

@@ -73,7 +73,6 @@ class CountCalls(NamedTuple):
     """Count `number` identical finished calls without storing their records."""
 
     record: CallRecord
-    header: bytes
     number: int
 
 

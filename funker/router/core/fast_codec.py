@@ -31,6 +31,8 @@ _ROUTER_FIELDS = {
     "routers",
     "credential",
     "caller",
+    "affinity",
+    "probe",
 }
 #: The fields that are copied unchanged, each with its default value, which is omitted.
 _COPIED_FIELDS = {
@@ -108,8 +110,8 @@ _stats_finders = {
     name: re.compile(rb',"%s":(' % name.encode() + _STATS + rb")").search
     for name in ("times", "process")
 }
-#: Finds an HTTP 5xx status in a RESULT header.
-_server_error = re.compile(rb'"status":\s*(5\d\d)\b').search
+#: Finds the HTTP status in a RESULT header.
+_http_status = re.compile(rb'"status":\s*(\d{3})\b').search
 #: The maximum number of frames by message kind: the kind, the header and, for some, a body.
 _MAX_FRAMES = {b"ACCEPT": 2, b"RESULT": 3, b"ACK": 2, b"PART": 3, b"MORE": 2}
 
@@ -124,13 +126,13 @@ def read_id(frames: Sequence[bytes]) -> str | None:
     return match[1].decode() if match else None
 
 
-def server_error(header: bytes) -> str:
-    """Describe a 5xx response, as in `responded with status 502`. Empty for any other result.
+def http_status(header: bytes) -> int | None:
+    """Return the HTTP status in a RESULT header, or None if it has none.
 
     JSON escapes quotes inside strings, so the pattern can only match the field itself.
     """
-    match = _server_error(header) if b'"http"' in header else None
-    return f"responded with status {match[1].decode()}" if match else ""
+    match = _http_status(header) if b'"http"' in header else None
+    return int(match[1]) if match else None
 
 
 def read_stats(name: str, header: bytes) -> dict[str, int]:

@@ -3,12 +3,15 @@
 The scheduler treats a lease like any other call: it is queued, takes a slot, and finishes. The
 function's load consists of the proxied requests, which the gateway reports afterwards. The wire
 protocol calls a lease a `visit`.
+
+A gateway reuses a lease for request after request, so the queue alone isn't fair: while all slots
+are leased, the router recalls leases in favour of waiting clients that hold few or none.
 """
 
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -17,7 +20,8 @@ from funker.protocol.errors import ReplicaLost
 from funker.protocol.messages import Cancel, Error
 from funker.router.core.events import Action, CountCalls, LogCall, Send
 from funker.router.core.state.open_calls import OpenCall
-from funker.router.core.state.replicas import Replica, Replicas
+from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
+from funker.router.core.stats.call_log import gateway_status, outcome_of_status
 from funker.telemetry.proxy_stats import NO_LEASES, SWITCHING_PROTOCOLS, ProxyStats, RequestRecord
 
 #: Number of recent leases to remember, because a lease's report may arrive after it has ended.
@@ -32,6 +36,11 @@ class _Lease(NamedTuple):
     caller: str
     #: How long the lease waited for a cold start.
     cold_ms: int
+    is_probe: bool
+
+
+#: Identifies the requests that can share a lease: gateway process, credential, affinity and probe.
+_Holder = tuple[bytes, str, str, bool]
 
 
 class Leases:
@@ -41,6 +50,8 @@ class Leases:
         self._open = calls
         self._replicas = replicas
         self._recent: OrderedDict[str, _Lease] = OrderedDict()
+        # The leases that are granted and not recalled, by function and id, oldest first.
+        self._granted: dict[str, dict[str, OpenCall]] = {}
 
     def record_start(self, call: OpenCall) -> None:
         """Record the start of a lease."""
@@ -48,6 +59,31 @@ class Leases:
             self._recent[call.id] = lease
             if len(self._recent) > MAX_REMEMBERED_LEASES:
                 self._recent.popitem(last=False)
+
+    def record_grant(self, call: OpenCall) -> None:
+        """Record that the gateway has been sent the server's address."""
+        self._granted.setdefault(call.function, {})[call.id] = call
+
+    def record_end(self, call: OpenCall) -> None:
+        granted = self._granted.get(call.function, {})
+        if granted.pop(call.id, None) is not None and not granted:
+            del self._granted[call.function]
+
+    def recall_for_waiters(self, pool: FunctionPool) -> Iterator[Action]:
+        """Recall a lease from the largest holder, if a waiting one has less than half as many."""
+        granted = self._granted.get(pool.function)
+        if not granted:
+            return
+        counts = Counter(map(_holder, granted.values()))
+        ((largest, most),) = counts.most_common(1)
+        if any(
+            not call.message.visit or 2 * counts[_holder(call)] < most
+            for call in pool.queue.foreground()
+        ):
+            # The newest lease is the least likely to carry a WebSocket, which a recall doesn't end.
+            lease = next(call for call in reversed(granted.values()) if _holder(call) == largest)
+            self.record_end(lease)
+            yield Send(lease.caller.peer, Cancel(id=lease.id))
 
     def on_served(self, peer: bytes, id: str, served: ProxyStats, now: float) -> Iterator[Action]:
         """Yield actions that log the reported requests. Only the lease's holder may report."""
@@ -57,16 +93,16 @@ class Leases:
         if lease is None or lease.gateway != peer:
             return
         demand = self._replicas.pool(lease.function).demand
-        for status, took_ms, count in served.all():
+        for status, took_ms, count in () if lease.is_probe else served.all():
             demand.arrived(now, count)
             if status != SWITCHING_PROTOCOLS:
                 demand.service.add(took_ms / 1000, now, count)
-        for (status, took_ms), count in served.counts.items():
+        for (status, took_ms, method, path), count in served.counts.items():
             code = "" if status else ReplicaLost.code
-            record = _record(lease, RequestRecord("", status, took_ms, code))
-            yield CountCalls(record, _header(status), count)
+            request = RequestRecord("", status, took_ms, code, method=method, path=path)
+            yield CountCalls(_record(lease, request), count)
         for request in served.records:
-            yield LogCall(_record(lease, request), _header(request.status))
+            yield LogCall(_record(lease, request))
 
     def _lease_for(self, call: OpenCall) -> _Lease | None:
         replica = self._replicas.get(call.replica) if call.replica is not None else None
@@ -76,7 +112,7 @@ class Leases:
         cold_ms = replica.pool.cold_ms(call.queued_at, math.inf) or 0
         return _Lease(
             call.caller.peer, call.function, ready.replica, ready.image, call.caller_name or "",
-            cold_ms,
+            cold_ms, call.message.probe,
         )  # fmt: skip
 
 
@@ -95,17 +131,25 @@ def leases_unsupported(call: OpenCall) -> Error:
     )
 
 
+def _holder(call: OpenCall) -> _Holder:
+    message = call.message
+    return call.caller.peer, message.credential, message.affinity, message.probe
+
+
 def _record(lease: _Lease, request: RequestRecord) -> CallRecord:
+    outcome, message = request.code, request.message
+    if not outcome:
+        outcome, message = outcome_of_status(request.status)
     return CallRecord(
         request.id,
         lease.function,
-        request.code or "ok",
+        outcome,
         replica=lease.replica,
         queue_ms=request.waited_ms,
         start_ms=0,
         run_ms=max(request.took_ms - request.waited_ms, 0),
         attempt=1,
-        message=request.message,
+        message=message,
         output="",
         caller=lease.caller,
         source="http",
@@ -113,9 +157,7 @@ def _record(lease: _Lease, request: RequestRecord) -> CallRecord:
         body_size=request.body_size,
         answer_size=request.response_size,
         cold_ms=min(lease.cold_ms, request.waited_ms) or None,
+        method=request.method or None,
+        path=request.path or None,
+        status=request.status or gateway_status(outcome),
     )
-
-
-def _header(status: int) -> bytes:
-    """Return a minimal RESULT header, from which the statistics can detect a 5xx status."""
-    return b'{"http":{"status":%d}}' % status if status >= 500 else b""

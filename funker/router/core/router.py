@@ -390,8 +390,13 @@ class Router:
         for function in catalogue.redeployed:
             if (pool := self._replicas.pools.get(function)) is not None:
                 pool.crashes.reset()
+                pool.load_failures.on_redeployed()
+            if function in catalogue.stop_first:
+                self._replicas.pool(function).load_failures.expect_rollback(now)
         self._names.update(catalogue.functions, now, catalogue.environments)
-        self.access.update(catalogue.keys, catalogue.public, is_cached=catalogue.is_cached)
+        self.access.update(
+            catalogue.keys, catalogue.public, catalogue.partly_public, is_cached=catalogue.is_cached
+        )
         for replica in self._replicas:
             if not replica.draining and not self.access.may_serve(replica.peer, replica.function):
                 self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid

@@ -7,6 +7,8 @@ FUNKER_COMMAND    the program to run instead of a handler, as shell words or a J
                   container's arguments can also set it
 FUNKER_CONTENT_TYPE  the content type of a program's output (guessed)
 FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
+FUNKER_HEALTH_PATH  the path that must return a status below 400 before the server gets requests,
+                  as `/PATH` or `HOST/PATH` (`/_/health`, with any status below 500)
 FUNKER_JAVASCRIPT  the Node.js executable that runs a JavaScript handler
 FUNKER_TIMEOUT    how long a call may run: 500ms, 30s, 5m, 1h (60s)
 FUNKER_MAX_STREAM  how long a web server may pause in the middle of a response (15m)
@@ -96,6 +98,8 @@ class Settings(NamedTuple):
     internet: bool = True
     #: The program's HTTP port, or 0 if the program isn't a server.
     server_port: int = 0
+    #: The server's readiness probe as `[HOST]/PATH`. Empty for the default.
+    health_path: str = ""
 
     @property
     def is_in_container(self) -> bool:
@@ -130,6 +134,7 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         writable=_writable(environ),
         internet=environ.get("FUNKER_INTERNET", "").lower() not in ("false", "0"),
         server_port=_server_port(environ, isolation),
+        health_path=environ.get("FUNKER_HEALTH_PATH", ""),
     )
 
 

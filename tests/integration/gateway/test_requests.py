@@ -297,6 +297,7 @@ def test_invalid_requests_do_no_harm(
         b"CONNECT a:1 HTTP/1.1\r\n\r\n",
         b"OPTIONS * HTTP/1.1\r\n\r\n",
         b"PRI * HTTP/2.0\r\n\r\n",
+        good[:-5],
     ]
     chance = random.Random(7)
     for _ in range(300):

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.browser import launch_chromium
+from tests.certificates import make_certificate
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn, kill
 from tests.ports import free_port
 from tests.waiting import until
@@ -233,3 +234,40 @@ def test_a_browser_that_trusts_caddy_s_authority_opens_a_function(
         page.goto(f"https://page.localhost:{https.port}/")
         assert page.title() == "shop"
         assert page.evaluate("[isSecureContext, document.cookie]") == [True, "a=b"]
+
+
+def test_text_is_compressed_unless_that_is_turned_off(https: Https) -> None:
+    def encoding() -> str:
+        padding = ("-H", f"Padding: {'a' * 2000}")
+        options = ("--compressed", *padding, "-o", "/dev/null", "-w", "%header{content-encoding}")
+        return https.get("shop.localhost", "/", "-f", *options).stdout
+
+    https.up("--https", "--http", str(https.http))
+    https.until_served("shop.localhost")
+    assert encoding() in ("gzip", "zstd")
+    https.up("--no-compression")
+    https.until_served("shop.localhost")
+    assert encoding() == ""
+    https.up("--compression")
+
+
+def test_an_own_wildcard_certificate_is_served_until_it_is_removed(
+    https: Https, tmp_path: Path
+) -> None:
+    cert, key = make_certificate(tmp_path, "*.own.test")
+    https.machine.deploy(SHOP, "own", public=True, http_host="shop.own.test")
+
+    def is_served() -> bool:
+        resolve = ("--resolve", f"shop.own.test:{https.port}:127.0.0.1")
+        return (
+            https.get("shop.own.test", "/", "-f", *resolve, "--cacert", str(cert)).returncode == 0
+        )
+
+    # With a CA that can't be reached, no request leaves this machine.
+    acme = ("--acme", f"https://127.0.0.1:{free_port()}/")
+    https.up("--tls-cert", str(cert), "--tls-key", str(key), *acme)
+    until(is_served)
+    https.until_served("shop.localhost")
+    assert https.up() == []
+    https.up("--tls-cert", "off")
+    assert not [*https.machine.state.certificates.iterdir()]

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import funker
+from funker.cli.exit_codes import describe
 from funker.protocol.messages import Pong
 from tests.integration.conftest import free_port
 from tests.integration.runtime.test_http import HTTP, outcome
@@ -120,8 +121,8 @@ def test_a_server_whose_port_is_taken_hears_where_to_listen(server, peer):
         port = taken.getsockname()[1]
         fixed = SERVER.replace('int(os.environ["FUNKER_SERVER_PORT"])', str(port))
         failed: Pong = peer(server(fixed, FUNKER_SERVER_PORT=str(port))).state("failed")
-    assert f"port {port} is taken" in failed.traceback
-    assert "PORT" in failed.traceback
+    lines = dict(describe(funker.InitFailed(failed.message, traceback=failed.traceback)))
+    assert "has to listen on the port in the variable PORT" in lines["hint"]
 
 
 def test_any_call_is_a_post_and_each_has_a_server_of_its_own(server):

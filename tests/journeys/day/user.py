@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 import itertools
 import re
 import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -108,7 +108,9 @@ class User:
 
     def at(self, site: Website) -> Website:
         """Return the app at the gateway's present address."""
-        return replace(site, address=self.day.place.address)
+        moved = copy.copy(site)
+        moved.address = self.day.place.address
+        return moved
 
     def source(self, name: str, code: str) -> Path:
         """Write a function that can `note("started", key)`."""

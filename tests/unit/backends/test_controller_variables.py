@@ -36,7 +36,11 @@ CHOSEN = {
 #: For tests of single processes.
 FOR_TESTS = {"FUNKER_INSECURE"}
 #: Values for variables that take only some.
-VALUES = {"FUNKER_TRUSTED_PROXIES": "10.0.0.7", "FUNKER_REMOTE_DEPLOY": "1"}
+VALUES = {
+    "FUNKER_TRUSTED_PROXIES": "10.0.0.7",
+    "FUNKER_REMOTE_DEPLOY": "1",
+    "FUNKER_ACCESS_LOG": "1",
+}
 
 
 def documented(heading: str) -> set[str]:

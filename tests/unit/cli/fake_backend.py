@@ -115,6 +115,7 @@ class FakeBackend(StoreBackend):
         about: DeployInfo = NO_DEPLOY_INFO,
         expected: ExpectedState | None = None,
         permit: Permit = contextlib.nullcontext,
+        release: bool = False,
     ) -> Deployment:
         return self._deploy(spec, expected, about=about)
 

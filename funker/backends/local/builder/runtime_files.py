@@ -43,10 +43,8 @@ def interpreter() -> str:
 def install(state: StateDirectory) -> Runtime:
     """Create the runtime's directory unless it exists, and remove those of other versions."""
     files = runtime_files()
-    version = runtime_version(files)
-    # A different zmq or Python needs its own directory, but doesn't change the runtime version.
-    installation_hash = hashlib.sha256(f"{zmq.__file__}\0{sys.version}".encode()).hexdigest()[:8]
-    directory = state.runtime / f"{version}-{installation_hash}"
+    runtime = _runtime_of(state, files)
+    directory = runtime.directory
     with state.translate_errors():
         if not directory.exists():
             temporary = Path(tempfile.mkdtemp(prefix=".new-", dir=state.runtime))
@@ -60,7 +58,19 @@ def install(state: StateDirectory) -> Runtime:
         for entry in state.runtime.iterdir():
             if entry != directory:
                 remove_tree(entry)
-    return Runtime(version, directory)
+    return runtime
+
+
+def installed(state: StateDirectory) -> Runtime:
+    """Return the runtime that an agent of this installation uses, without creating it."""
+    return _runtime_of(state, runtime_files())
+
+
+def _runtime_of(state: StateDirectory, files: Mapping[str, bytes]) -> Runtime:
+    version = runtime_version(files)
+    # A different zmq or Python needs its own directory, but doesn't change the runtime version.
+    installation_hash = hashlib.sha256(f"{zmq.__file__}\0{sys.version}".encode()).hexdigest()[:8]
+    return Runtime(version, state.runtime / f"{version}-{installation_hash}")
 
 
 def _copy_module(source: Path, content: bytes, target: Path) -> None:

@@ -251,7 +251,8 @@ def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None
         descriptors["FUNKER_PARENT"] = parent
     try:
         with state.translate_errors():
-            log = state.agent_log.open("wb")
+            state.agent_log.write_bytes(b"")
+            log = state.agent_log.open("ab")  # appending lets logrotate truncate the file
         with log:
             agent = subprocess.Popen(
                 # -P: never import a funker.py or zmq.py from the current directory.

@@ -11,6 +11,8 @@ update_progress   derives the progress of that update from tasks
 node_hold         pins a service to its nodes during its update
 readiness         readiness checks of the controller's components
 builtin_registry  an image registry for swarms that have none
+optional_secret   a secret that an option adds, replaces or removes
+certificate       the operator's own TLS certificate
 registry_auth     the reconciler's credentials for private registries
 jobs_node         chooses the node that runs the job service
 jobs_volumes      inspects the job store's volume on every node

@@ -8,10 +8,10 @@ stored as a secret in the format of Docker's `config.json`, which docker-py find
 from __future__ import annotations
 
 import base64
-import contextlib
-import hashlib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from functools import partial
 from typing import Any
 
 import docker.auth
@@ -19,8 +19,9 @@ import docker.errors
 
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import Item
+from funker.backends.swarm.control_plane import optional_secret
+from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.store import SwarmStore
 from funker.spec import SpecError
 
 #: Marks the secret. The value lists its registry hosts, separated by commas.
@@ -31,57 +32,21 @@ OFF = "off"
 _OPTION = "with-registry-auth"
 
 
-class RegistryAuth:
-    """The registry credentials that the controller has after this `funker up`."""
-
-    def __init__(self, secret: Item | None) -> None:
-        #: Maps the secret's name to its ID. Empty if there are no credentials.
-        self.secrets = {secret.name: secret.id} if secret else {}
-        #: A line for each change. Filled in once `up` has succeeded.
-        self.changes: list[str] = []
-
-    def added_to(self, stack: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the stack with the secret mounted as the reconciler's Docker config."""
-        reconciler = dict(stack["services"]["reconciler"])
-        for name in self.secrets:
-            mounted = {"source": name, "target": "config.json"}
-            reconciler["secrets"] = [*reconciler["secrets"], mounted]
-            reconciler["environment"] = reconciler["environment"] | {
-                "DOCKER_CONFIG": "/run/secrets"
-            }
-        return {**stack, "services": {**stack["services"], "reconciler": reconciler}}
-
-
-@contextlib.contextmanager
-def updated(engine: Engine, hosts: str, *, reset: bool) -> Iterator[RegistryAuth]:
-    """Yield the credentials to use in a block that updates the reconciler.
+def updated(engine: Engine, hosts: str, *, reset: bool) -> AbstractContextManager[OptionalSecret]:
+    """Return a context with the credentials to use in a block that updates the reconciler.
 
     `hosts` is the value of `--with-registry-auth`. If it is empty, the stored credentials are kept,
-    unless `reset` is set. Previous credentials are only removed after the block has succeeded.
-    Raises `SpecError` or `BackendError`.
+    unless `reset` is set. Raises `SpecError` or `BackendError`.
     """
-    store = SwarmStore(engine)
-    previous = store.items("secret", LABEL)
-    if hosts and hosts != OFF:
-        current: Item | None = _store_logins(engine, parse_hosts(hosts))
-    else:
-        current = previous[0] if previous and not (hosts or reset) else None
-    auth = RegistryAuth(current)
-    is_new = current is not None and current.id not in {secret.id for secret in previous}
-    try:
-        yield auth
-    except BaseException:
-        if current is not None and is_new:
-            with contextlib.suppress(BackendError):  # the reconciler already uses the new secret
-                store.remove(current)
-        raise
-    for secret in previous:
-        if secret.name not in auth.secrets:
-            store.remove(secret)
-            if current is None:
-                auth.changes.append(f"removed the login for {secret.labels[LABEL]}")
-    if current is not None and is_new:
-        auth.changes.append(f"stored the login for {current.labels[LABEL]}")
+    create = None if hosts in ("", OFF) else partial(_store_logins, engine, parse_hosts(hosts))
+    return optional_secret.updated(
+        engine, LABEL, create, keep=not (hosts or reset), description="the login for {}"
+    )
+
+
+def added_to(stack: Mapping[str, Any], auth: OptionalSecret) -> dict[str, Any]:
+    """Return the stack with the secret mounted as the reconciler's Docker config."""
+    return auth.added_to(stack, "reconciler", "config.json", {"DOCKER_CONFIG": "/run/secrets"})
 
 
 def parse_hosts(text: str) -> list[str]:
@@ -98,13 +63,7 @@ def _store_logins(engine: Engine, hosts: list[str]) -> Item:
     """Return the secret with this machine's credentials for the hosts, creating it if necessary."""
     auths = {host: _config_entry(engine, host) for host in hosts}
     content = json.dumps({"auths": auths}).encode()
-    # The name is derived from the content, so that unchanged credentials don't restart the
-    # reconciler. scrypt slows down brute-forcing a password from the name.
-    digest = hashlib.scrypt(content, salt=LABEL.encode(), n=2**14, r=8, p=1).hex()
-    name = f"funker-registry-auth-{digest[:12]}"
-    store = SwarmStore(engine)
-    store.put("secret", name, content, {LABEL: ",".join(hosts)})
-    return next(secret for secret in store.items("secret", LABEL) if secret.name == name)
+    return optional_secret.store(engine, LABEL, content, ",".join(hosts))
 
 
 def _config_entry(engine: Engine, host: str) -> dict[str, str]:

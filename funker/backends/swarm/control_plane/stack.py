@@ -25,6 +25,7 @@ from funker.backends.errors import NetworkUnusable
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import (
     builtin_registry,
+    certificate,
     compose,
     current_settings,
     jobs_node,
@@ -94,6 +95,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         report_progress(f"as before: {' '.join(options)}")
     # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
+    pem = settings.pop("FUNKER_TLS_CERT", "")
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
     store_choice = jobs_node.StoreChoice(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
@@ -108,6 +110,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     with (
         engine.errors(),
         registry_auth.updated(engine, auth_hosts, reset=reset) as auth,
+        certificate.updated(engine, pem, reset=reset) as tls,
         _store(engine) as store,
     ):
         image = reference_for_nodes(engine, image, before)
@@ -117,7 +120,8 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         if "FUNKER_HTTPS" in settings:
             caddy = variables.get("FUNKER_CADDY_IMAGE", _DEFAULT_CADDY_IMAGE)
             variables["FUNKER_CADDY_IMAGE"] = reference_for_nodes(engine, caddy, before)
-        stack = auth.added_to(_stack(variables, has_store=bool(store)))
+        stack = registry_auth.added_to(_stack(variables, has_store=bool(store)), auth)
+        stack = certificate.added_to(stack, tls)
         specs = compose.specs_by_component(stack, STACK)
         rolling_update.prepare(engine, specs, before)
         port_conflicts = _check_ports(engine, before, specs)
@@ -129,7 +133,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         ):
             subnet = overrides.get("FUNKER_SUBNET", "")
             lines += _apply_stack(
-                engine, stack, subnet, {**store, **auth.secrets}, update, port_conflicts
+                engine, stack, subnet, {**store, **auth.ids, **tls.ids}, update, port_conflicts
             )
             if not any(components.component_of(service) in specs for service in before):
                 _save_settings(engine, settings)  # so that a retry can resume a failed first `up`
@@ -143,7 +147,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         ):
             raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
         readiness.wait_for_gateways(engine)
-    lines += auth.changes
+    lines += [*auth.changes, *tls.changes]
     if lines and (address := components.address(engine, "gateway")):
         lines.append(f"functions have URLs: http://{address}/function/NAME")
     if lines and (address := components.address(engine, "caddy")):

@@ -29,6 +29,7 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.progress_log import report_progress
+from funker.spec.labels import stops_first
 
 
 class ServiceChange:
@@ -51,17 +52,32 @@ class ServiceChange:
     def name(self) -> str:
         return str(self.desired_spec["Name"])
 
+    @property
+    def excludes_old_version(self) -> bool:
+        """Whether this is an update, and either version has `--update-order stop-first`."""
+        if self.before is None:
+            return False
+        specs = (self.before["Spec"], self.desired_spec)
+        return any(stops_first(spec.get("Labels") or {}) for spec in specs)
+
     def verify(self, *, stable_s: float = 0.0) -> None:
         """Run a preflight, and add the health check that its replica recommends to the spec.
 
-        A preflight is impossible if the old replicas hold all GPUs or other generic resources. The
-        update then stops old replicas first, one at a time, while calls wait. Raises the same
-        errors as `run_preflight`.
+        A preflight is impossible with `--update-order stop-first`, or if the old replicas hold all
+        GPUs or other generic resources. The update then stops old replicas first, while calls wait.
+        Raises the same errors as `run_preflight`.
         """
         assert self.before is not None
         desired_spec = self.desired_spec
         current = self.before["Spec"]
         is_of_stack = bool(stack_of(self.before))
+        if self.excludes_old_version:
+            report_progress(f"{self.name}: the old version stops first, and requests wait")
+            if not is_of_stack:
+                desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
+            if desired_replicas(current) == 0:  # the swarm only waits for replicas that it replaces
+                self._services.wait_for_surplus(self.before)
+            return
         try:
             pong = run_preflight(
                 self._engine, desired_spec, stable_s=stable_s, is_of_stack=is_of_stack

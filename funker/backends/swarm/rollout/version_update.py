@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import docker.errors
@@ -14,6 +14,7 @@ from funker.backends.base import Permit
 from funker.backends.deployment import (
     RunningVersion,
     WriteResult,
+    stopped_for_release,
     with_old_version_hint,
     with_replicas,
 )
@@ -23,6 +24,7 @@ from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, run_preflight
+from funker.backends.swarm.rollout.release import run_release
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services.function_services import Services
@@ -55,8 +57,13 @@ class ServiceRollout:
         *,
         subnet: str | None = None,
         permit: Permit = contextlib.nullcontext,
+        release: bool = False,
     ) -> None:
-        """`subnet` is used for the `funker` network if this deploy has to create it."""
+        """`subnet` is used for the `funker` network if this deploy has to create it.
+
+        With `release`, `write` first runs the spec's release command.
+        """
+        self._needs_release = release
         self._engine = engine
         self._services = Services(engine)
         self._spec = spec
@@ -146,7 +153,7 @@ class ServiceRollout:
         change = self._change = ServiceChange(self._engine, self._before, desired_spec)
         if self._before is None:
             warnings += self._check_image_pull(desired_spec, info)
-            with self._permit():
+            with self._released(change), self._permit():
                 change.write()
             return "created", True, warnings
         current = self._before["Spec"]
@@ -154,7 +161,8 @@ class ServiceRollout:
             desired_spec["TaskTemplate"], current["TaskTemplate"]
         ):  # so no task restarts
             desired_spec["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
-            desired_spec["UpdateConfig"] = current.get("UpdateConfig")
+            if not spec.stops_first:
+                desired_spec["UpdateConfig"] = current.get("UpdateConfig")
         if specs_equal(desired_spec, current):
             self._services.renew_login(self._before["ID"], spec.image)
             change.after = self._services.existing(spec.name)
@@ -162,10 +170,42 @@ class ServiceRollout:
         restarted = not specs_equal(desired_spec["TaskTemplate"], current["TaskTemplate"])
         if restarted:
             warnings += self._check_image_pull(desired_spec, info)
-            self._verify(change)
-        with self._permit():
-            change.write()
+        with self._released(change):
+            if restarted:
+                self._verify(change)
+            with self._permit():
+                change.write()
         return "updated", restarted, warnings
+
+    @contextlib.contextmanager
+    def _released(self, change: ServiceChange) -> Iterator[None]:
+        """Run the release command if it is due, and then the block that writes the service.
+
+        With `stop-first`, the old version is stopped for both, and restarted if either fails.
+        """
+        if not self._needs_release:
+            yield
+            return
+        before = change.before
+        if before is None or not change.excludes_old_version:
+            self._release(change)
+            yield
+            return
+        report_progress(f"{change.name}: stopping the old version for the release command")
+        with stopped_for_release(change.name):
+            try:
+                with self._permit():
+                    self._services.scale(before, 0)
+                self._services.wait_for_surplus(self._services.existing(change.name))
+                self._release(change)
+                yield
+            except BaseException:
+                self._services.update(before["ID"], before["Spec"])
+                raise
+
+    def _release(self, change: ServiceChange) -> None:
+        run_release(self._engine, change.desired_spec, self._spec.release_arguments)
+        self._needs_release = False
 
     def _check_image_pull(
         self, desired_spec: dict[str, Any], info: dict[str, Any]

@@ -27,7 +27,7 @@ from funker.backends.swarm.services.service_settings import (
     write_placement,
     write_resources,
 )
-from funker.backends.swarm.services.update_config import UPDATE
+from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec
 from funker.spec.environments import read as own_names_of
@@ -74,7 +74,7 @@ def service_spec(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
         "Labels": labels(spec) | ({KEY_LABEL: swarm.key} if swarm.key else {}),
         "TaskTemplate": task_template(spec, swarm),
         "Mode": {"Replicated": {"Replicas": spec.replicas}},
-        "UpdateConfig": UPDATE,
+        "UpdateConfig": UPDATE_AT_ONCE if spec.stops_first else UPDATE,
         "EndpointSpec": {"Mode": "dnsrr"},
     }
 

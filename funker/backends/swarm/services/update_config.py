@@ -15,5 +15,5 @@ UPDATE = {
 }
 #: For a swarm that lacks the capacity to run two versions side by side.
 UPDATE_IN_PLACE = UPDATE | {"Parallelism": 1, "Order": "stop-first"}
-#: Stops all old replicas at once, so that no more calls start in the old version.
+#: Stops all old replicas at once, for rollbacks and for `--update-order stop-first`.
 UPDATE_AT_ONCE = UPDATE | {"Parallelism": 0, "Order": "stop-first"}

@@ -5,7 +5,8 @@
 - The reconciler sends all valid keys with each catalogue. The router also has static keys.
 - A gateway calls on behalf of clients, with the permissions of the client's token.
 - The job service, which serves `funker.jobs`, calls on behalf of a key that it specifies by name.
-- Both may call public functions for anyone.
+- Both may call public functions for anyone. A gateway may also call functions that have public
+  paths. It checks the path itself, because the router doesn't see the requests of a lease.
 - A new router doesn't reject keys prematurely. It has all keys after the first catalogue, and all
   tokens once replicas have had time to join. Until then, a call with an unknown key is `UNDECIDED`
   and waits.
@@ -17,6 +18,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Collection, Iterable, Sequence
 from hashlib import blake2b
 
+from funker.protocol.http_tokens import PUBLIC_PATH_CREDENTIAL
 from funker.protocol.key_permissions import (
     ANONYMOUS_OWNER,
     ASYNC,
@@ -68,7 +70,12 @@ class Access:
         self._anonymous = Key("", "")
 
     def update(
-        self, keys: Collection[Key], public: Collection[str], *, is_cached: bool = False
+        self,
+        keys: Collection[Key],
+        public: Collection[str],
+        partly_public: Collection[str] = (),
+        *,
+        is_cached: bool = False,
     ) -> None:
         """Replace the set of keys, except the static ones, and the list of public functions.
 
@@ -83,6 +90,7 @@ class Access:
         }
         for owner, credential in self._credentials.items():
             self._tokens.setdefault(credential, self._keys[owner])
+        self._tokens[PUBLIC_PATH_CREDENTIAL] = Key("", "", call=tuple(partly_public))
         self._anonymous = Key("", "", call=(*public, ASYNC, SIGN_IN))
         self._names = {ANONYMOUS_OWNER: [self._anonymous]}
         for key in keys:
@@ -136,7 +144,8 @@ class Access:
 
     def may_become_known(self, peer: bytes, credential: str) -> bool:
         """Return whether the token is unknown, but may still be registered by a replica."""
-        return bool(credential) and not self.has_all_tokens and not self.caller(peer, credential)
+        is_token = credential not in ("", PUBLIC_PATH_CREDENTIAL)
+        return is_token and not self.has_all_tokens and not self.caller(peer, credential)
 
     def check_call(
         self, peer: bytes, credential: str, function: str, on_behalf_of: str = ""
@@ -153,14 +162,15 @@ class Access:
             return None
         if is_job and key is not None and function == CALLBACK:
             return None
-        if function == DASHBOARD_FUNCTION and key is not None and key is not self._anonymous:
+        is_anonymous = key is self._anonymous or credential == PUBLIC_PATH_CREDENTIAL
+        if function == DASHBOARD_FUNCTION and key is not None and not is_anonymous:
             return None
         is_static = peer[:FINGERPRINT_BYTES] in self._static_keys and not is_job
         is_known = self._has_all_keys and (key is not None or not credential or self.has_all_tokens)
         if not is_static and not is_known:
             return UNDECIDED
         self.refused += 1
-        if key is self._anonymous:
+        if is_anonymous:
             message = f"{function} isn't public: calls need a token"
             hint = f"`funker keys create NAME --call {function}` creates one"
             if not is_reserved(function):

@@ -56,6 +56,10 @@ class Catalogue(NamedTuple):
     jobs_problem: Error | None = None
     #: Functions that have a new version, or whose rollout has just finished.
     redeployed: Collection[str] = ()
+    #: Functions with paths that can be requested without a token.
+    partly_public: Collection[str] = frozenset()
+    #: Functions whose old replicas stop before new ones start.
+    stop_first: Collection[str] = frozenset()
 
 
 class NameResolver:
@@ -186,9 +190,9 @@ class ReconcilerReports:
             desired_replicas={name: fields["wanted"] for name, fields in functions.items()},
             policies={name: fields["policy"] for name, fields in functions.items()},
             keys=keys,
-            public=frozenset(
-                name for name, fields in functions.items() if fields["http"].get("public")
-            ),
+            public=_with_http_setting(functions, "public"),
+            partly_public=_with_http_setting(functions, "public_paths"),
+            stop_first=_with_http_setting(functions, "stop_first"),
             environments=parsed_environments,
             changed=changed,
             jobs_problem=jobs_problem,
@@ -217,6 +221,10 @@ class ReconcilerReports:
 
 def _without_scaling(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
     return fields and {**fields, "scaling": None}  # the scaling metrics differ in every report
+
+
+def _with_http_setting(functions: Mapping[str, Mapping[str, Any]], key: str) -> frozenset[str]:
+    return frozenset(name for name, fields in functions.items() if fields["http"].get(key))
 
 
 def _is_redeployed(before: Mapping[str, Any], after: Mapping[str, Any] | None) -> bool:

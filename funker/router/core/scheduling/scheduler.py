@@ -10,16 +10,19 @@ The scheduler manages the queues and makes decisions. Only `call_state` changes 
 - A waiting call is either in its function's queue, or in `Caller.stalled` if its caller was silent
   when its turn came. It is never in both.
 - A call is dispatched only while its caller is attached (see `Caller`) and the function has fewer
-  than `max_inflight` running calls. It goes to a replica that has a free slot and isn't suspect.
+  than `max_inflight` running calls. It goes to a replica that has a free slot and isn't suspect,
+  preferably the one named by its `affinity`.
 - If no replica can ever serve a call, it fails immediately. A call to an unknown name waits for the
   next catalogue.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from zlib import crc32
 
 from funker.names.canaries import canary_of
+from funker.protocol.affinity import affinity_id
 from funker.protocol.errors import QueueFull
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
@@ -31,6 +34,7 @@ from funker.router.core.state.liveness import LOST_AFTER_S
 from funker.router.core.state.open_calls import Caller, OpenCall
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import FunctionPool, Replica, Replicas
+from funker.telemetry.proxy_stats import ASLEEP
 
 
 class Scheduler:
@@ -66,6 +70,8 @@ class Scheduler:
                 continue
             if call.pending_queries:
                 return call, self._replica_without_pending_query(call, pool, now)
+            if call.message.affinity:
+                return call, _preferred_replica(call.message.affinity, free.values(), now)
             return call, replica
         return None
 
@@ -98,6 +104,8 @@ class Scheduler:
             function = name
         function = self._stable_or_canary(function, call)
         pool = self._replicas.pools.get(function)
+        if call.message.probe and (pool is None or len(pool.replicas) <= pool.draining):
+            return Error(id=call.id, code=ASLEEP, message=f"{function} is asleep", retry_safe=True)
         if pool is None:
             pool_count = len(self._replicas.pools)
             if pool_count >= self._limits.names and function not in self._names:
@@ -117,18 +125,24 @@ class Scheduler:
             )
         except QueueFull as full:
             return queue_full_error(call, f"{function}: {full}", full.hint)
-        if not is_resend:  # a resent call isn't a new arrival, and may already be running
+        # A resent call isn't a new arrival, and may already be running.
+        if not (is_resend or call.message.probe):
             pool.demand.arrived(now, 0 if call.message.visit else 1)
         return pool
 
     def _stable_or_canary(self, function: str, call: OpenCall) -> str:
         """Choose between the function and its canary, by weight, if the canary has a free replica.
 
-        The choice is a hash of the call id, or of the job id for a job, so all routers agree.
+        The choice is a hash of the call id, or of the job id for a job, so all routers agree. A
+        sticky session stays with its replica.
         """
         canary = self._replicas.pools.get(canary_of(function))
         if canary is None or not canary.free or not canary.policy.share:
             return function
+        if affinity := call.message.affinity:
+            for pool in filter(None, (canary, self._replicas.pools.get(function))):
+                if any(replica.affinity == affinity for replica in pool.free.values()):
+                    return pool.function
         id = call.message.source if ":" in call.message.source else call.id
         return canary.function if crc32(id.encode()) < canary.policy.share * 2**32 else function
 
@@ -207,6 +221,12 @@ class Scheduler:
             return missing.replace(retry_safe=not call.may_have_started)
         message = f"waited {waited:.3g} s in the queue; {replicas} replicas"
         hint = "raise the deadline or the number of replicas"
+        if pool and pool.starting and not replicas:
+            message = f"waited {waited:.3g} s for {call.function} to start; 0 replicas are ready"
+            hint = (
+                "try again in a moment, or wait longer: with a later deadline, or over HTTP with "
+                "FUNKER_HTTP_TIMEOUT of `funker up`"
+            )
         if is_reserved(call.function):
             message = f"waited {waited:.3g} s for {call.function}, a controller component"
             hint = "`funker ls` shows what is wrong with the controller"
@@ -218,3 +238,15 @@ class Scheduler:
             hint=hint,
             retry_safe=not call.may_have_started,
         )
+
+
+def _preferred_replica(affinity: str, free: Iterable[Replica], now: float) -> Replica:
+    """Return the replica with this affinity id, or else a substitute. One must be usable.
+
+    The substitute is chosen by rendezvous hashing, so that a client's concurrent requests agree.
+    """
+
+    def rank(replica: Replica) -> tuple[bool, str]:
+        return replica.affinity == affinity, affinity_id(affinity + replica.affinity)
+
+    return max((replica for replica in free if not replica.is_suspect(now)), key=rank)

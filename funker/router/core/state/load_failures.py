@@ -6,11 +6,12 @@
 - A process that is killed while loading is assumed to be a transient failure: the next replica
   starts immediately, and calls keep waiting. Only repeated kills are attributed to the function,
   which may need more memory, for example.
+- During a stop-first update, calls keep waiting, because a failed deploy restores the old version.
 """
 
 from __future__ import annotations
 
-from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
+from funker.protocol.defaults import DEFAULT_LOAD_TIMEOUT_S, LOAD_FAILURE_DELAY_S
 from funker.protocol.messages import Failed
 
 #: Upper bound of the backoff, which starts at `LOAD_FAILURE_DELAY_S` and doubles each round.
@@ -21,12 +22,15 @@ FAILURE_TTL_S = 10.0
 MAX_TRANSIENT_KILLS = 3
 #: Kills within this window count as one.
 KILL_COALESCE_WINDOW_S = 1.0
+#: How long after a stop-first update load failures don't fail calls. By default, a replica reports
+#: its failure within this time, and HTTP requests wait no longer anyway.
+ROLLBACK_WAIT_S = DEFAULT_LOAD_TIMEOUT_S
 
 
 class LoadFailures:
     """A function's load failures since a replica last loaded the handler."""
 
-    __slots__ = ("_killed", "_killed_at", "_wait_s", "_wait_until", "last")
+    __slots__ = ("_killed", "_killed_at", "_tolerated_until", "_wait_s", "_wait_until", "last")
 
     def __init__(self) -> None:
         #: The most recent failure. None if the handler isn't known to be failing.
@@ -35,6 +39,16 @@ class LoadFailures:
         self._killed_at = float("-inf")
         self._wait_s = 0.0
         self._wait_until = 0.0
+        self._tolerated_until = float("-inf")
+
+    def on_redeployed(self) -> None:
+        """Stop failing calls with the last error, which may be from a version that is gone."""
+        self._wait_s = 0.0
+        self._wait_until = float("-inf")
+
+    def expect_rollback(self, now: float) -> None:
+        """Keep calls waiting for `ROLLBACK_WAIT_S`, even if replicas fail to load."""
+        self._tolerated_until = now + ROLLBACK_WAIT_S
 
     def loaded(self) -> None:
         self.last = None
@@ -57,4 +71,5 @@ class LoadFailures:
 
     def current(self, now: float) -> Failed | None:
         """Return the last failure, or None once the next replica may have loaded the handler."""
-        return self.last if now <= self._wait_until + FAILURE_TTL_S else None
+        is_current = self._tolerated_until < now <= self._wait_until + FAILURE_TTL_S
+        return self.last if is_current else None

@@ -20,6 +20,7 @@ from collections.abc import Container, Iterator, Mapping
 from math import inf
 from typing import NamedTuple, Protocol
 
+from funker.protocol.affinity import affinity_id
 from funker.protocol.messages import Call, Ready
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus, ReplicaStatus
@@ -47,6 +48,7 @@ class Replica(Peer):
     __slots__ = (
         "accepted",
         "address",
+        "affinity",
         "backoff_s",
         "calls",
         "draining",
@@ -70,6 +72,8 @@ class Replica(Peer):
         self.joined_at = now
         #: The pre-encoded CALL header fields that address this replica.
         self.address = encode_address(ready.function, ready.session, ready.link)
+        #: The id by which sticky sessions refer to this replica. Empty without a web server.
+        self.affinity = affinity_id(ready.replica) if ready.visits else ""
         self.draining = False
         #: Whether the replica may receive calls. False if it is incompatible with this router.
         self.accepted = True
@@ -225,7 +229,7 @@ class FunctionPool:
             queued=len(self.queue),
             queued_bytes=self.queue.size,
             waiting_s=_rounded(now - first.queued_at) if first else None,
-            inflight=self.inflight,
+            inflight=self.inflight - self._running_probes(),
             free=states.count("free"),
             busy=states.count("busy"),
             leaving=states.count("leaving"),
@@ -242,6 +246,14 @@ class FunctionPool:
             crashes=self.crashes.total,
             crash_loop=self.crashes.loop(now),
             circle=self.deadlock.functions if self.deadlock else (),
+        )
+
+    def _running_probes(self) -> int:
+        """Count the probes in `inflight`. They must not keep the function from scaling to zero."""
+        return sum(
+            call.message.probe and id in replica.running
+            for replica in self.replicas.values()
+            for id, call in replica.calls.items()
         )
 
     @property

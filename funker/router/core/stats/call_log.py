@@ -12,11 +12,12 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any
 
-from funker.protocol.call_record import CallRecord
+from funker.protocol.call_record import MAX_PATH_CHARS, SERVER_ERROR, CallRecord
+from funker.protocol.errors import CODES, CallError, Cancelled
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.status import FunctionStatus
-from funker.router.core.fast_codec import read_stats
+from funker.router.core.fast_codec import http_status, read_stats
 from funker.router.core.state.open_calls import OpenCall, Phase
 from funker.router.core.state.replicas import Replica
 from funker.router.core.stats.call_statistics import Totals
@@ -26,9 +27,11 @@ from funker.router.core.stats.records import (
     CallRow,
     PayloadSampleRow,
     RawPayloadSample,
+    ReplicaChangeRow,
     RollupRow,
 )
 from funker.telemetry.payload_samples import PayloadSample
+from funker.telemetry.replica_counts import ReplicaChange
 from funker.telemetry.rollups import MINUTE_S, Rollup
 
 #: Maximum number of logged calls per function.
@@ -68,19 +71,28 @@ def build_record(
         # A previous router dispatched the call, so only the replica has measured the run time.
         run_ms = read_stats("times", frames[1]).get("run", run_ms)
     process = _NO_STATS if error is None else error.process
+    outcome, message = ("ok", "") if error is None else (error.code, error.message)
+    status = http_status(frames[1]) if frames and error is None else None
+    if status is not None:
+        outcome, message = outcome_of_status(status)
+    method = path = None
+    if (http := call.message.http) is not None:
+        method = http["method"][:MAX_PATH_CHARS]
+        path = http["path"][:MAX_PATH_CHARS] or "/"
+        status = status or gateway_status(outcome)
     # Positional construction is three times faster than keywords, and this is the hot path.
     return CallRecord._make(
         (
             call.id,
             call.function,
-            "ok" if error is None else error.code,
+            outcome,
             "" if replica is None else replica.ready.replica,
             None,
             round((sent - call.queued_at) * 1000),
             round((started - sent) * 1000),
             run_ms,
             call.attempt,
-            "" if error is None else error.message,
+            message,
             "" if error is None else error.output_tail,
             call.caller_name,
             source,
@@ -92,8 +104,23 @@ def build_record(
             process.get("exit"),
             call.message.parent,
             replica and replica.pool.cold_ms(call.queued_at, sent),
+            method,
+            path,
+            status,
         )
     )
+
+
+def outcome_of_status(status: int) -> tuple[str, str]:
+    """Return the outcome and the error message of a call that responded with this HTTP status."""
+    return (SERVER_ERROR, f"responded with status {status}") if status >= 500 else ("ok", "")
+
+
+def gateway_status(outcome: str) -> int | None:
+    """Return the status that a gateway sends for an outcome. None if the client has gone."""
+    if outcome == Cancelled.code:
+        return None
+    return 200 if outcome == "ok" else CODES.get(outcome, CallError).status
 
 
 class CallLog:
@@ -112,10 +139,12 @@ class CallLog:
             "receipts": Outbox(first, CallRecord._fields, name="calls"),
             "minutes": Outbox(first, Rollup._fields),
             "contents": Outbox(first, PayloadSample._fields),
+            "replicas": Outbox(first, ReplicaChange._fields),
         }
         self.record_outbox = self.outboxes["receipts"]
         # The reconciler's last reports.
         self._reports: Mapping[str, Mapping[str, Any]] = {}
+        self._replica_counts: Mapping[str, int] = {}
         # The current minute, counted from the Unix epoch.
         self._minute = 0
         self._max_calls = calls
@@ -156,7 +185,7 @@ class CallLog:
         calls.append(entry)
         self._by_id[record.id] = entry
         self._size += entry.size
-        self.count(record, at=at, header=header, downstream_ms=downstream_ms)
+        self.count(record, at=at, downstream_ms=downstream_ms)
         self._evict(calls)
 
     def count(
@@ -164,7 +193,6 @@ class CallLog:
         record: CallRecord,
         *,
         at: float,
-        header: bytes = b"",
         number: int = 1,
         downstream_ms: Mapping[str, int] = _NO_STATS,
     ) -> None:
@@ -174,7 +202,7 @@ class CallLog:
         if record.function not in self.totals:
             self.totals[record.function] = Totals()
             self._apply_report(record.function)
-        self.totals[record.function].add(record, header, number, downstream_ms)
+        self.totals[record.function].add(record, number, downstream_ms)
 
     def end_minute(self, at: float, *, is_last: bool = False) -> None:
         """Move the current rollups to the outbox if `at` is in another minute, or if `is_last`."""
@@ -187,6 +215,14 @@ class CallLog:
         for rollup in totals.take_rollups(function, self._minute):
             if not is_reserved(function):
                 self.outboxes["minutes"].add(RollupRow(rollup))
+
+    def record_replica_counts(self, counts: Mapping[str, int], at: float) -> None:
+        """Record which desired replica counts have changed. `at` is a Unix timestamp."""
+        for name, count in counts.items():
+            if (before := self._replica_counts.get(name, count)) != count:
+                change = ReplicaChange(name, round(at, 3), before, count)
+                self.outboxes["replicas"].add(ReplicaChangeRow(change))
+        self._replica_counts = counts
 
     def update(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
         """Update each function's current version from the reconciler's reports."""

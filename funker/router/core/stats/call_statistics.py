@@ -6,7 +6,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Mapping
 from math import ceil
 
-from funker.protocol.call_record import CallRecord
+from funker.protocol.call_record import SERVER_ERROR, CallRecord
 from funker.protocol.errors import (
     BadRequest,
     Cancelled,
@@ -17,8 +17,9 @@ from funker.protocol.errors import (
     InitFailed,
 )
 from funker.protocol.status import RecentCalls
-from funker.router.core.fast_codec import server_error
 from funker.router.core.state.demand import Histogram
+from funker.telemetry.path_stats import PathStats, endpoint_of
+from funker.telemetry.proxy_stats import SWITCHING_PROTOCOLS
 from funker.telemetry.rollups import (
     COLD_START_KEY,
     MINUTE_S,
@@ -38,8 +39,13 @@ _NO_DOWNSTREAM: Mapping[str, int] = {}
 _MAX_ERROR_CHARS = 200
 #: Outcomes that are the function's fault, rather than a node's or a caller's.
 _FAULTS = frozenset(
-    error.code for error in (FunctionCrashed, FunctionError, FunctionTimeout, InitFailed)
+    (SERVER_ERROR, FunctionCrashed.code, FunctionError.code, FunctionTimeout.code, InitFailed.code)
 )
+#: Outcomes that don't count towards the function's error rate.
+_NON_FAILURES = frozenset(("ok", Cancelled.code, BadRequest.code))
+#: Requests with these statuses aren't counted by path. Scanners request thousands of paths that
+#: don't exist, and the duration of a WebSocket isn't a latency.
+_STATUSES_WITHOUT_PATH = (404, SWITCHING_PROTOCOLS)
 
 
 class Totals:
@@ -79,13 +85,12 @@ class Totals:
     def add(
         self,
         record: CallRecord,
-        header: bytes = b"",
         number: int = 1,
         downstream_ms: Mapping[str, int] = _NO_DOWNSTREAM,
     ) -> None:
         """Add `number` identical finished calls.
 
-        `header` is the RESULT header. `downstream_ms` is the time spent calling other functions.
+        `downstream_ms` is the time spent calling other functions.
         """
         outcome = record.outcome
         queue_ms = record.queue_ms or 0
@@ -94,11 +99,8 @@ class Totals:
         self.queued.add(queue_ms / 1000, number)
         if record.replica:
             self.runs[outcome].add(run_ms / 1000, number)
-        if outcome in ("ok", Cancelled.code, BadRequest.code):  # not the function's failure
-            error = server_error(header) or None
-        else:
-            error = record.message or outcome
-        if error is not None and (outcome == "ok" or outcome in _FAULTS):
+        error = None if outcome in _NON_FAILURES else record.message or outcome
+        if outcome in _FAULTS:
             self.faults += number
         if outcome != FunctionNotFound.code:  # otherwise the function didn't exist yet
             image = record.image
@@ -118,12 +120,17 @@ class Totals:
             minute.errors += number if error is not None else 0
             minute.queue_ms += queue_ms * number
             minute.run_ms += run_ms * number
-            buckets = (
-                minute.success_buckets
-                if outcome == "ok" and error is None
-                else minute.failure_buckets
-            )
+            buckets = minute.success_buckets if outcome == "ok" else minute.failure_buckets
             buckets[bucket_of(queue_ms + run_ms)] += number
+            if record.status:
+                minute.statuses[f"{record.status // 100}xx"] += number
+            if record.method and record.path and record.status not in _STATUSES_WITHOUT_PATH:
+                minute.paths.add(
+                    endpoint_of(record.method, record.path),
+                    number,
+                    0 if error is None else number,
+                    run_ms * number,
+                )
             if record.cold_ms:
                 minute.downstream_ms[COLD_START_KEY] += record.cold_ms * number
             for name, ms in downstream_ms.items():
@@ -195,6 +202,8 @@ class Totals:
                 counters.run_ms,
                 counters.success_buckets,
                 counters.downstream_ms,
+                counters.statuses,
+                counters.paths.top(),
             )
             yield Rollup(function, version, at, *counts)
 
@@ -256,6 +265,9 @@ class MinuteCounters:
         self.failure_buckets: Counter[int] = Counter()
         #: Milliseconds spent in cold starts and in calls to other functions, by function name.
         self.downstream_ms: Counter[str] = Counter()
+        #: HTTP responses by status class.
+        self.statuses: Counter[str] = Counter()
+        self.paths = PathStats()
 
     def merge(self, other: MinuteCounters) -> None:
         self.calls += other.calls
@@ -265,3 +277,5 @@ class MinuteCounters:
         self.success_buckets.update(other.success_buckets)
         self.failure_buckets.update(other.failure_buckets)
         self.downstream_ms.update(other.downstream_ms)
+        self.statuses.update(other.statuses)
+        self.paths.merge(other.paths.top())

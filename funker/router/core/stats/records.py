@@ -1,4 +1,4 @@
-"""The `Outbox` rows that the job service stores: call records, rollups, payload samples. Pure."""
+"""The `Outbox` rows that the job service stores, such as call records and rollups. Pure."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from funker.protocol.messages import JSON
 from funker.router.core.fast_codec import read_stats
 from funker.router.core.stats.outbox import Row
 from funker.telemetry.payload_samples import PayloadSample, sample_text, truncate_middle
+from funker.telemetry.replica_counts import ReplicaChange
 from funker.telemetry.rollups import Rollup
 from funker.util.fast_json import loads
 
@@ -56,12 +57,22 @@ class RollupRow(Row):
 
     def __init__(self, rollup: Rollup) -> None:
         self.rollup = rollup
-        super().__init__(
-            rollup.at, _ROW_OVERHEAD_BYTES + 100 * len(rollup.took) + 100 * len(rollup.others)
-        )
+        entries = len(rollup.took) + len(rollup.others) + len(rollup.paths)
+        super().__init__(rollup.at, _ROW_OVERHEAD_BYTES + 100 * entries)
 
     def values(self) -> Rollup:
         return self.rollup
+
+
+class ReplicaChangeRow(Row):
+    __slots__ = ("change",)
+
+    def __init__(self, change: ReplicaChange) -> None:
+        self.change = change
+        super().__init__(change.at, _ROW_OVERHEAD_BYTES)
+
+    def values(self) -> ReplicaChange:
+        return self.change
 
 
 class RawPayloadSample(NamedTuple):

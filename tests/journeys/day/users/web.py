@@ -15,6 +15,7 @@ from tests.journeys.website import PATIENCE, Website
 
 PHOTOS = random.Random(2).randbytes(1 << 20) * 100
 PHOTOS_SUM = hashlib.sha256(PHOTOS).hexdigest()
+NAVIGATION = {"Accept": "text/html", "Sec_Fetch_Mode": "navigate"}
 #: The server sends no pings, so that a chat is silent between two messages.
 SILENT = ("-e", "UVICORN_WS_PING_INTERVAL=9999")
 
@@ -115,7 +116,7 @@ class LateVisitor(User):
 
     def turn(self) -> None:
         with self.promise(runs=None) as promise:
-            while (page := self.at(self._site).ask("GET", "/", Accept="text/html")).status != 200:
+            while (page := self.at(self._site).ask("GET", "/", **NAVIGATION)).status != 200:
                 if not page.body.endswith(b"<script>location.reload()</script>"):
                     raise unexpected(page.status, page.body, promise.at)
             assert page.body == b"release 1", page.body[-300:]

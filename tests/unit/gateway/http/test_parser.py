@@ -16,6 +16,7 @@ from funker.gateway.http.parser import (
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n"
 POST = b"POST / HTTP/1.1\r\nHost: a\r\n"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
+LIST = "LIST /é HTTP/1.1\r\nHost: a\r\n\r\n".encode()
 WEBSOCKET = GET + b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
 
 
@@ -57,8 +58,26 @@ def read(data: bytes, size: int) -> Notes:
         ("2.2: a bare LF may be refused", GET + b"A: b\nB: c\r\n\r\n", "400"),
         ("2.2: no space before the first header", b"GET / HTTP/1.1\r\n Host: a\r\n\r\n", "400"),
         ("2.3: other versions", b"GET / HTTP/2.0\r\nHost: a\r\n\r\n", "505"),
-        ("3: unknown methods", b"\x16\x03\x01\x02\x00", "501"),
-        ("3.1: methods have a case", b"get / HTTP/1.1\r\nHost: a\r\n\r\n", "501"),
+        ("3: TLS is no request", b"\x16\x03\x01\x02\x00", "400"),
+        ("3: HTTP/2", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "505"),
+        ("3: a method that is too long", b"A" * 33, "501"),
+        ("3.1: a method is a token", b"A(B / HTTP/1.1\r\nHost: a\r\n\r\n", "400"),
+        ("3.1: methods have a case", b"get / HTTP/1.1\r\nHost: a\r\n\r\n", "get / ."),
+        (
+            "3.1: any method, after any request",
+            (LIST + GET + b"\r\n") * 2,
+            "LIST /%C3%A9 .GET / ." * 2,
+        ),
+        (
+            "3.1: any method, after a body",
+            POST + b"Content-Length: 6\r\n\r\n\r\n\r\nA " + LIST,
+            "POST / \r\n\r\nA .LIST /%C3%A9 .",
+        ),
+        (
+            "3.1: any method, after chunks",
+            CHUNKED + b"6\r\n\r\n\r\nA \r\n0\r\nB: c\r\n\r\n\r\n" + LIST,
+            "POST / \r\n\r\nA .LIST /%C3%A9 .",
+        ),
         ("3.1: WebDAV", b"PROPFIND /a HTTP/1.1\r\nHost: a\r\n\r\n", "PROPFIND /a ."),
         ("3.2: no space in a URL", b"GET /a b HTTP/1.1\r\nHost: a\r\n\r\n", "400"),
         ("3.2: no Host", b"GET / HTTP/1.1\r\n\r\n", "400"),
@@ -96,7 +115,17 @@ def read(data: bytes, size: int) -> Notes:
         ("9.6: nothing after close", GET + b"Connection: close\r\n\r\n" + GET + b"\r\n", "GET / ."),
         ("RFC 9110, 7.8: bytes of a WebSocket", WEBSOCKET + b"no HTTP", "GET / .no HTTP"),
         (
-            "RFC 9110, 7.8: other offers are ignored",
+            "RFC 9110, 7.8: any protocol, with any method",
+            POST + b"Connection: upgrade\r\nUpgrade: SPDY/3.1\r\nContent-Length: 0\r\n\r\nno HTTP",
+            "POST / .no HTTP",
+        ),
+        (
+            "RFC 9110, 7.8: protocols that carry requests are ignored",
+            GET + b"Connection: upgrade\r\nUpgrade: TLS/1.2, h2c\r\n\r\n" + LIST,
+            "GET / .LIST /%C3%A9 .",
+        ),
+        (
+            "RFC 9110, 7.8: offers with a body are ignored",
             POST
             + b"Connection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: 1\r\n\r\na"
             + GET
@@ -184,7 +213,7 @@ def test_a_slow_request_is_refused_when_its_time_is_over(arrivals, due):
         (GET + b"Connection: close\r\n\r\n", "1.1", False, b""),
         (b"GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", "1.0", False, b""),
         (WEBSOCKET, "1.1", False, b"websocket"),
-        (WEBSOCKET.replace(b"GET", b"POST"), "1.1", True, b""),
+        (WEBSOCKET.replace(b"GET", b"POST"), "1.1", False, b"websocket"),  # as in `docker exec`
         (WEBSOCKET.replace(b"websocket", b"h2c"), "1.1", True, b""),
     ],
 )

@@ -12,6 +12,7 @@ from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import intercept
 from funker.protocol.messages import Error, Result
 from funker.protocol.status import FunctionStatus
+from funker.telemetry.proxy_stats import ASLEEP
 
 APP = {"port": 3000, "public": True}
 SITE = "https://example.com"
@@ -48,7 +49,6 @@ def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, loc
     ("agent", "fields", "expected"),
     [
         ("Uptime-Kuma/1.23", {}, (200, b"shop is asleep\n")),
-        ("Blackbox Exporter/0.25", {"replicas": [object()]}, (200, b"shop is awake\n")),
         ("Gatus/1.0", {"failing": "password=secret"}, (503, b"shop can't start\n")),
         ("Gatus/1.0", {"problem": "a label", "warned": True}, (200, b"shop is asleep\n")),
         ("price-monitor/1.0", {}, None),
@@ -58,8 +58,11 @@ def test_only_a_browser_at_a_web_app_gets_the_last_slash(line, http, accept, loc
 )
 def test_monitors_don_t_wake_a_public_app(agent, fields, expected):
     status = FunctionStatus(**{"http": APP, "sleeps": True, **fields})
-    answer = intercept(asked("GET /function/shop/", status, user_agent=agent))
-    assert (answer and (answer.status, answer.body)) == expected
+    request = asked("GET /function/shop/", status, user_agent=agent)
+    assert request.call(b"").probe == (expected is not None)
+    if expected is not None:
+        response = respond(request, Error(code=ASLEEP, message="the router's reply"), 0)
+        assert (response.status, response.body) == expected
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ import sqlalchemy as sa
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore, HistoryQuery, RouterProgress
+from funker.jobs.history.replica_store import ReplicaStore
 from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store import Store
 from funker.protocol.call_record import CallRecord
@@ -32,7 +33,10 @@ class Grants:
 
 async def told(store: Store, *grants: str, function: str = "") -> list[str]:
     history = CallHistory(
-        CallHistoryStore(store), RollupStore(store), cast(LoopTransport, Grants(*grants))
+        CallHistoryStore(store),
+        RollupStore(store),
+        ReplicaStore(store),
+        cast(LoopTransport, Grants(*grants)),
     )
     known = await history.grants("shop")
     found: dict[str, Any] = await history.find(HistoryQuery(), function=function, grants=known)

@@ -8,13 +8,14 @@ from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import Accept, Bye, Cancel, Error, Part, Result, Served, encode
 from funker.router.core.events import CountCalls, read_event
 from funker.telemetry.proxy_stats import (
+    ASLEEP,
     MAX_MESSAGE_LENGTH,
     NO_LEASES,
     SWITCHING_PROTOCOLS,
     ProxyStats,
     RequestRecord,
 )
-from tests.unit.router.core.desk import ANN, BOB, ID, ONE, OTHER_ID, SESSIONS, Desk
+from tests.unit.router.core.desk import ANN, BOB, ID, ONE, OTHER_ID, SESSIONS, TWO, Desk
 
 
 def visited() -> Desk:
@@ -31,7 +32,7 @@ def report(*receipts: RequestRecord, **counts: int) -> Served:
     served = ProxyStats()
     served.records += receipts
     for status, number in counts.items():
-        served.counts[int(status.removeprefix("s")), 20] = number
+        served.counts[int(status.removeprefix("s")), 20, "GET", "/"] = number
     return Served(id=ID, body=served.to_json())
 
 
@@ -132,7 +133,7 @@ def test_a_report_arrives_as_it_was_sent() -> None:
         RequestRecord("a", 502, 7, "replica_lost", "x" * 2 * MAX_MESSAGE_LENGTH, 1, 2)
     )
     read = ProxyStats.from_json(served.to_json())
-    assert read.counts == {(200, 3): 2}
+    assert read.counts == {(200, 3, "", ""): 2}
     assert len(read.records[0].message) <= MAX_MESSAGE_LENGTH
     assert read.records[0]._replace(message="") == served.records[0]._replace(message="")
 
@@ -141,4 +142,79 @@ def test_failed_answers_count_as_faults() -> None:
     desk = visited()
     actions = desk.dispatch.on(read_event(ANN, encode(report(s503=4))), desk.now)
     counted = [action for action in actions if isinstance(action, CountCalls)]
-    assert [(each.number, b"503" in each.header) for each in counted] == [(4, True)]
+    assert [(each.number, each.record.outcome) for each in counted] == [(4, "server_error")]
+
+
+def grant(desk: Desk, id: str) -> list[str]:
+    """Let the replica grant a lease, and return the ids of the leases that the router recalls."""
+    return recalled(desk.hears(ONE, Part(id=id, replica="add.one", body=b"address")))
+
+
+def recalled(said) -> list[str]:
+    return [message.id for _, message in said if isinstance(message, Cancel)]
+
+
+def test_a_client_without_a_lease_gets_one_recalled_from_the_holder_of_all() -> None:
+    desk = visited()
+    desk.attach(BOB)
+    desk.called(id=OTHER_ID, visit=True, stream=100)
+    assert grant(desk, OTHER_ID) == []
+    assert recalled(desk.called(id="a" * 32, visit=True, stream=100)) == [], "its own request"
+    assert recalled(desk.called(caller=BOB, id="b" * 32, visit=True, stream=100)) == [OTHER_ID]
+
+
+def test_clients_with_equal_shares_keep_their_leases() -> None:
+    desk = visited()
+    desk.attach(BOB)
+    desk.called(caller=BOB, id=OTHER_ID, visit=True, stream=100)
+    grant(desk, OTHER_ID)
+    for caller, id in ((ANN, "a" * 32), (BOB, "b" * 32)):
+        assert recalled(desk.called(caller=caller, id=id, visit=True, stream=100)) == []
+
+
+def test_a_lease_is_recalled_only_once_it_is_granted() -> None:
+    desk = Desk()
+    desk.attach()
+    desk.attach(BOB)
+    desk.joins(ONE, visits=True)
+    desk.called(visit=True, stream=100)
+    assert recalled(desk.called(caller=BOB, id=OTHER_ID, visit=True, stream=100)) == []
+    assert grant(desk, ID) == [ID]
+
+
+def test_a_probe_is_no_demand() -> None:
+    desk = Desk()
+    desk.attach()
+    ((_, error),) = desk.called(id=OTHER_ID, visit=True, stream=100, probe=True)
+    assert error.code == ASLEEP
+    desk.joins(ONE, visits=True)
+    desk.called(visit=True, stream=100, probe=True)
+    grant(desk, ID)
+    desk.hears(ANN, report(RequestRecord("check", 500, 8)))
+    state = desk.state()
+    assert (state.inflight, state.arrivals, state.last_call_s) == (0, 0, None)
+    assert desk.record.outcome == "server_error"
+
+
+def test_requests_of_a_session_whose_replica_is_gone_agree_on_another() -> None:
+    desk = Desk()
+    desk.attach()
+    for replica in (ONE, TWO):
+        desk.joins(replica, slots=9, free=9, visits=True)
+    said = [
+        desk.called(id=f"{number:032x}", visit=True, stream=100, affinity="0" * 16)
+        for number in range(4)
+    ]
+    assert len({peer for ((peer, _),) in said}) == 1
+
+
+@pytest.mark.parametrize(("status", "outcome"), [(404, "ok"), (502, "server_error")])
+def test_the_record_of_a_routed_request_has_method_path_and_status(status, outcome) -> None:
+    desk = Desk()
+    desk.attach()
+    desk.joins(ONE)
+    desk.called(http={"method": "PUT", "path": "/a", "query": "secret", "headers": []})
+    desk.hears(ONE, Result(id=ID, http={"status": status, "headers": [["x", '"status":503']]}))
+    record = desk.record
+    assert (record.method, record.path, record.status) == ("PUT", "/a", status)
+    assert record.outcome == outcome

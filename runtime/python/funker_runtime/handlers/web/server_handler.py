@@ -5,8 +5,7 @@
 With `isolation: none` the server is long-lived and handles concurrent requests. Otherwise the
 worker starts a server for each call.
 
-OpenFaaS images run this way, with `of-watchdog` as the server. The readiness probe is `/_/health`,
-which must respond with a status below 500.
+OpenFaaS images run this way, with `of-watchdog` as the server.
 """
 
 from __future__ import annotations
@@ -30,9 +29,15 @@ from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
 from funker_runtime.handlers.child_process import SubprocessHandler
 from funker_runtime.handlers.command import executable
+from funker_runtime.handlers.loader import HandlerError
 from funker_runtime.handlers.program_handler import READ_SIZE
 from funker_runtime.handlers.web import port_owner
 from funker_runtime.handlers.web.leases import HOST, ServerLeases
+from funker_runtime.handlers.web.readiness import (
+    PROBE_TIMEOUT_S,
+    UNSUPPORTED_PROTOCOL_HINT,
+    ReadinessProbe,
+)
 from funker_runtime.sdk.http import request_of
 
 if TYPE_CHECKING:
@@ -40,15 +45,13 @@ if TYPE_CHECKING:
 
     from funker_runtime.settings import Settings
 
-#: The path of the readiness probe. Any status below 500 counts as ready.
-HEALTH_PATH = "/_/health"
 #: Variables that hold the URL of an OpenFaaS watchdog's upstream, which starts after the watchdog.
 UPSTREAM_VARIABLES = ("http_upstream_url", "upstream_url")
 
 #: Interval between readiness probes.
 PROBE_INTERVAL_S = 0.01
-#: Timeout of one readiness probe.
-PROBE_TIMEOUT_S = 5.0
+#: The interval once the server responds. Each probe may then query a database and write a log line.
+RESPONDING_PROBE_INTERVAL_S = 0.25
 #: After a connection error, how long to wait to see whether the server has died.
 EXIT_WAIT_S = 0.5
 #: Interval between checks of why the server isn't ready. Each new reason is logged.
@@ -94,6 +97,7 @@ class Server(SubprocessHandler):
         self._max_body = settings.max_body
         self._settings = settings
         self._leases: ServerLeases | None = None
+        self._probe = ReadinessProbe(settings.health_path)
         self._is_loaded = False
         #: The connection in use, by thread.
         self._connections: dict[int, HTTPConnection] = {}
@@ -101,7 +105,6 @@ class Server(SubprocessHandler):
         self._idle_connections: list[tuple[HTTPConnection, float]] = []
 
     def start(self) -> None:
-        self._configured_port = self._port
         port, self._port_lock = _claim_port(self._port)
         # Leave PORT alone if a watchdog's upstream may listen on it.
         if os.environ.get("PORT", str(self._port)) == str(self._port) and not _upstream_urls():
@@ -120,22 +123,39 @@ class Server(SubprocessHandler):
     def load(self) -> None:
         if self._is_loaded:
             return
-        diagnose_at = time.monotonic() + DIAGNOSE_INTERVAL_S
-        diagnosis = ""
-        while not self._is_healthy():
-            self._wait_between_probes()
-            if time.monotonic() >= diagnose_at:
-                diagnose_at += DIAGNOSE_INTERVAL_S
-                previous = diagnosis
-                diagnosis = explain_not_ready(self._port, port_owner.our_addresses())
-                if diagnosis != previous:
-                    print(f"funker: {diagnosis}", file=sys.stderr)
+        self._wait_until_ready()
         for url in _upstream_urls():
             while not _is_listening(url):
                 self._wait_between_probes()
         if self._settings.accepts_leases:
             self._leases = ServerLeases(self._port, self._settings)
         self._is_loaded = True
+
+    def _wait_until_ready(self) -> None:
+        """Raises `HandlerError` if the server doesn't speak HTTP/1."""
+        diagnose_at = time.monotonic() + DIAGNOSE_INTERVAL_S
+        diagnosis = ""
+        while True:
+            result = self._probe.send(self._port)
+            is_final = self._probe.passes(result) or result.is_other_protocol
+            # If the port is hard-coded in the app, the response may be from another replica.
+            if is_final and port_owner.may_be_ours(self._port):
+                break
+            is_responding = result.status > 0
+            self._wait_between_probes(
+                RESPONDING_PROBE_INTERVAL_S if is_responding else PROBE_INTERVAL_S
+            )
+            if time.monotonic() >= diagnose_at:
+                diagnose_at += DIAGNOSE_INTERVAL_S
+                previous = diagnosis
+                diagnosis = self._probe.explain(result, self._port, port_owner.our_addresses())
+                if diagnosis != previous:
+                    print(f"funker: {diagnosis}", file=sys.stderr)
+        if result.is_other_protocol:
+            raise HandlerError(
+                f"the server on port {self._port} doesn't respond with HTTP/1. "
+                f"{UNSUPPORTED_PROTOCOL_HINT}"
+            )
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""
@@ -217,7 +237,7 @@ class Server(SubprocessHandler):
         # The server may still be working on the stopped request. It has recovered once it responds
         # to another.
         self._close_idle_connections()
-        while not self._is_healthy():
+        while not 0 < self._probe.send(self._port).status < 500:
             self._wait_between_probes()
             self._close_idle_connections()
 
@@ -251,30 +271,8 @@ class Server(SubprocessHandler):
             while True:
                 self._idle_connections.pop()[0].close()
 
-    def _is_healthy(self) -> bool:
-        from http.client import HTTPConnection, HTTPException  # 20 ms, while the server starts
-
-        try:
-            connection = HTTPConnection(HOST, self._port, timeout=PROBE_TIMEOUT_S)
-            with contextlib.closing(connection):
-                connection.request("GET", HEALTH_PATH)
-                is_ok = connection.getresponse().status < 500
-        except (HTTPException, OSError):
-            return False
-        # If the port is hard-coded in the app, the response may be from another replica's server.
-        return is_ok and (self._is_loaded or port_owner.may_be_ours(self._port))
-
-    def _wait_between_probes(self) -> None:
-        if self.wait_for(seconds=PROBE_INTERVAL_S):
-            if not self._is_loaded and self._configured_port not in (0, self._port):
-                print(
-                    f"funker: port {self._configured_port} is "
-                    "taken on this machine, perhaps by the "
-                    f"function's current version. So PORT and FUNKER_SERVER_PORT are {self._port}: "
-                    "the server has to listen there, and not on a hard-coded port.",
-                    file=sys.stderr,
-                    flush=True,
-                )
+    def _wait_between_probes(self, seconds: float = PROBE_INTERVAL_S) -> None:
+        if self.wait_for(seconds=seconds):
             self.mirror_exit()
 
     def _shut_down(self) -> None:
@@ -283,26 +281,6 @@ class Server(SubprocessHandler):
             os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
             is_long_lived = self._settings.isolation == "none"
             self.wait_for(seconds=LONG_LIVED_STOP_GRACE_S if is_long_lived else STOP_GRACE_S)
-
-
-def explain_not_ready(port: int, addresses: Sequence[tuple[str, int]]) -> str:
-    """Explain why the server isn't ready on `port`, given the addresses on which it listens."""
-    hosts = {host for host, listen_port in addresses if listen_port == port}
-    if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
-        return f"the server listens on port {port}, but {HEALTH_PATH} has no status below 500 yet."
-    message = f"nothing responds on {HOST}:{port}"
-    if not addresses:
-        return (
-            f"{message} yet. A server that is still starting has to listen on PORT when it is up."
-        )
-    listening = (
-        f"[{host}]:{listen_port}" if ":" in host else f"{host}:{listen_port}"
-        for host, listen_port in addresses
-    )
-    message += f", but the server listens on {', '.join(listening)}"
-    if hosts:
-        return f"{message}. The server has to listen on the address {HOST} or 0.0.0.0."
-    return f"{message}. The server has to listen on the port in FUNKER_SERVER_PORT and PORT."
 
 
 def _stop_signal(text: str) -> int:
@@ -434,16 +412,12 @@ def _head(response: HTTPResponse, default_type: str, *, has_length: bool) -> dic
     """
     headers = [(name.lower(), value) for name, value in response.getheaders()]
     preserved = {"content-length"} if has_length else set()
+    headers = [pair for pair in headers if pair[0] not in _STRIPPED_RESPONSE_HEADERS - preserved]
+    if response.getheader("content-type") is None:
+        headers.append(("content-type", ""))  # keeps the gateway from sending the guessed type
     return {
         "content_type": response.getheader("content-type") or default_type,
-        "http": {
-            "status": response.status,
-            "headers": [
-                (name, value)
-                for name, value in headers
-                if name not in _STRIPPED_RESPONSE_HEADERS - preserved
-            ],
-        },
+        "http": {"status": response.status, "headers": headers},
     }
 
 

@@ -14,7 +14,8 @@ import docker.errors
 import pytest
 
 from funker.backends.errors import BackendError
-from funker.backends.swarm.control_plane.registry_auth import RegistryAuth, updated
+from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
+from funker.backends.swarm.control_plane.registry_auth import updated
 from funker.spec import SpecError
 from tests.unit.backends.controllers import controller_of
 from tests.unit.backends.swarm.control_plane.test_secrets import Engine
@@ -57,7 +58,7 @@ def login(password: str) -> dict[str, str]:
     return {"auth": base64.b64encode(f"ann:{password}".encode()).decode()}
 
 
-def up(engine: Any, hosts: str = "", *, reset: bool = False) -> RegistryAuth:
+def up(engine: Any, hosts: str = "", *, reset: bool = False) -> OptionalSecret:
     with updated(engine, hosts, reset=reset) as auth:
         return auth
 
@@ -68,14 +69,14 @@ def test_only_the_named_login_is_stored_and_later_ups_keep_it(engine: Any) -> No
     assert first.changes == ["stored the login for ghcr.io"]
     assert json.loads(engine.content) == {"auths": {"ghcr.io": login("first")}}
     for again in (up(engine), up(engine, "ghcr.io")):
-        assert (again.secrets, again.changes) == (first.secrets, [])
+        assert (again.ids, again.changes) == (first.ids, [])
 
 
 def test_a_new_login_replaces_the_old_one(engine: Any, configure: Configure) -> None:
     first = up(engine, "ghcr.io")
     configure(auths={"ghcr.io": login("second")})
     second = up(engine, "ghcr.io")
-    assert engine.names() == {*second.secrets} != {*first.secrets}
+    assert engine.names() == {*second.ids} != {*first.ids}
 
 
 @pytest.mark.usefixtures("configure")
@@ -83,7 +84,7 @@ def test_a_new_login_replaces_the_old_one(engine: Any, configure: Configure) -> 
 def test_the_login_can_be_removed(engine: Any, hosts: str, reset: bool) -> None:
     up(engine, "ghcr.io")
     auth = up(engine, hosts, reset=reset)
-    assert (auth.secrets, auth.changes) == ({}, ["removed the login for ghcr.io"])
+    assert (auth.ids, auth.changes) == ({}, ["removed the login for ghcr.io"])
     assert engine.names() == set()
 
 
@@ -93,7 +94,7 @@ def test_a_failed_up_keeps_the_old_login(engine: Any, configure: Configure, host
     configure(auths={"ghcr.io": login("second")})
     with pytest.raises(BackendError), updated(engine, hosts, reset=False):
         raise BackendError("the reconciler doesn't start")
-    assert engine.names() == {*first.secrets}
+    assert engine.names() == {*first.ids}
 
 
 @pytest.mark.parametrize(
@@ -115,7 +116,7 @@ def test_an_unusable_login_changes_nothing(
     with pytest.raises((SpecError, BackendError), match=problem) as refused:
         up(engine, hosts)
     assert "typo" not in f"{refused.value} {refused.value.hint}"
-    assert engine.names() == {*first.secrets}
+    assert engine.names() == {*first.ids}
 
 
 @pytest.mark.parametrize(("username", "field"), [("ann", "password"), ("<token>", "IdentityToken")])

@@ -9,7 +9,7 @@ import pytest
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Query
 from funker.protocol.status import FunctionStatus
-from funker.router.core.stats.call_log import CallLog
+from funker.router.core.stats.call_log import CallLog, outcome_of_status
 from funker.router.core.stats.records import MAX_OUTPUT_CHARS
 
 
@@ -252,10 +252,10 @@ def test_a_function_is_blamed_for_its_own_errors_and_http_statuses_alone() -> No
     log = CallLog()
     for id, outcome in enumerate(["ok", "function_error", "replica_lost", "deadline_exceeded"]):
         log.add(a_record(str(id), outcome=outcome), at=1.0)
-    log.add(a_record("404"), at=1.0, header=b'{"id":"a","http":{"status":404,"headers":[]}}')
-    header = b'{"id":"b","http":{"status":502,"headers":[["x","\\"status\\":503"]]}}'
-    log.add(a_record("502"), at=1.0, header=header)
+    for http_status in (404, 502):
+        outcome, message = outcome_of_status(http_status)
+        log.add(a_record(str(http_status), outcome=outcome, message=message), at=1.0)
     status = FunctionStatus()
     log.add_to({"add": status}, 1.0)
-    assert (status.calls, status.errors, status.faults) == (6, 3, 2)
+    assert (status.calls, status.errors, status.faults) == (6, 4, 2)
     assert (status.recent.errors, status.recent.error) == (4, "responded with status 502")

@@ -171,6 +171,8 @@ def test_the_calls_of_a_minute_are_counted_when_the_minute_is_over() -> None:
         "run_ms": 4 * 92 + 3 + 5,
         "took": {22: 1, 21: 3},
         "others": {"price": 71},
+        "statuses": {},
+        "paths": {},
     }
     log.end_minute(180.0)
     assert len(rows(log, "minutes", 3.0)) == 1, "a minute without calls has no row"

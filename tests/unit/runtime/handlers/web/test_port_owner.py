@@ -10,7 +10,7 @@ import pytest
 
 from funker_runtime.handlers.web import port_owner
 from funker_runtime.handlers.web.port_owner import may_be_ours
-from funker_runtime.handlers.web.server_handler import explain_not_ready
+from funker_runtime.handlers.web.readiness import ProbeResult, ReadinessProbe
 
 SERVER = "import socket, sys; s = socket.create_server(('127.0.0.1', 0)); print(s.getsockname()[1], flush=True); sys.stdin.read()"  # noqa: E501
 
@@ -36,7 +36,6 @@ def test_a_silent_server_is_told_where_it_listens(host):
         port = server.getsockname()[1]
         ours = [each for each in port_owner.our_addresses() if each[1] == port]
     assert ours == [(host, port)]
-    assert f"127.0.0.1:1, but the server listens on {host}:{port}." in explain_not_ready(1, ours)
-    assert ("the address 127.0.0.1 or 0.0.0.0" in explain_not_ready(port, ours)) == (
-        host != "127.0.0.1"
-    )
+    other_port, same_port = (ReadinessProbe("").explain(ProbeResult(), n, ours) for n in (1, port))
+    assert f"127.0.0.1:1, but the server listens on {host}:{port}." in other_port
+    assert ("the address 127.0.0.1 or 0.0.0.0" in same_port) == (host != "127.0.0.1")

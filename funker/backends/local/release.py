@@ -1,0 +1,113 @@
+"""Runs a release command once, in a writable copy of the new version's files.
+
+A lock file keeps two release commands of a function from running at once. The command inherits the
+lock, so if a deploy is interrupted, the command can finish, and the next deploy waits for it.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shlex
+import subprocess
+import time
+from collections import deque
+from pathlib import Path
+from typing import IO
+
+from funker.backends.errors import ReleaseFailed
+from funker.backends.local import function_secrets, logs
+from funker.backends.local.builder import runtime_files, snapshot
+from funker.backends.local.process import describe_exit, kill_tree, remove_tree
+from funker.backends.local.state import StateDirectory
+from funker.names.canaries import function_of_canary
+from funker.progress_log import report_progress
+from funker.spec import FunctionSpec
+from funker.spec.canary import is_canary
+from funker.spec.release_command import RELEASE_TIMEOUT_S
+from funker.spec.replica_env import environment
+from funker_runtime.scratch_copy import copy_files
+
+#: Interval between reading the command's state and its new output.
+_POLL_INTERVAL_S = 0.1
+
+
+def run_release(state: StateDirectory, spec: FunctionSpec) -> None:
+    """Run the spec's release command, and report its output. Raises `ReleaseFailed`."""
+    function = (is_canary(spec.labels) and function_of_canary(spec.name)) or spec.name
+    scratch = state.releases / function
+    with state.translate_errors():
+        state.releases.mkdir(mode=0o700, exist_ok=True)
+        lock = (state.releases / f"{function}.lock").open("w")
+    with lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            report_progress(f"{function}: waiting for the release command of an earlier deploy")
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        command = shlex.join(spec.release_arguments)
+        report_progress(f"{function}: running the release command: {command}")
+        remove_tree(scratch)
+        try:
+            process = _start(state, spec, function, scratch, lock)
+        except OSError as error:
+            remove_tree(scratch)
+            raise ReleaseFailed(function, f"can't be started: {error}") from None
+        failure, tail = _wait(process, scratch / "output")
+        remove_tree(scratch)
+        fcntl.flock(lock, fcntl.LOCK_UN)  # a daemon that the command has started may still have it
+    if failure:
+        raise ReleaseFailed(function, failure, output_tail=tail)
+
+
+def _start(
+    state: StateDirectory, spec: FunctionSpec, function: str, scratch: Path, lock: IO[str]
+) -> subprocess.Popen[bytes]:
+    """Start the command with the variables that the function's own subprocesses get."""
+    digest = spec.image.rpartition("sha256:")[2]
+    image = snapshot.load(state, digest)
+    directory = copy_files(state.code / digest, image.directory, scratch)
+    variables = runtime_files.environment(
+        runtime_files.installed(state), image.interpreter, os.environ
+    )
+    del variables["PYTHONPATH"]  # only for replicas
+    variables |= {"HOME": str(scratch), "TMPDIR": str(scratch), "FUNKER_FUNCTION": function}
+    # The output goes to a file, because a pipe would break if the deploy is interrupted.
+    with (scratch / "output").open("wb") as output:
+        return subprocess.Popen(
+            spec.release_arguments,
+            cwd=directory,
+            env=variables | function_secrets.paths(state, spec) | environment(spec),
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            pass_fds=[lock.fileno()],
+            start_new_session=True,
+        )
+
+
+def _wait(process: subprocess.Popen[bytes], output_path: Path) -> tuple[str, str]:
+    """Return how the command failed ("" if it didn't), and the last lines of its output."""
+    deadline = time.monotonic() + RELEASE_TIMEOUT_S
+    splitter = logs.LineSplitter()
+    tail: deque[str] = deque(maxlen=logs.ERROR_TAIL_LINES)
+
+    def report(data: bytes) -> None:
+        for line in splitter.feed(data):
+            tail.append(line.decode(errors="replace"))
+            report_progress(f"  {tail[-1]}")
+
+    with output_path.open("rb") as output:
+        while True:
+            status = process.poll()
+            if data := output.read():
+                report(data)
+            if status is not None or time.monotonic() > deadline:
+                break
+            time.sleep(_POLL_INTERVAL_S)
+    report(b"")
+    if status is None:
+        kill_tree(process.pid)
+        process.wait()
+        return f"didn't finish within {RELEASE_TIMEOUT_S / 60:g} minutes", "\n".join(tail)
+    return describe_exit(status), "\n".join(tail)

@@ -1,0 +1,152 @@
+"""Runs a release command once, in a service with the new version's image and settings.
+
+The service also acts as a lock. If a deploy is interrupted, its command keeps running, because a
+half-finished migration may be worse than a finished one, and the next deploy waits for it.
+
+The service isn't a swarm job, because the swarm runs a job again whenever its spec is written.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import shlex
+import time
+from collections import deque
+from datetime import datetime
+from typing import Any
+
+from funker.backends.errors import BackendError, ReleaseFailed, Removed
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES
+from funker.backends.swarm.services import logs
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import Service, unix_time, variables_of
+from funker.backends.swarm.services.tasks import (
+    TERMINAL_STATES,
+    Task,
+    TaskWatch,
+    error_of,
+    state_of,
+)
+from funker.backends.swarm.services.temporary_service import available_name
+from funker.names.canaries import function_of_canary
+from funker.progress_log import report_progress
+from funker.spec.canary import is_canary
+from funker.spec.parse.values import MAX_NAME_CHARS
+from funker.spec.release_command import RELEASE_TIMEOUT_S
+
+#: Marks the service of a release command. The value is the function's name.
+RELEASE_LABEL = "funker.release"
+
+#: Interval between reading the command's state and its new output.
+_POLL_INTERVAL_S = 0.5
+
+
+def run_release(engine: Engine, desired_spec: dict[str, Any], arguments: list[str]) -> None:
+    """Run the command, and report its output. Raises `ReleaseFailed` or `NoNodeFits`."""
+    services = Services(engine)
+    spec = release_spec(desired_spec, arguments)
+    function = spec["Labels"][RELEASE_LABEL]
+    for earlier in _releases_of(engine, function):
+        report_progress(f"{function}: waiting for the release command of an earlier deploy")
+        with contextlib.suppress(BackendError):
+            _wait(engine, earlier, _Output(engine, earlier))
+        services.remove(earlier, quietly=True)
+    report_progress(f"{function}: running the release command: {shlex.join(arguments)}")
+    spec["Name"] = available_name(engine, spec)
+    services.create(spec)
+    service = services.existing(spec["Name"])
+    output = _Output(engine, service)
+    try:
+        task = _wait(engine, service, output)
+    except Removed:
+        raise ReleaseFailed(function, "was removed by another command") from None
+    except BackendError:
+        services.remove(service, quietly=True)
+        raise
+    services.remove(service, quietly=True)
+    if task is None or state_of(task) != "complete":
+        raise ReleaseFailed(function, _describe_failure(task), output_tail="\n".join(output.tail))
+
+
+def release_spec(desired_spec: dict[str, Any], arguments: list[str]) -> dict[str, Any]:
+    """Return the spec of a service that runs the command instead of the image's entry point."""
+    function = str(desired_spec["Name"])
+    if is_canary(desired_spec["Labels"]):
+        function = function_of_canary(function) or function
+    template = copy.deepcopy(desired_spec["TaskTemplate"])
+    variables = {**variables_of(desired_spec), "FUNKER_FUNCTION": function}
+    template["ContainerSpec"] |= {
+        "Command": arguments,
+        "Env": [f"{name}={value}" for name, value in sorted(variables.items())],
+        "Init": True,
+    }
+    template["RestartPolicy"] = {"Condition": "none"}
+    # The output must be readable, whatever the engine's default log driver is.
+    template["LogDriver"] = {"Name": "json-file"}
+    for attachment in template.get("Networks") or []:
+        attachment.pop("Aliases", None)
+    return {
+        "Name": f"{function[: MAX_NAME_CHARS - len('-release')].rstrip('-_')}-release",
+        "Labels": {RELEASE_LABEL: function},
+        "TaskTemplate": template,
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "EndpointSpec": {"Mode": "dnsrr"},
+    }
+
+
+def remove_releases(engine: Engine, function: str) -> None:
+    """Remove the services that interrupted deploys of the function have left behind."""
+    for service in _releases_of(engine, function):
+        Services(engine).remove(service, wait=False)
+
+
+def _releases_of(engine: Engine, function: str) -> list[Service]:
+    with engine.errors():
+        return [*engine.api.services(filters={"label": f"{RELEASE_LABEL}={function}"})]
+
+
+def _wait(engine: Engine, service: Service, output: _Output) -> Task | None:
+    """Return the service's task once it has ended, or None after `RELEASE_TIMEOUT_S`."""
+    function = service["Spec"]["Labels"][RELEASE_LABEL]
+    watch = TaskWatch(function, service["Spec"]["TaskTemplate"], desired=1)
+    deadline = unix_time(service["CreatedAt"]) + RELEASE_TIMEOUT_S
+    while True:
+        tasks = Services(engine).tasks(service)
+        output.report_new_lines()
+        if ended := [task for task in tasks if state_of(task) in TERMINAL_STATES]:
+            return ended[0]
+        if time.time() > deadline:
+            return None
+        watch.observe(tasks, time.monotonic())  # raises if the task can't be scheduled
+        time.sleep(_POLL_INTERVAL_S)
+
+
+def _describe_failure(task: Task | None) -> str:
+    if task is None:
+        return f"didn't finish within {RELEASE_TIMEOUT_S / 60:g} minutes"
+    if status := (task["Status"].get("ContainerStatus") or {}).get("ExitCode"):
+        return f"exited with status {status}"
+    return f"failed: {error_of(task) or state_of(task)}"
+
+
+class _Output:
+    """Reports a service's log lines as progress, and keeps the last ones."""
+
+    def __init__(self, engine: Engine, service: Service) -> None:
+        self._engine = engine
+        self._service = service
+        self._since: float | None = None
+        self.tail: deque[str] = deque(maxlen=LOG_TAIL_LINES)
+
+    def report_new_lines(self) -> None:
+        with contextlib.suppress(BackendError):  # the container may not exist yet
+            lines = logs.read(
+                self._engine, self._service, follow=False, tail=None, since=self._since
+            )
+            for line in lines:
+                if line.task:
+                    self._since = datetime.fromisoformat(line.time).timestamp() + 1e-6
+                    self.tail.append(line.text)
+                    report_progress(f"  {line.text}")

@@ -1,0 +1,87 @@
+"""The readiness probe of a web server, and explanations of why a server isn't ready."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from funker_runtime.handlers.web.leases import HOST
+
+#: The default path, which is that of OpenFaaS. Most servers don't have it, so a 404 counts as
+#: ready.
+HEALTH_PATH = "/_/health"
+#: Timeout of one probe.
+PROBE_TIMEOUT_S = 5.0
+
+UNSUPPORTED_PROTOCOL_HINT = (
+    "Funker only proxies plain HTTP/1.1. Turn off the server's TLS. Run gRPC, HTTP/2-only and raw "
+    "TCP servers as Docker services with a published port."
+)
+
+
+class ProbeResult(NamedTuple):
+    #: The response's status. 0 without an HTTP response.
+    status: int = 0
+    #: Whether the server has sent bytes that aren't HTTP/1.
+    is_other_protocol: bool = False
+
+
+class ReadinessProbe:
+    """`setting` is the value of FUNKER_HEALTH_PATH."""
+
+    def __init__(self, setting: str) -> None:
+        host, slash, path = setting.partition("/")
+        self.path = slash + path or HEALTH_PATH
+        self._headers = {"Host": host} if host else {}
+        self._first_bad_status = 400 if setting else 500
+
+    def send(self, port: int) -> ProbeResult:
+        # Importing takes 20 ms, while the server starts.
+        from http.client import BadStatusLine, HTTPConnection, HTTPException, RemoteDisconnected
+
+        try:
+            connection = HTTPConnection(HOST, port, timeout=PROBE_TIMEOUT_S)
+            with contextlib.closing(connection):
+                connection.request("GET", self.path, headers=self._headers)
+                return ProbeResult(connection.getresponse().status)
+        except RemoteDisconnected:
+            return ProbeResult()
+        except BadStatusLine:
+            return ProbeResult(is_other_protocol=True)
+        except (HTTPException, OSError):
+            return ProbeResult()
+
+    def passes(self, result: ProbeResult) -> bool:
+        return 0 < result.status < self._first_bad_status
+
+    def explain(self, result: ProbeResult, port: int, addresses: Sequence[tuple[str, int]]) -> str:
+        """Explain a failed probe of `port`, given the addresses on which the server listens."""
+        if result.status:
+            message = (
+                f"{self.path} returns status {result.status}, and the server is ready once that "
+                f"is below {self._first_bad_status}."
+            )
+            if result.status in (400, 403, 421) and not self._headers:
+                message += f" If it checks the Host header: `--health-path HOST{self.path}`."
+            return message
+        hosts = {host for host, listen_port in addresses if listen_port == port}
+        if hosts & {HOST, "0.0.0.0", "::"}:  # noqa: S104
+            return (
+                f"the server listens on port {port}, but has sent no HTTP response to {self.path} "
+                f"yet. {UNSUPPORTED_PROTOCOL_HINT}"
+            )
+        message = f"nothing responds on {HOST}:{port}"
+        if not addresses:
+            return (
+                f"{message} yet. A server that is still starting has to listen on PORT when it is "
+                "up."
+            )
+        listening = (
+            f"[{host}]:{listen_port}" if ":" in host else f"{host}:{listen_port}"
+            for host, listen_port in addresses
+        )
+        message += f", but the server listens on {', '.join(listening)}"
+        if hosts:
+            return f"{message}. The server has to listen on the address {HOST} or 0.0.0.0."
+        return f"{message}. The server has to listen on the port in FUNKER_SERVER_PORT and PORT."

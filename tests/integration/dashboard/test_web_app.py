@@ -1,0 +1,85 @@
+"""An on-call engineer goes from "the shop returns errors" to the failing path and its log lines."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import re
+import time
+
+import pytest
+from playwright.sync_api import expect
+
+from funker.telemetry.rollups import MINUTE_S
+from tests.integration.dashboard import storefront
+from tests.integration.dashboard.conftest import ALL
+from tests.integration.dashboard.shop import Shop
+from tests.integration.local.conftest import MachineOfItsOwn
+from tests.waiting import until
+
+MARKUP = "/<img/src=x/onerror=alert(1)>/pay"
+
+
+@pytest.fixture(scope="module")
+def shop():
+    with MachineOfItsOwn() as machine:
+        shop = Shop(machine)
+        machine.backend.up({"FUNKER_HTTP": str(shop.port), "FUNKER_ACCESS_LOG": "1"})
+        storefront.deploy(shop)
+        machine.funker.ok("scale", f"{storefront.NAME}=3")
+        machine.funker.ok("scale", f"{storefront.NAME}=1")
+        for method, path, status in [
+            *(("POST", f"/cart/{cart}/pay?card=4111", 500) for cart in range(5)),
+            ("POST", MARKUP, 500),
+            ("GET", "/search", 200),
+            *[("GET", "/", 200)] * 5,
+        ]:
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", shop.port)) as client:
+                client.request(method, path, headers={"Host": f"{storefront.NAME}.localhost"})
+                assert client.getresponse().status == status
+        listing = ("calls", storefront.NAME, "--json", "-n", "99")
+        until(lambda: len(machine.funker.ok(*listing).json) == 12, "a record of each request")
+        shop.access_log = machine.state.agent_log.read_text()
+        time.sleep(MINUTE_S - time.time() % MINUTE_S)  # the statistics have whole minutes
+        yield shop
+
+
+def test_the_failing_path_leads_to_its_requests_and_their_log_lines(shop, enter, axe):
+    page = enter(shop, shop.token("ann", *ALL), f"function/{storefront.NAME}?last=15m")
+    failing = page.locator("section", has=page.get_by_role("heading", name="Most failing paths"))
+    expect(failing.get_by_role("button")).to_have_text(
+        [re.compile(r"POST /cart/:id/pay\s*5 errors"), re.compile(re.escape(MARKUP))]
+    )
+    slowest = page.locator("section", has=page.get_by_role("heading", name="Slowest paths"))
+    expect(slowest.get_by_role("button").first).to_contain_text("GET /search")
+    assert axe(page) == []
+
+    failing.get_by_role("button").first.click()
+    expect(page.locator(".calls a")).to_have_count(5)
+    page.get_by_role("link", name="500 POST /cart/4/pay").click()
+    logs = page.locator("pre")
+    expect(logs).to_contain_text("ERROR <b>card declined</b> for /cart/4/pay")
+    expect(logs.locator(".ansi-red").first).to_have_text("ERROR")
+    assert "\x1b" not in page.content()
+    assert page.locator("main img, pre b").count() == 0
+    assert axe(page) == []
+
+
+def test_the_graphs_show_replicas_and_status_classes(shop, enter):
+    page = enter(shop, shop.token("bob", *ALL), f"function/{storefront.NAME}?last=15m")
+    for label, term, value in (
+        ("Replicas", "Peak", "3"),
+        ("Responses by status class", "5xx", "6"),
+    ):
+        section = page.locator("section", has=page.get_by_role("img", name=label))
+        figure = section.locator("dl > div", has_text=term).locator("dd")
+        expect(figure).to_have_text(value)
+        expect(section.locator("canvas")).to_be_visible()
+
+
+def test_the_access_log_has_a_line_of_json_for_each_request(shop):
+    lines = [json.loads(line) for line in shop.access_log.splitlines() if line.startswith("{")]
+    assert len(lines) == 12
+    expected = {"method": "POST", "path": "/cart/0/pay", "status": 500, "client": "127.0.0.1"}
+    assert lines[0] == lines[0] | expected | {"function": storefront.NAME}

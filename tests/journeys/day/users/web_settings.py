@@ -1,0 +1,68 @@
+"""Owners and visitors of web apps that use the settings for production."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.journeys.day.user import User
+from tests.journeys.mirror import Mirror
+
+
+class GitServerOwner(User):
+    """Updates an app that locks and migrates its data, while a webhook keeps arriving."""
+
+    every = 90.0
+    OPTIONS = (
+        *("-e", "LOCK=1", "--update-order", "stop-first", "--public-path", "/hooks"),
+        *("--release-command", "python3 app.py migrate", "--health-path", "/"),
+    )
+
+    def arrive(self) -> None:
+        self.day.users_of["forge"].add(self.name)
+        self._app = Mirror(self.day.hosting.home, "forge")
+        self._versions = itertools.count(1)
+        self._deploy(next(self._versions))
+
+    def turn(self) -> None:
+        version = next(self._versions)
+        with ThreadPoolExecutor(1) as thread:
+            deploying = thread.submit(self._update, version)
+            while not deploying.done():
+                with self.promise(runs=None):
+                    self.visit(self._app, "POST", "/hooks/push", b"{}")
+                time.sleep(1)
+
+    def _update(self, version: int) -> None:
+        with self.promise(runs=None):
+            self._deploy(version)
+            served = json.loads(self.visit(self._app, "GET", "/hooks").body)["version"]
+            assert served == str(version), f"version {served} serves instead of {version}"
+            assert self._app.events().count(f"migrate {version}") == 1, self._app.events()
+            self.visit(self._app, "GET", "/admin", statuses=(401,))
+
+    def _deploy(self, version: int) -> None:
+        self._app.edit()
+        self.run("deploy", *self._app.arguments, *self.OPTIONS, "-e", f"VERSION={version}")
+
+
+class RegularVisitor(User):
+    """Keeps a sticky session, which may only move together with its cookie."""
+
+    every = 5.0
+
+    def arrive(self) -> None:
+        self.day.users_of["salon"].add(self.name)
+        self._app = Mirror(self.day.hosting.home, "salon")
+        self.run("deploy", *self._app.arguments, "--public", "--sticky", "--replicas", "2")
+        self._cookie = self._server = ""
+
+    def turn(self) -> None:
+        with self.promise(runs=None):
+            response = self.visit(self._app, "GET", "/", Cookie=self._cookie)
+            server = json.loads(response.body)["server"]
+            if cookie := response.headers["set-cookie"]:
+                self._cookie, self._server = cookie.partition(";")[0], server
+            assert server == self._server, f"the session moved from {self._server} to {server}"

@@ -1,0 +1,58 @@
+"""Deploys the app in `websites/mirror` from source on either backend, and sends it requests."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from typing import Any
+
+from funker.backends.local.backend import Local
+from tests.command_line import Finished
+from tests.journeys.conftest import Home
+from tests.journeys.hosting import APPS
+from tests.journeys.website import Website
+from tests.ports import free_port
+
+
+class Mirror(Website):
+    """The app has the host name NAME.test, and keeps its data in a directory of this machine."""
+
+    def __init__(self, home: Home, name: str) -> None:
+        host, _, port = home.url.removeprefix("http://").partition(":")
+        self.home = home
+        self.data = home.sources / f"{name}-data"
+        self.data.mkdir()
+        self.data.chmod(0o777)
+        super().__init__(name, (host, int(port)), self.data / "events")
+        self.source = shutil.copytree(APPS / "mirror", home.sources / name)
+        #: For `funker deploy`.
+        self.arguments = [str(self.source), "--http-host", self.host, "--port", str(free_port())]
+        self.arguments += ["--command", "python3 app.py"]
+        if isinstance(home.backend, Local):
+            self.arguments += ["-e", f"DATA={self.data}"]
+        else:
+            mount = f"type=bind,source={self.data},target=/data"
+            self.arguments += ["-e", "DATA=/data", "--mount", mount]
+
+    def try_deploy(self, *options: str) -> Finished:
+        return self.home.funker("deploy", *self.arguments, *options)
+
+    def deploy(self, *options: str) -> Finished:
+        finished = self.try_deploy(*options)
+        assert finished.code == 0, finished
+        return finished
+
+    def edit(self) -> None:
+        """Change the source, so that the next deploy has a new image."""
+        with (self.source / "app.py").open("a") as file:
+            file.write("# edited\n")
+
+    def seen(self, path: str = "/", method: str = "GET", **headers: str) -> dict[str, Any]:
+        """Send a request, and return what the app has received."""
+        response = self.ask(method, path, **headers)
+        assert response.status == 200, response.body
+        return json.loads(response.body)
+
+    def events(self) -> list[str]:
+        """Return what the app's processes have done so far, such as `migrate 2` or `serve 2`."""
+        return self.ledger.read_text().splitlines()

@@ -1,0 +1,182 @@
+"""Well-known apps that need more than a port: locks, migrations and sticky sessions.
+
+Installing them takes minutes, so these tests run only for a release.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from funker.backends.local.backend import Local
+from tests.journeys.website import Website
+from tests.ports import free_port
+from tests.waiting import until
+
+pytestmark = pytest.mark.release
+
+APPS = Path(__file__).parent / "real_apps"
+GITEA = "gitea=1.25.5"
+INSTALL_TIMEOUT_S = 900
+
+MIGRATION = """
+from django.db import migrations
+
+class Migration(migrations.Migration):
+    dependencies = {dependencies}
+    operations = [migrations.RunSQL({sql!r})]
+"""
+
+
+def site_of(home, name: str) -> Website:
+    host, _, port = home.url.removeprefix("http://").partition(":")
+    return Website(name, (host, int(port)), Path(os.devnull))
+
+
+@pytest.fixture
+def gitea(tmp_path: Path) -> str:
+    if program := shutil.which("gitea"):
+        return program
+    if not shutil.which("micromamba"):
+        pytest.skip("neither gitea nor micromamba is on the PATH")
+    install = ["micromamba", "create", "-qy", "--no-deps", "-c", "conda-forge", GITEA]
+    subprocess.run([*install, "-p", tmp_path / "gitea"], check=True)
+    return str(tmp_path / "gitea/bin/gitea")
+
+
+def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_home, gitea, tmp_path):
+    funker, site = local_home.funker, site_of(local_home, "forge")
+    source = shutil.copytree(APPS / "gitea", local_home.sources / "forge")
+    data, clone = tmp_path / "data", tmp_path / "clone"
+    data.mkdir()
+    authority = f"forge.localhost:{site.address[1]}"
+    admin = (
+        "--username ada --password lovelace --email ada@example.com --must-change-password=false"
+    )
+    migrate = f"./gitea.sh migrate && (./gitea.sh admin user create {admin} || true)"
+
+    def deploy(version: int, *options: str):
+        (source / "version").write_text(str(version))
+        variables = {
+            "GITEA": gitea,
+            "DATA": data,
+            "URL": f"http://{authority}/",
+            "VERSION": version,
+        }
+        return funker(
+            *("deploy", source, "--port", str(free_port()), "--command", "./gitea.sh web"),
+            *("--health-path", "/api/healthz", *options),
+            *(f"--env={name}={value}" for name, value in variables.items()),
+        )
+
+    def git(*words: str) -> subprocess.CompletedProcess[str]:
+        identity = ("-c", "user.name=Ada", "-c", "user.email=ada@example.com")
+        command = ["git", "-C", clone, *identity, *words]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert deploy(1, "--max", "1", "--release-command", migrate).code == 0
+    beside = deploy(2, "--max", "1")
+    assert (beside.code, "--update-order stop-first" in beside.stderr) == (1, True), beside
+
+    token = funker.ok("keys", "create", "ada", "--call", "forge", "--json").json["token"]
+    header = ("-c", f"http.extraHeader=Funker-Authorization: Bearer {token}")
+    push = ("push", f"http://ada:lovelace@{authority}/ada/shop.git", "HEAD:refs/heads/main")
+    login = {
+        "Host": authority,
+        "Funker_Authorization": f"Bearer {token}",
+        "Authorization": f"Basic {base64.b64encode(b'ada:lovelace').decode()}",
+    }
+    clone.mkdir()
+    git("init")
+    for version in (2, 3):
+        updated = deploy(version, "--update-order", "stop-first", "--release-command", migrate)
+        assert updated.code == 0, updated
+        assert b"Version %d" % version in site.ask("GET", "/", **login).body
+        git("commit", "--allow-empty", "-m", f"commit {version}")
+        assert git(*push).returncode != 0, "Gitea's password alone doesn't open the app"
+        pushed = git(*header, *push)
+        assert pushed.returncode == 0, pushed.stderr
+    commits = json.loads(site.ask("GET", "/api/v1/repos/ada/shop/commits?sha=main", **login).body)
+    assert [commit["commit"]["message"] for commit in commits] == ["commit 3\n", "commit 2\n"]
+
+
+def test_django_migrates_before_it_serves_and_a_failed_migration_stops_the_deploy(home):
+    site = site_of(home, "books")
+    source = shutil.copytree(APPS / "django", home.sources / "books")
+    migrations, data = source / "books/migrations", home.sources / "books-data"
+    migrations.mkdir(parents=True)
+    for package in (migrations, migrations.parent):
+        (package / "__init__.py").touch()
+    data.mkdir()
+    data.chmod(0o777)
+    storage = ("-e", "DATA=/data", "--mount", f"type=bind,source={data},target=/data")
+    if isinstance(home.backend, Local):
+        storage = ("-e", f"DATA={data}")
+
+    def deploy(version: int, sql: str):
+        dependencies = [("books", f"{version - 1:04}")] if version > 1 else []
+        text = MIGRATION.format(dependencies=dependencies, sql=sql)
+        (migrations / f"{version:04}.py").write_text(text)
+        return home.funker(
+            *("deploy", source, "--public", "--port", "8000", "--http-host", site.host, *storage),
+            *("--command", "sh -c 'exec gunicorn manage:app --bind 127.0.0.1:$PORT'"),
+            *("--release-command", "python3 manage.py migrate", "-e", f"VERSION={version}"),
+            *("--health-path", f"{site.host}/"),
+            timeout=INSTALL_TIMEOUT_S,
+        )
+
+    first = deploy(1, "CREATE TABLE book (title TEXT)")
+    assert first.code == 0, first
+    until(lambda: site.ask("GET", "/").body == b"1: title")
+    second = deploy(2, "ALTER TABLE book ADD price INTEGER")
+    assert (second.code, "Applying books.0002... OK" in second.stderr) == (0, True), second
+    assert site.ask("GET", "/").body == b"2: title price"
+    failed = deploy(3, "ALTER TABLE shelf ADD size INTEGER")
+    assert (failed.code, "no such table: shelf" in failed.stderr) == (1, True), failed
+    assert site.ask("GET", "/").body == b"2: title price"
+
+
+def test_nicegui_works_on_two_replicas_while_one_is_replaced(local_home, chromium):
+    source = shutil.copytree(APPS / "nicegui", local_home.sources / "counter")
+    local_home.funker.ok(
+        *("deploy", source, "--public", "--port", str(free_port()), "--sticky", "--replicas", "2"),
+        *("--command", "python3 main.py"),
+        timeout=INSTALL_TIMEOUT_S,
+    )
+    url = local_home.url.replace("127.0.0.1", "counter.localhost")
+    pages: dict[str, Page] = {}
+
+    def add_one(page: Page) -> None:
+        page.wait_for_function("window.socket?.connected && window.did_handshake")
+        count = int(page.locator(".count").inner_text())
+        page.get_by_role("button", name="Add").click()
+        expect(page.locator(".count")).to_have_text(str(count + 1))
+
+    def has_visitors_on_both_replicas() -> bool:
+        page = chromium.new_context().new_page()
+        page.goto(url)
+        add_one(page)
+        if pages.setdefault(page.locator(".server").inner_text(), page) is not page:
+            page.context.close()
+        return len(pages) == 2
+
+    until(has_visitors_on_both_replicas, within=120)
+    (lost, moving), (kept, staying) = pages.items()
+    os.kill(int(lost), signal.SIGKILL)
+    for _ in range(3):
+        add_one(staying)
+    expect(moving.locator(".server")).not_to_have_text(lost, timeout=60_000)  # it reloads itself
+    for page in (moving, staying):
+        add_one(page)
+    assert staying.locator(".server").inner_text() == kept
+    expect(staying.locator(".count")).to_have_text("5")
+    for page in pages.values():
+        page.context.close()

@@ -1,0 +1,170 @@
+"""Updates of apps that lock their data (`--update-order`) or migrate it (`--release-command`)."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from funker.backends.local.backend import Local
+from tests.journeys.conftest import Home
+from tests.journeys.mirror import Mirror
+from tests.journeys.website import PAUSE_S
+from tests.ports import free_port
+from tests.waiting import until
+
+pytestmark = pytest.mark.release(on="swarm")
+
+LOCKING = ("--public", "-e", "LOCK=1")
+STOP_FIRST = (*LOCKING, "--update-order", "stop-first")
+MIGRATE = ("--release-command", "python3 app.py migrate")
+
+
+@pytest.fixture
+def app(home: Home) -> Iterator[Mirror]:
+    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+    yield app
+    home.funker("rm", "-y", app.name)
+
+
+@contextlib.contextmanager
+def visitor(app: Mirror) -> Iterator[None]:
+    """Send requests during the block, and check that the app has responded to all of them."""
+    until(lambda: app.ask("GET", "/").status == 200)
+    results, is_done = [], threading.Event()
+
+    def visit() -> None:
+        while not is_done.wait(PAUSE_S):
+            try:
+                response = app.ask("GET", "/")
+                results.append(response.status == 200 or response.body)
+            except OSError as error:
+                results.append(error)
+
+    thread = threading.Thread(target=visit)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_done.set()
+        thread.join()
+    assert set(results) == {True}
+
+
+def test_a_locked_app_is_told_about_stop_first_and_then_updates(home, app):
+    app.deploy(*LOCKING, "--max", "1")
+    failed = app.try_deploy(*LOCKING, "--max", "1", "-e", "VERSION=2")
+    assert (failed.code, "--update-order stop-first" in failed.stderr) == (1, True), failed
+    assert "--limit-pids" not in failed.stderr
+    with visitor(app):
+        app.deploy(*STOP_FIRST, "-e", "VERSION=2")
+        assert app.seen()["version"] == "2"
+        home.funker.ok("rollback", app.name)  # to a version without the option
+        assert app.seen()["version"] == "1"
+    assert app.events() == ["serve 1", "serve 2", "serve 1"]
+
+
+def test_requests_wait_for_the_old_version_if_the_new_one_fails(home, app):
+    app.deploy(*STOP_FIRST)
+    assert home.backend.find(app.name).spec.scale.max == 1
+    with visitor(app):
+        failed = app.try_deploy(*STOP_FIRST, "-e", "VERSION=2", "-e", "BROKEN=1")
+        assert (failed.code, "this version can't start" in failed.stderr) == (1, True), failed
+        assert app.seen()["version"] == "1"
+
+
+def test_an_open_event_stream_does_not_hold_up_a_stop_first_update(app):
+    patient = (*STOP_FIRST, "--timeout", "1h")  # the old replica would wait this long
+    app.deploy(*patient)
+    until(lambda: app.ask("GET", "/").status == 200)
+    with contextlib.closing(app.connection()) as connection:
+        connection.request("GET", "/events", headers={"Host": app.host})
+        assert connection.getresponse().readline() == b"data: tick\n"
+        app.deploy(*patient, "-e", "VERSION=2")
+    assert app.events() == ["serve 1", "serve 2"]
+
+
+def test_a_new_secret_restarts_a_stop_first_app_without_a_second_replica(home, app):
+    home.funker.ok("secret", "create", "db", "-", stdin=b"old")
+    app.deploy(*STOP_FIRST, "--secret", "db")
+    with visitor(app):
+        home.funker.ok("secret", "create", "--replace", "db", "-", stdin=b"new")
+    assert len(app.events()) > 1
+
+
+@pytest.mark.smoke
+def test_a_release_command_runs_once_for_each_image_before_it_serves(home, app):
+    assert "migrating to 1" in app.deploy("--public", *MIGRATE).stderr
+    assert app.events()[:2] == ["migrate 1", "serve 1"]
+    app.deploy("--public", *MIGRATE, "-e", "VERSION=2")  # the same image
+    app.edit()
+    app.deploy("--public", *MIGRATE, "-e", "VERSION=3")
+    home.funker.ok("rollback", app.name)
+    events = app.events()
+    assert [event for event in events if "migrate" in event] == ["migrate 1", "migrate 3"]
+    assert events.index("migrate 3") < events.index("serve 3")
+
+
+@pytest.mark.parametrize("options", [("--public",), STOP_FIRST], ids=["start-first", "stop-first"])
+def test_a_failed_release_command_leaves_the_old_version_serving(home, app, options):
+    app.deploy(*options, *MIGRATE)
+    app.edit()
+    with visitor(app):
+        failed = app.try_deploy(*options, *MIGRATE, "-e", "VERSION=2", "-e", "MIGRATION_STATUS=3")
+        assert failed.code == 1, failed
+        assert "exited with status 3" in failed.stderr
+        assert app.seen()["version"] == "1"
+        assert "serve 2" not in app.events()
+        assert not home.backend.find(app.name).pinned
+        app.deploy(*options, *MIGRATE, "-e", "VERSION=2")
+        assert app.seen()["version"] == "2"
+    assert not home.backend.find(app.name).pinned
+
+
+def test_a_first_signal_does_not_leave_a_project_stopped_for_its_release(home, app):
+    def write_project(version: int) -> None:
+        env = {"DATA": str(app.data), "VERSION": str(version)}
+        settings = {
+            "source": app.name,
+            "command": "python3 app.py",
+            "port": free_port(),
+            "env": env,
+        }
+        settings |= {"update_order": "stop-first", "release_command": MIGRATE[1]}
+        if not isinstance(home.backend, Local):
+            env["DATA"] = "/data"
+            settings["mounts"] = [f"type=bind,source={app.data},target=/data"]
+        file.write_text(json.dumps({"name": app.name, "functions": {app.name: settings}}))
+
+    file = home.sources / f"{app.name}.yaml"
+    write_project(1)
+    home.funker.ok("deploy", "--file", file)
+    write_project(2)
+    app.edit()
+    (app.data / "hold").touch()
+    with home.funker.started("deploy", "--file", file) as deploy:
+        try:
+            until(lambda: "migrate 2" in app.events(), within=120)
+            deploy.terminate()
+            assert any(b"is stopped for its release command" in line for line in deploy.stderr)
+        finally:
+            (app.data / "hold").unlink()
+        assert deploy.wait(120) == 0
+    assert app.events()[-1] == "serve 2"
+
+
+def test_a_failed_release_command_creates_no_function(home, app):
+    failed = app.try_deploy("--release-command", "echo one && no-such-program")
+    assert (failed.code, "status 127" in failed.stderr) == (1, True), failed
+    assert app.name not in home.backend.deployed()
+
+
+def test_a_release_command_runs_once_before_the_checks(app):
+    app.deploy("--public")
+    app.deploy("--public", *MIGRATE, "-e", "VERSION=2", "--check", "a=1")
+    events = app.events()
+    assert events.count("migrate 2") == 1
+    assert events.index("migrate 2") < events.index("serve 2")

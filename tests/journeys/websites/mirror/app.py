@@ -1,0 +1,88 @@
+"""A web app that describes each request in its response. Variables change how it starts."""
+
+import fcntl
+import json
+import os
+import socket
+import sys
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+DATA = Path(os.environ["DATA"])
+VERSION = os.environ.get("VERSION", "1")
+
+
+def note(event):
+    with (DATA / "events").open("a") as file:
+        file.write(f"{event} {VERSION}\n")
+
+
+def lock():
+    """Take the lock on the data, like Gitea or Prometheus. Raises if another process has it."""
+    file = (DATA / "lock").open("w")
+    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    return file
+
+
+class Mirror(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def __getattr__(self, name):
+        if name.startswith("do_"):
+            return self.respond
+        raise AttributeError(name)
+
+    def log_message(self, *_):
+        pass
+
+    def respond(self):
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        if self.path == "/events":
+            return self.stream()
+        status = 200
+        if self.path == "/ready" and not (DATA / "ready").exists():
+            status = 404
+        if "/broken" in self.path:
+            status = 500
+            print(f"\x1b[31mERROR\x1b[0m <b>no stock</b> for {self.path}", flush=True)
+        if "/slow" in self.path:
+            time.sleep(0.2)
+        seen = {
+            "method": self.command,
+            "target": self.path,
+            "headers": {name.lower(): value for name, value in self.headers.items()},
+            "version": VERSION,
+            "server": f"{socket.gethostname()}:{os.getpid()}",
+        }
+        body = json.dumps(seen).encode()
+        self.send_response(status)
+        self.send_header("Content-Type", "application/json")
+        if self.path.endswith(".css"):
+            self.send_header("Cache-Control", "public, max-age=60")
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("Location", "/login")
+        self.end_headers()
+        self.wfile.write(body)
+        return None
+
+    def stream(self):
+        self.send_response(200)
+        self.send_header("Content-Type", "text/event-stream")
+        self.end_headers()
+        while True:
+            self.wfile.write(b"data: tick\n\n")
+            time.sleep(0.2)
+
+
+held = lock() if os.environ.get("LOCK") else None
+if sys.argv[1:] == ["migrate"]:
+    note("migrate")
+    print(f"migrating to {VERSION}")
+    while (DATA / "hold").exists():
+        time.sleep(0.05)
+    sys.exit(int(os.environ.get("MIGRATION_STATUS", "0")))
+if os.environ.get("BROKEN"):
+    sys.exit("this version can't start")
+note("serve")
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Mirror).serve_forever()
