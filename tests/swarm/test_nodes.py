@@ -338,9 +338,10 @@ def _subnet(text: str) -> docker.types.IPAMConfig:
 
 
 def _remove_network(manager: docker.DockerClient) -> None:
-    until(
-        lambda: not manager.api.tasks(), within=60
-    )  # of removed services; the swarm has no events for tasks
+    # Removed services and containers keep it in use until their tasks are gone. The tasks of
+    # containers are listed only on request.
+    runtimes = {"runtime": ["container", "attachment"]}
+    until(lambda: not manager.api.tasks(filters=runtimes), within=60)
     for network in manager.networks.list(names=["funker"]):
         network.remove()
 

@@ -11,6 +11,7 @@ import contextlib
 import functools
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from funker.backends import deployment
@@ -31,7 +32,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, version_update
 from funker.backends.swarm.rollout.release import remove_releases
-from funker.backends.swarm.services import components, function_keys, logs
+from funker.backends.swarm.services import components, function_keys, logs, placement
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.references import has_client_key, image_config
@@ -125,9 +126,15 @@ class Swarm(StoreBackend):
             service = version_update.ServiceRollout(
                 self._engine, spec, subnet=self._subnet, permit=permit, release=release
             )
-            return deployment.deploy(
+            result = deployment.deploy(
                 spec, service, self._versions, network=self.network, expected=expected
             )
+            if not (spec.mounts and result.warnings):
+                return result
+            tasks = self._services.tasks(self._services.existing(spec.name))
+            node = placement.last_node(tasks, self._engine.api.nodes())
+            warnings = (placement.with_known_node(warning, node) for warning in result.warnings)
+            return replace(result, warnings=tuple(warnings))
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         with self._engine.errors():

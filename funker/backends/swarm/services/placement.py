@@ -35,6 +35,10 @@ class Placement:
     warning: str = ""
 
 
+#: Stands for the node of a volume that doesn't exist yet.
+UNKNOWN_NODE = "NODE"
+
+
 def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bool) -> Placement:
     """Decide whether to pin the function to the only node that has its image.
 
@@ -103,15 +107,21 @@ def volume_warning(
 
     `nodes` are those that can run the function from now on. `previous_node` is the hostname of the
     node that ran it until now, and `volume_node` of a node that has such volumes, if any.
+    Without either, the warning has `UNKNOWN_NODE`: see `with_known_node`.
     """
     names = sorted(map(hostname, nodes))
     if not volumes or names == [previous_node] or (len(names) == 1 and not previous_node):
         return ""
-    data_node = previous_node or (volume_node if volume_node in names else names[0])
+    data_node = previous_node or (volume_node if volume_node in names else UNKNOWN_NODE)
     return (
         f"each node has a volume {' and '.join(volumes)} of its own, and {name} can run on "
         f"{', '.join(names)}; `--constraint node.hostname=={data_node}` keeps {name} with its data"
     )
+
+
+def with_known_node(warning: str, node: str) -> str:
+    """Complete a `volume_warning` with the node that the scheduler has chosen since, if any."""
+    return warning.replace(f"=={UNKNOWN_NODE}`", f"=={node or UNKNOWN_NODE}`")
 
 
 def fits(spec: FunctionSpec, node: Node) -> bool:

@@ -104,7 +104,7 @@ def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: 
 @pytest.mark.parametrize(
     ("able", "where", "home"),
     [
-        ((1, 2), {}, "node1"),
+        ((1, 2), {}, "NODE"),
         ((1, 2), {"volume_node": "node2"}, "node2"),
         ((1, 2), {"previous_node": "node2", "volume_node": "node1"}, "node2"),
         ((2,), {"previous_node": "node1"}, "node1"),
