@@ -287,19 +287,9 @@ class RequestParser:
         self._body_size = 0
         self._deadline = self._now + READ_TIMEOUT_S
         self._keeps_alive = version != "1.0" and self._parser.should_keep_alive() and not upgrade
-        self._callbacks.on_head(
-            Head(
-                method=method.decode(),
-                path=path.lstrip(b"*") or b"/",
-                query=query,
-                headers=headers,
-                client=self._client,
-                version=version,
-                keeps_alive=self._keeps_alive,
-                upgrade=upgrade,
-                target=target,
-            )
-        )
+        request_line = method.decode(), path.lstrip(b"*") or b"/", query
+        rest = headers, self._client, version, self._keeps_alive, upgrade, target
+        self._callbacks.on_head(Head._make(request_line + rest))  # keywords take twice as long
 
     def on_body(self, data: bytes) -> None:
         self._head_size = 0

@@ -51,7 +51,7 @@ class ResponseSerializer:
     ) -> bytes:
         """Serialize the status line and headers. `date` is the default for the `Date` header."""
         self.is_started = True
-        names = [name for name, _ in headers]
+        names = dict(headers)
         if status == 204:  # RFC 9110, 8.6
             headers = [header for header in headers if header[0] != b"content-length"]
         if b"date" not in names:
@@ -95,7 +95,7 @@ class ResponseSerializer:
         prefix = self._status_prefix
         self._status_prefix = STATUS_LINE_PREFIX
         lines = [b"%b%d %b" % (prefix, status, reason or _reason(status))]
-        lines += [name + b": " + value for name, value in headers]
+        lines += map(b": ".join, headers)
         return b"\r\n".join(lines) + b"\r\n"
 
 

@@ -127,7 +127,7 @@ class Lease:
         self.task: asyncio.Task[None] | None = None
         self._reader: AsyncStreamReader | None = None
         self._end = asyncio.Event()
-        self._stats = ProxyStats()
+        self.stats = ProxyStats()
         self._slowest_ms = 0
 
     @property
@@ -212,29 +212,25 @@ class Lease:
                 transport.abort()
             self.connection = None
 
-    def record_request(self, record: RequestRecord) -> None:
-        """Keep a record if the request failed, waited, is the slowest so far, or is sampled.
+    def wants_record(self, *, has_failed: bool, took_ms: int, waited_ms: int) -> bool:
+        """Whether a request gets a record: it failed, waited, is the slowest so far, or is sampled.
 
-        Other requests are only counted.
+        Other requests are only counted in `stats`.
         """
-        is_notable = (
-            record.code
-            or record.status >= 500
-            or record.took_ms > self._slowest_ms
-            or record.waited_ms >= LONG_WAIT_MS
-        )
-        has_room = len(self._stats.records) < MAX_RECORDS_PER_REPORT
-        if (is_notable and has_room) or self._pool.leases.take_sample(self.call.function):
-            self._slowest_ms = max(record.took_ms, self._slowest_ms)
-            self._stats.records.append(record)
-        else:
-            self._stats.count(record.status, record.took_ms, record.method, record.path)
+        is_notable = has_failed or took_ms > self._slowest_ms or waited_ms >= LONG_WAIT_MS
+        if is_notable and len(self.stats.records) < MAX_RECORDS_PER_REPORT:
+            return True
+        return self._pool.leases.take_sample(self.call.function)
+
+    def add_record(self, record: RequestRecord) -> None:
+        self._slowest_ms = max(record.took_ms, self._slowest_ms)
+        self.stats.records.append(record)
 
     def report(self) -> None:
         """Send the router the stats of the requests since the last report."""
-        if self._stats:
-            body = self._stats.to_json()
-            self._stats = ProxyStats()
+        if self.stats:
+            body = self.stats.to_json()
+            self.stats = ProxyStats()
             self._pool.leases.router.report(Served(id=self.call.id, body=body))
 
 
@@ -389,19 +385,19 @@ class Leases:
     def __init__(self, router: LoopTransport, *, timeout_s: float) -> None:
         self.router = router
         self.timeout_s = timeout_s
-        self._pools: dict[PoolKey, LeasePool] = {}
+        self._pools: dict[tuple[str, str, str, bool], LeasePool] = {}
         # Tokens missing from each function's sample bucket.
         self._samples_taken: dict[str, int] = {}
         self._upstreams: dict[UpstreamAddress, UpstreamState] = {}
         self._is_ticking = False
 
-    def pool_for(self, key: PoolKey) -> LeasePool:
-        """Return the pool for a key.
+    def pool_for(self, key: tuple[str, str, str, bool]) -> LeasePool:
+        """Return the pool for the fields of a `PoolKey`. A plain tuple is faster to create.
 
         Unused pools are discarded, so keep the reference only for the duration of a request.
         """
         if (pool := self._pools.get(key)) is None:
-            pool = self._pools[key] = LeasePool(self, key)
+            pool = self._pools[key] = LeasePool(self, PoolKey(*key))
             if not self._is_ticking:
                 self._is_ticking = True
                 asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)

@@ -23,7 +23,7 @@ from funker.gateway.http.connection import BODY_HIGH_WATER_MARK, IncomingRequest
 from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
 from funker.gateway.proxy import sticky
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
-from funker.gateway.proxy.leases import Lease, Leases, PoolKey
+from funker.gateway.proxy.leases import Lease, Leases
 from funker.gateway.proxy.upstream import UpstreamConnection, connect
 from funker.gateway.request import user_agents
 from funker.gateway.request.headers import hop_by_hop
@@ -106,7 +106,7 @@ class ProxyRequest(RequestHandler):
         request.request_id = request.request_id or _new_request_id()
         self._affinity = sticky.affinity_of(request) if request.function.is_sticky else ""
         self._pool = leases.pool_for(
-            PoolKey(request.target.function, request.credential, self._affinity, request.is_probe)
+            (request.target.function, request.credential, self._affinity, request.is_probe)
         )
 
     def start(self) -> None:
@@ -205,7 +205,7 @@ class ProxyRequest(RequestHandler):
         if service_worker.is_script_request(request):
             headers = service_worker.request_headers(headers)
         lines = [b"%b %b HTTP/1.1" % (request.method.encode(), target)]
-        lines += [name + b": " + value for name, value in headers]
+        lines += map(b": ".join, headers)
         # With `--forward-identity`, a login proxy's user takes precedence over its key.
         if self._lease is not None and self._lease.caller and _USER_HEADER not in dict(headers):
             lines.append(b"%b: %b" % (_USER_HEADER, self._lease.caller))
@@ -459,16 +459,18 @@ class ProxyRequest(RequestHandler):
             upstream.owner = None
             upstream.transport.resume_reading()  # in case a slow client had paused it
             took_ms = round((now - self._started_at) * 1000)
-            sizes = self._incoming.size, self._response_size
             waited_ms = round((self._admitted_at - self._started_at) * 1000)
             if self._trace is not None and (self._status or code == CANCELLED):
                 self._trace.end(self._status, took_ms, code, message)
             request = self.request
-            endpoint = request.method, request.function_path[:MAX_PATH_CHARS] or "/"
-            outcome = self._status, took_ms, code, message
-            lease.record_request(
-                RequestRecord(request.request_id, *outcome, *sizes, waited_ms, *endpoint)
-            )
+            path = request.function_path[:MAX_PATH_CHARS] or "/"
+            has_failed = bool(code) or self._status >= 500
+            if lease.wants_record(has_failed=has_failed, took_ms=took_ms, waited_ms=waited_ms):
+                outcome = request.request_id, self._status, took_ms, code, message
+                sizes = self._incoming.size, self._response_size
+                lease.add_record(RequestRecord(*outcome, *sizes, waited_ms, request.method, path))
+            else:
+                lease.stats.count(self._status, took_ms, request.method, path)
             upstream.idle_since = now
             is_clean = self._is_request_sent and self._serializer.is_started and not code
             if (

@@ -115,7 +115,7 @@ class Request:
         self.parent = self._header(PARENT_HEADER) if token else ""
         request_id = self._header(b"x-call-id")
         #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
-        self.request_id = request_id if _is_request_id(request_id) else ""
+        self.request_id = request_id if request_id and _is_request_id(request_id) else ""
 
     def _header(self, name: bytes) -> str:
         return self.client_headers.get(name, b"").decode("latin-1")
