@@ -40,6 +40,8 @@ RETRY_DELAY_S = 1.0
 MAX_RETRY_DELAY_S = 60.0
 #: Maximum seconds for which a rollout may wait for its first replica. A deploy times out by then.
 FIRST_REPLICA_TIMEOUT_S = 300.0
+#: Maximum seconds for which the router still lists an idle replica after a scale to zero.
+STOPPING_REPLICA_TIMEOUT_S = 10.0
 
 
 class Autoscaler:
@@ -161,6 +163,9 @@ class _ScaleState:
     status_at: float = 0.0
     #: Deadline for a rollout's first replica. Cleared as soon as a replica works or fails.
     first_replica_deadline: float = 0.0
+    #: Until when the router's status may describe a replica that is stopping after a scale to zero.
+    #: Cleared as soon as the status has no replica.
+    stopping_until: float = 0.0
     #: Why the last scaling operation failed. Empty if it succeeded.
     scale_error: str = ""
     retry_delay_s: float = 0.0
@@ -204,6 +209,8 @@ class _ScaleState:
             self.history.since = self.served_at = now
             self.first_replica_deadline = now + FIRST_REPLICA_TIMEOUT_S
             self.history.reset_backoff()
+            if not self.applied_replicas and (self.status.free or self.status.busy):
+                self.stopping_until = now + STOPPING_REPLICA_TIMEOUT_S
         if function.wanted == self.applied_replicas:
             return []
         if not (was_scaled and self.is_autoscaled):
@@ -238,7 +245,11 @@ class _ScaleState:
         has_finished_calls = status.calls != self.status.calls and not status.failing
         if is_serving := status.free or status.busy or status.inflight or has_finished_calls:
             self.served_at = now
-        if is_serving or status.failing or self.function.failing or not self.applied_replicas:
+        if not is_serving:
+            self.stopping_until = 0.0
+        # A replica that is stopping proves nothing about a version that has just been deployed.
+        has_new_replica = is_serving and now >= self.stopping_until
+        if has_new_replica or status.failing or self.function.failing or not self.applied_replicas:
             self.first_replica_deadline = 0.0
         self.status = status
         self.status_at = now

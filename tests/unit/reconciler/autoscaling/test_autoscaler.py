@@ -446,6 +446,23 @@ def test_a_deploy_s_first_replica_may_load_for_longer_than_the_idle_time(is_new:
     assert swarm.wanted() == 0
 
 
+@pytest.mark.parametrize("new_replica_works", [False, True])
+def test_a_replica_that_is_stopping_does_not_end_the_wait_for_a_new_version(
+    new_replica_works: bool,
+) -> None:
+    swarm = Swarm(add(1, scale=ScalePolicy(min=0, idle=2)))
+    swarm.figures["add"] = {"free": 1}  # also after the scale to zero, while the replica stops
+    swarm.passes(4)
+    assert swarm.wanted() == 0
+    swarm.put(wanted=1, labels={NUMBER_LABEL: "2"})
+    swarm.passes(1)
+
+    swarm.figures["add"] = {"free": int(new_replica_works)}
+    swarm.passes(60)
+
+    assert swarm.wanted() == (0 if new_replica_works else 1)
+
+
 def test_a_replica_that_never_comes_is_given_up() -> None:
     swarm = Swarm(add(1, scale=ScalePolicy(min=0, idle=5)))
     swarm.figures["add"] = {"free": 0}
