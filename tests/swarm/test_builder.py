@@ -101,8 +101,10 @@ def other_base(engine: DockerClient, names: Names) -> Iterator[str]:
     image, _ = engine.images.build(fileobj=io.BytesIO(text.encode()), tag=f"test/{name}:1", rm=True)
     assert image.id is not None
     yield image.id
-    for derived in engine.images.list(filters={"label": f"funker.base={image.id}"}):
-        engine.api.remove_image(str(derived.id), force=True)
+    derived = engine.images.list(filters={"label": f"funker.base={image.id}"})
+    # Children first. The engine's order is by whole seconds, so a parent may precede its child.
+    for child in sorted(derived, key=lambda each: len(each.history()), reverse=True):
+        engine.api.remove_image(str(child.id), force=True)
 
 
 def run(engine: DockerClient, image: Image, *command: str, **options: Any) -> str:

@@ -30,7 +30,7 @@ PORT = 8080
 PARTS = ("anchor", "router", "reconciler", "jobs", "gateway")
 ROLLED_BACK = "The controller was rolled back"
 #: Commands that make other versions of the controller.
-NEXT_SCHEMA = "sed -i 's/^VERSION = len(STEPS) + 1/&0/' jobs/db/schema.py"
+NEXT_SCHEMA = "echo 'VERSION += 10' >> jobs/db/schema.py"
 SLOW_GATEWAY = "sed -i '1i import time; time.sleep(6)' gateway/__main__.py"
 
 
