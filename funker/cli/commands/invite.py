@@ -98,11 +98,17 @@ def web_apps(backend: Backend) -> list[DeployedFunction]:
 
 
 def url_of(app: DeployedFunction, backend: Backend) -> str:
-    """Return the app's preferred URL for browsers. Raises `UsageError` if it has none."""
+    """Return the app's preferred URL for browsers. Raises `UsageError` or `NoController`."""
     from funker.spec.function_url import urls_of
     from funker.spec.route import Address
 
-    urls = urls_of(app.name, Address.read(app.http), backend.gateway(), https=backend.https())
+    def read_urls() -> Sequence[str]:
+        return urls_of(app.name, Address.read(app.http), backend.gateway(), https=backend.https())
+
+    if not (urls := read_urls()):
+        # A controller that is down or restarting reports no address either, whatever its settings.
+        with backend.controller():
+            urls = read_urls()
     if not urls:
         raise UsageError(f"{app.name} has no address", hint="`funker up --http 8080` gives one.")
     return urls[0]

@@ -270,3 +270,19 @@ def test_a_call_and_r_exclude_each_other(command):
 
     assert done.code == 2
     assert done.stderr.startswith("error: --call and -r exclude each other\n")
+
+
+def test_invite_tells_a_missing_controller_from_a_missing_gateway(command):
+    server = f"sh -c 'exec {sys.executable} -m http.server $PORT'"
+    assert command.run("up", "--backend", "local", "--http", "off").code == 0
+    try:
+        source = command.write("", "wiki")
+        assert command.run("deploy", source, "--port", "8000", "--command", server).code == 0
+        without_gateway = command.run("invite", "ada", "--call", "wiki")
+    finally:
+        assert command.run("down", "--backend", "local", "-y").code == 0
+    without_controller = command.run("invite", "ada", "--call", "wiki", FUNKER_BACKEND="local")
+
+    assert (without_gateway.code, without_controller.code) == (2, 125)
+    assert "wiki has no address" in without_gateway.stderr
+    assert "no local controller is up" in without_controller.stderr
