@@ -28,6 +28,7 @@ class Crasher(User):
 
     def arrive(self) -> None:
         self._turns = 0
+        self._last_note = ""
 
     def turn(self) -> None:
         options = ("--isolation", ISOLATIONS[self._turns % len(ISOLATIONS)])
@@ -40,13 +41,15 @@ class Crasher(User):
         with self.trouble(BAD_VERSION, "kiosk"), self.promise(runs=None):
             self.deploy("kiosk", CRASHING, *options)
             give_up_at = time.monotonic() + ROLLBACK_S
-            while "crash loop" not in (note := self._rollback_note()):
+            # `funker ls` shows the last turn's note until the reconciler has seen the deploys.
+            while "crash loop" not in (note := self._rollback_note()) or note == self._last_note:
                 if self.day.interrupted.is_set():
                     return
                 assert time.monotonic() < give_up_at, f"no rollback in {ROLLBACK_S:g} s: {note!r}"
                 self.pause(3)
+            self._last_note = note
             self.pause(5)  # the abandoned replicas stop
-            assert self.call("kiosk") == answer
+            assert (result := self.call("kiosk")) == answer, f"{result!r} after {note!r}"
 
     def _rollback_note(self) -> str:
         """Return what `funker ls` says about an automatic rollback, or nothing."""
