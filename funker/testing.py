@@ -191,7 +191,10 @@ def job(
         while True:
             head, body = invoke(prepare_handler(handler), call, encode_value(arguments)[1])
             result = Result(id=running.id, content_type=head["content_type"], body=body)
-            if not (ended := steps.after_call(store, running, result, now)).is_paused:
+            ended = steps.after_call(store, running, result, now)
+            if ended.error:
+                raise Error(**ended.error).exception()
+            if not ended.is_paused:
                 break
             now = ended.due_at
             running = running._replace(attempt=running.attempt + 1, started_at=math.inf)

@@ -340,3 +340,73 @@ def test_shares_take_turns_and_progress_shows(shop: LocalHome) -> None:
     ask(shop, do="cancel_waiting", functions=["reports"])
     for job in many[1:3]:
         ask(shop, do="cancel", id=job)
+
+
+#: By file, a handler with the same cases in each language. Effects are lines in the file `ledger`.
+PARITY = {
+    "handler.py": """
+import os, time, funker
+
+def handle(do, ledger):
+    def work():
+        is_first = not os.path.exists(ledger)
+        with open(ledger, "a") as file:
+            print("ran", file=file)
+        if do == "flaky" and is_first:
+            raise ConnectionError("the mail server is down")
+        return object() if do == "unstorable" else "sent"
+
+    if do == "progress":
+        funker.progress(0.1, "download")
+        funker.progress(0.2, "transcode")
+        time.sleep(600)
+    try:
+        return funker.step("work", work)
+    except Exception:
+        return "not done"
+""",
+    "handler.mjs": """
+import fs from 'node:fs'
+import {setTimeout as delay} from 'node:timers/promises'
+
+export default async ({do: what, ledger}, {step, progress}) => {
+  const work = () => {
+    const isFirst = !fs.existsSync(ledger)
+    fs.appendFileSync(ledger, 'ran\\n')
+    if (what === 'flaky' && isFirst) throw new Error('the mail server is down')
+    return what === 'unstorable' ? 1n : 'sent'
+  }
+  if (what === 'progress') {
+    await Promise.all([progress(0.1, 'download'), progress(0.2, 'transcode')])
+    await delay(600_000)
+  }
+  return step('work', work).catch(() => 'not done')
+}
+""",
+}
+
+
+@pytest.mark.parametrize("file", PARITY)
+def test_function_retries_unstorable_results_and_progress_in_each_language(
+    shop: LocalHome, file: str, tmp_path
+) -> None:
+    name = file.replace(".", "-")
+    (source := shop.sources / name).mkdir()
+    (source / file).write_text(PARITY[file])
+    shop.funker.ok("deploy", source, "--isolation", "none", "--idempotent", "--retries", "2")
+
+    def start(do: str) -> str:
+        value = {"do": do, "ledger": str(tmp_path / do)}
+        return ask(shop, do="submit", function=name, value=value)["id"]
+
+    unstorable = start("unstorable")
+    assert "the step 'work' has run, but" in until_job(shop, unstorable, state="lost")["error"]
+    shop.funker.ok("jobs", "signal", unstorable, "work", "recorded")
+    shop.funker.ok("jobs", "retry", unstorable)
+    assert (result(shop, unstorable), result(shop, start("flaky"))) == ("recorded", "sent")
+    runs = [(tmp_path / do).read_text().count("ran") for do in ("unstorable", "flaky")]
+    assert runs == [1, 2]
+
+    reporting = start("progress")
+    until_job(shop, reporting, says="20 % transcode")
+    ask(shop, do="cancel", id=reporting)

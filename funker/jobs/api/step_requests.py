@@ -41,6 +41,7 @@ class HandlerRequest(JobsRequest):
             is_current = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
             if job is None or not (is_current and is_handler(job, call)):
                 raise steps.StepRefused(f"this isn't the current call of the job {self.id}")
+            job = steps.with_defaults(job, jobs.runner.policies.get(job.function))
             return self.apply(store, job, time.time())
 
         return await jobs.store_thread.run(work)

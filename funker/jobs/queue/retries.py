@@ -100,12 +100,10 @@ def after_call(
         retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=INITIAL_BACKOFF_S).retry_delay(
             outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
         )
-        if (
-            retry_delay_s is None
-            and progress.has_steps
-            and outcome.code in CRASH_ERRORS
-            and failures < REPLICA_LOST_MAX_ATTEMPTS
-        ):
+        is_interrupted = (progress.has_steps and outcome.code in CRASH_ERRORS) or (
+            progress.open_step and outcome.code == "function_timeout"
+        )
+        if retry_delay_s is None and is_interrupted and failures < REPLICA_LOST_MAX_ATTEMPTS:
             retry_delay_s = backoff_delay(job.id, failures, INITIAL_BACKOFF_S)
     if retry_delay_s is not None and cancel_requested:
         return Transition(State.CANCELLED, failures=failures)

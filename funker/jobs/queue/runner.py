@@ -29,6 +29,7 @@ from funker.jobs.queue.store import FINAL, LEASE_TTL_S, DueJob, Job, State, Stor
 from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, retry_until_available
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call, Error, Result
+from funker.protocol.retry_policy import CallPolicy
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -60,6 +61,8 @@ class Runner:
         #: Stopped functions, which have no replicas until a user scales them up. Each is limited to
         #: one call, which waits at the router, so that its backlog can't block other functions.
         self.stopped: Container[str] = ()
+        #: The functions' call policies, which are the defaults for their jobs' steps.
+        self.policies: Mapping[str, CallPolicy | None] = {}
         self._running: dict[str, Job] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
@@ -251,7 +254,7 @@ class Runner:
         now = time.time()
 
         def end(store: Store) -> tuple[State, bool]:
-            ended = steps.after_call(store, job, outcome, now)
+            ended = steps.after_call(store, job, outcome, now, self.policies.get(job.function))
             # The job may have been transferred to another key during its call.
             stored = store.locked(job.id) if job.callback else None
             owned = job._replace(caller=stored.caller) if stored else job

@@ -10,7 +10,9 @@ Invariants:
 - A step's function runs only after `begin` has recorded that it is running. Only the job's current
   call can begin a step.
 - A step that started but has no result is run again by another execution of the handler only if the
-  job is idempotent.
+  job or its function is idempotent.
+- A step whose function has returned is never marked as failed. If its result can't be stored, it
+  stays `running`, and only a person's retry runs it again.
 - In the main sequence, a new step is never inserted before a finished one.
 - A handler can return any content type, so a result suspends the job only if the stored steps
   confirm it.
@@ -33,9 +35,9 @@ from funker.jobs.db.schema import steps
 from funker.jobs.queue import retries, serialize
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
 from funker.jobs.queue.store import Job, State, Store, Transition
-from funker.protocol.errors import FunkerError
+from funker.protocol.errors import FunctionError, FunkerError
 from funker.protocol.messages import JSON, PAUSE, Error, Result
-from funker.protocol.retry_policy import backoff_delay
+from funker.protocol.retry_policy import CallPolicy, backoff_delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
@@ -67,6 +69,12 @@ class Step(NamedTuple):
     begun_at: float = 0.0
     ended_at: float | None = None
 
+    @property
+    def unstored_reason(self) -> str:
+        """Why the result of a step that has run couldn't be stored. Empty for all other steps."""
+        failure = json.loads(self.error) if self.error and self.state == State.RUNNING else {}
+        return str(failure.get("message") or "unknown") if failure.get("has_run") else ""
+
     def to_json(self) -> dict[str, Any]:
         fields = {name: getattr(self, name) for name in ("name", "kind", "state", "position")}
         if self.state == State.DONE:
@@ -93,6 +101,14 @@ def of_job(store: Store, id: str) -> list[Step]:
     return [Step(*row) for row in _rows(store, _select_all, of_job=id)]
 
 
+def with_defaults(job: Job, policy: CallPolicy | None) -> Job:
+    """Return the job with the options for its steps: its own, or else its idempotent function's."""
+    if policy is None or not policy.idempotent:
+        return job
+    step_retries = policy.retries if job.retries is None else job.retries
+    return job._replace(idempotent=True, retries=step_retries)
+
+
 def begin(
     store: Store,
     job: Job,
@@ -116,6 +132,8 @@ def begin(
         step = step._replace(kind=kind, position=_position(store, step, passed))
         if step.state == State.WAITING:
             step = step._replace(until=now if kind == "step" else _resolve_time(until, now))
+    if step.unstored_reason:
+        raise StepRefused(f"the step {name!r} has run, but {step.unstored_reason}")
     if step.state == State.RUNNING and step.run != run and not job.idempotent:
         raise StepRefused("the replica that ran the step has exited")
     is_due = step.state == State.WAITING and (step.until or 0.0) <= now
@@ -180,7 +198,7 @@ def complete(
         )
         if step.state != State.RUNNING:
             raise SpecError("value", message, hint="Send a reference to the data instead.")
-        failure = {"message": f"{message}. Return a reference to the data", "permanent": True}
+        failure = {"message": f"{message}. Return a reference to the data", "has_run": True}
         return fail(store, job, now, name=name, run=step.run, failure=failure), True
     if step.state == State.WAITING:
         store.wake_paused(job.id, now)
@@ -191,11 +209,16 @@ def complete(
 def fail(
     store: Store, job: Job, now: float, *, name: str, run: str, failure: Mapping[str, Any]
 ) -> Step:
-    """Record a running step's error. The step is retried after a backoff, or marked dead."""
+    """Record a running step's error. The step is retried after a backoff, or marked dead.
+
+    With `has_run` in the failure, only the result was lost, and the step stays `running`.
+    """
     if (stored := _find(store, job.id, name)) is None:
         raise SpecError("name", f"the step {name!r} hasn't begun")
     if stored.state != State.RUNNING or stored.run != run:  # a duplicate request
         return stored
+    if failure.get("has_run"):
+        return _put(store, stored, stored._replace(error=json.dumps(failure)))
     step = stored._replace(failures=stored.failures + 1, error=json.dumps(failure))
     if failure.get("permanent") or step.failures > (job.retries or 0):
         return _put(store, stored, step._replace(state=State.DEAD, ended_at=now))
@@ -203,17 +226,36 @@ def fail(
     return _put(store, stored, step._replace(state=State.WAITING, until=until))
 
 
-def after_call(store: Store, job: Job, outcome: Result | Error, now: float) -> Transition:
-    """Return a job's new state after a call. An ordinary result needs no query."""
+def after_call(
+    store: Store, job: Job, outcome: Result | Error, now: float, policy: CallPolicy | None = None
+) -> Transition:
+    """Return a job's new state after a call. An ordinary result needs no query.
+
+    `policy` is that of the job's function, if it is known.
+    """
     if isinstance(outcome, Result) and outcome.content_type != PAUSE:
         return retries.after_call(job, outcome, now)
     is_cancelled = store.is_cancel_requested(job.id)  # locks the job's row
-    progress = _progress(store, job, outcome, now)
+    job_steps = of_job(store, job.id)
+    if not is_cancelled and (unstored := [step for step in job_steps if step.unstored_reason]):
+        return _needs_result(job, unstored[0])
+    progress = _progress(job, job_steps, outcome, now)
+    if progress.open_step:  # the router has already used the function's retries for the whole call
+        job = with_defaults(job, policy)._replace(retries=job.retries)
     return retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
 
 
-def _progress(store: Store, job: Job, outcome: Result | Error, now: float) -> Progress:
-    job_steps = of_job(store, job.id)
+def _needs_result(job: Job, step: Step) -> Transition:
+    message = (
+        f"the step {step.name!r} has run, but {step.unstored_reason}.\nRecord its result with "
+        f"`funker jobs signal {job.id} {step.name!r} VALUE`. Then run `funker jobs retry`, which "
+        "would otherwise run the step again."
+    )
+    error = {"code": FunctionError.code, "message": message}
+    return Transition(State.LOST, failures=job.failures + 1, error=error)
+
+
+def _progress(job: Job, job_steps: list[Step], outcome: Result | Error, now: float) -> Progress:
     if isinstance(outcome, Error):
         return Progress(
             has_steps=bool(job_steps),

@@ -206,6 +206,7 @@ class TriggeredJobs:
             return
         self.environments = Environments(map(Environment.from_json, status.environments))
         self._runner.stopped = {name for name in functions if is_stopped(status.functions[name])}
+        self._runner.policies = {name: each.policy for name, each in status.functions.items()}
         if functions != self._functions:
             removed = [
                 metadata_key(name)

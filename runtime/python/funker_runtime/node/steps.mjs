@@ -33,6 +33,7 @@ export function stepsOf({callId, jobId}, {handoffAt, signal, pause}) {
   let executed = 0 // step functions that this run has executed
   let quietSince = 0
   let progressSentAt = 0
+  let delayedProgress // the timer of an update that came too early
   // Concurrent branches have no order. Once steps have overlapped, the main branch can't be identified.
   let isInOrder = true
   // A suspended run starts no step. Its promises never settle, so the handler can't catch anything.
@@ -61,7 +62,7 @@ export function stepsOf({callId, jobId}, {handoffAt, signal, pause}) {
     try {
       return {value: JSON.parse(JSON.stringify(value ?? null))}
     } catch (error) {
-      return {failure: {...describe(error), permanent: true}}
+      return {failure: {message: `its result isn't a JSON value (${error.message})`, permanent: true, has_run: true}}
     }
   }
 
@@ -71,7 +72,10 @@ export function stepsOf({callId, jobId}, {handoffAt, signal, pause}) {
     if (record.state !== 'running') return record
     const result = await outcome(name, work)
     executed += 1
-    return sendRequest(result.failure ? {do: 'fail', name, run, ...result} : {do: 'answer', name, ...result})
+    const fail = (failure) => sendRequest({do: 'fail', name, run, failure})
+    if (result.failure) return fail(result.failure)
+    // The job service may refuse the result, for example if it exceeds the size of a request.
+    return sendRequest({do: 'answer', name, ...result}).catch(({message}) => fail({message, has_run: true}))
   }
 
   /** Suspends the job once other branches have progressed as far as they can. Never returns. */
@@ -128,9 +132,16 @@ export function stepsOf({callId, jobId}, {handoffAt, signal, pause}) {
     },
     waitFor: (name, {within} = {}) => wait('wait', (previousStep = name), within ?? ''),
     async progress(fraction, text = '') {
-      if (!jobId || (Date.now() < progressSentAt + PROGRESS_INTERVAL_MS && fraction < 1)) return
-      progressSentAt = Date.now()
-      await sendRequest({do: 'progress', fraction: Math.min(Math.max(fraction, 0), 1), text: text.slice(0, 200)}).catch(() => {})
+      if (!jobId) return
+      const update = {do: 'progress', fraction: Math.min(Math.max(fraction, 0), 1), text: text.slice(0, 200)}
+      const send = () => {
+        progressSentAt = Date.now()
+        return sendRequest(update).catch(() => {})
+      }
+      clearTimeout(delayedProgress)
+      const delayMs = progressSentAt + PROGRESS_INTERVAL_MS - Date.now()
+      if (delayMs > 0 && fraction < 1) delayedProgress = setTimeout(send, delayMs).unref()
+      else await send()
     },
   }
 }

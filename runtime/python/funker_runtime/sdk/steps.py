@@ -19,6 +19,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Generator
 from contextvars import ContextVar
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
 from funker.client import call_context, jobs, jobs_api
@@ -29,6 +30,7 @@ from funker_runtime.codec import error_report
 from funker_runtime.codec.errors import permanent
 from funker_runtime.invocation import handler, worker_link
 from funker_runtime.invocation.handler import Paused
+from funker_runtime.sdk.throttle import Throttle
 from funker_runtime.settings import call_timeout_ms
 
 if TYPE_CHECKING:
@@ -89,7 +91,7 @@ class _Run:
         #: The number of step functions that this run has executed.
         self.executed = 0
         self.quiet_since = 0.0
-        self.progress_sent_at = 0.0
+        self.progress_throttle = Throttle(PROGRESS_INTERVAL_S)
 
     @property
     def is_suspended(self) -> bool:
@@ -105,7 +107,8 @@ def step(name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwar
         payment = funker.step("charge", charge, order)
 
     When the job is replayed, `step` returns the stored result, which is a JSON value or `bytes`. A
-    failed step is retried as often as the job would be, and then `step` raises `StepFailed`.
+    failed step is retried as often as the job would be, and then `step` raises `StepFailed`. A
+    result that can't be stored stops the job instead, because the step has had its effect.
     Outside of a job, or inside another step, the function simply runs.
     """
     return cast("T", _drive(_step(name), lambda: function(*args, **kwargs)))
@@ -155,16 +158,19 @@ def idempotency_key() -> str:
 def progress(fraction: float, text: str = "") -> None:
     """Report a job's progress, from 0 to 1, for `funker jobs ls` and the dashboard.
 
-    Updates are limited to five per second, and have no effect outside of a job.
+    At most five updates per second are sent, always including the latest. They have no effect
+    outside of a job.
     """
-    if (run := _current_run()) and (
-        time.monotonic() > run.progress_sent_at + PROGRESS_INTERVAL_S or fraction >= 1
-    ):
-        run.progress_sent_at = time.monotonic()
-        with contextlib.suppress(CallError):
-            send_request(
-                jobs_api.progress(run.call["job"], min(max(fraction, 0), 1), text[:200]), deadline=1
-            )
+    if (run := _current_run()) is None:
+        return
+    request = jobs_api.progress(run.call["job"], min(max(fraction, 0), 1), text[:200])
+
+    def send() -> None:
+        if call_context.job() is run.job:  # a delayed update may outlive its call
+            with contextlib.suppress(CallError):
+                send_request(request, deadline=1)
+
+    run.progress_throttle.run(send, immediately=fraction >= 1)
 
 
 #: `funker.testing.job` replaces this.
@@ -270,27 +276,35 @@ def _run_step(run: _Run, name: str, fields: Fields) -> Flow:
         return record
     outcome = yield from _outcome(name)
     run.executed += 1
-    if "failure" in outcome:
-        return (
-            yield from _request_with_retries(
-                jobs_api.fail_step(job_id, name, run=run.token, **outcome)
-            )
-        )
-    return (yield from _request_with_retries(jobs_api.complete_step(job_id, name, **outcome)))
+    if "failure" not in outcome:
+        completion = jobs_api.complete_step(job_id, name, **outcome)
+        try:
+            return (yield from _request_with_retries(completion))
+        except FunkerError as error:  # such as a result that exceeds the size of a request
+            outcome = {"failure": {"message": error.message, "has_run": True}}
+    failure = jobs_api.fail_step(job_id, name, run=run.token, **outcome)
+    return (yield from _request_with_retries(failure))
 
 
 def _outcome(name: str) -> Flow:
     """Run a step's function, and return the fields of its result or its failure."""
     token = _current_step.set(name)
-    has_run = False
     try:
         returned = yield None
-        has_run = True
-        content_type, body = encode_value(returned)
     except Exception as error:  # noqa: BLE001 - a step can raise anything
-        return {"failure": error_report.describe(permanent(error) if has_run else error)}
+        return {"failure": error_report.describe(error)}
     finally:
         _current_step.reset(token)
+    if isinstance(returned, CoroutineType):  # its code hasn't run
+        returned.close()
+        misuse = TypeError("the step is a coroutine. Use `await funker.aio.step(…)`")
+        return {"failure": error_report.describe(permanent(misuse))}
+    try:
+        content_type, body = encode_value(returned)
+    except TypeError as error:
+        message = f"its result is neither a JSON value nor bytes ({error.__context__})"
+        failure = {"message": message, "exception_type": "TypeError", "permanent": True}
+        return {"failure": failure | {"has_run": True}}
     return {"content_type": content_type, "body": body}
 
 
@@ -402,6 +416,7 @@ def _drive(flow: Flow, function: Callable[[], Any] = dict) -> Any:
 
 async def _drive_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
     import asyncio  # takes 25 ms
+    import inspect
 
     with contextlib.closing(flow):
         try:
@@ -411,7 +426,10 @@ async def _drive_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
                     if isinstance(effect, BuiltinRequest):
                         value = await asyncio.to_thread(send_request, effect)
                     else:
-                        value = await (asyncio.sleep(effect) if effect else function())
+                        value = asyncio.sleep(effect) if effect else function()
+                        # An ordinary function has already run, so its result must not be an error.
+                        if inspect.isawaitable(value):
+                            value = await value
                 except Exception as error:  # noqa: BLE001 - the flow decides
                     effect = flow.throw(error)
                 else:

@@ -39,7 +39,7 @@ class Order:
             return [FLEET] if caller == "operator" else ["*", JOBS]
 
         self.store, self.runner_woken = store, asyncio.Event()
-        runner = SimpleNamespace(wake=self.runner_woken.set)
+        runner = SimpleNamespace(wake=self.runner_woken.set, policies={})
         self._jobs = JobsContext(
             StoreThread(store), runner, None, SimpleNamespace(grants=grants), None
         )

@@ -12,6 +12,7 @@ from funker.jobs.queue import steps
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Job, NewJob, State, Store
 from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker.protocol.retry_policy import CallPolicy
 from funker.spec import SpecError
 from tests.unit.jobs.queue.test_store import begun
 
@@ -92,7 +93,7 @@ def test_answers_over_the_limit_are_refused(store: Store, job: Job) -> None:
         answer(store, job, "second")
     steps.begin(store, job, NOW, name="third", run="a")
     answer(store, job, "third")
-    assert {step.name: step.state for step in steps.of_job(store, job.id)}["third"] == State.DEAD
+    assert {step.name: step.state for step in steps.of_job(store, job.id)}["third"] == State.RUNNING
 
 
 def test_steps_go_with_their_job(store: Store, job: Job) -> None:
@@ -240,8 +241,60 @@ def test_a_step_whose_answer_is_too_large_is_not_retried(
     steps.begin(store, job, NOW, name="charge", run="a")
     assert answer(store, job._replace(retries=5), "charge", b"12")
     (step,) = steps.of_job(store, job.id)
-    assert (step.state, step.ended_at) == (State.DEAD, NOW)
     assert "2 bytes, the limit is 1" in step.to_json()["failure"]["message"]
+    ended = end(store, job._replace(retries=5), "charge")
+    assert ended.state == State.LOST
+    assert "the step 'charge' has run, but" in ended.error
+
+
+@pytest.mark.parametrize("outcome", ["charge", LOST], ids=["suspended", "crashed"])
+def test_a_step_without_a_storable_result_waits_for_a_person(
+    store: Store, job: Job, outcome: Error | str
+) -> None:
+    job = job._replace(idempotent=True, retries=5)
+    steps.begin(store, job, NOW, name="charge", run="a")
+    failure = {"message": "its result is a socket", "has_run": True}
+    steps.fail(store, job, NOW, name="charge", run="a", failure=failure)
+    with pytest.raises(StepRefused, match="has run, but its result is a socket"):
+        steps.begin(store, job, NOW, name="charge", run="b")
+    assert end(store, job, outcome).state == State.LOST
+
+    assert answer(store, job, "charge", b"7")
+    store.restart([job.id], NOW)
+    replayed = steps.begin(store, begun(store, NOW)[0], NOW, name="charge", run="c")
+    assert (replayed.state, replayed.answer) == (State.DONE, b"7")
+
+
+@pytest.mark.parametrize(
+    ("own", "policy", "expected"),
+    [
+        (None, None, (False, None)),
+        (None, CallPolicy(retries=3), (False, None)),
+        (None, CallPolicy(idempotent=True, retries=3), (True, 3)),
+        (0, CallPolicy(idempotent=True, retries=3), (True, 0)),
+        (1, CallPolicy(idempotent=True, retries=3), (True, 1)),
+    ],
+)
+def test_steps_follow_the_job_and_then_an_idempotent_function(job: Job, own, policy, expected):
+    merged = steps.with_defaults(job._replace(retries=own), policy)
+    assert (merged.idempotent, merged.retries) == expected
+
+
+@pytest.mark.parametrize("code", ["function_timeout", "function_crashed", "replica_lost"])
+@pytest.mark.parametrize("idempotent", ["job", "function", "neither"])
+def test_an_interrupted_step_runs_three_times_if_it_is_idempotent(
+    store: Store, code: str, idempotent: str
+) -> None:
+    store.add([NewJob("order", idempotent=idempotent == "job")], NOW)
+    policy = CallPolicy(idempotent=idempotent == "function")
+    runs = 0
+    while due := begun(store, NOW + 3600):
+        (job,) = due
+        runs += 1
+        steps.begin(store, steps.with_defaults(job, policy), NOW, name="charge", run=str(runs))
+        outcome = Error(code=code, message="interrupted")
+        store.end(job, steps.after_call(store, job, outcome, NOW, policy), NOW)
+    assert runs == (1 if idempotent == "neither" else 3)
 
 
 def test_a_pause_lasts_until_the_first_of_its_steps_is_due(store: Store, job: Job) -> None:

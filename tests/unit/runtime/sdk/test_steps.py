@@ -158,3 +158,32 @@ def test_a_pool_that_outlives_a_suspended_call_serves_the_next() -> None:
             return pool.submit(funker.step, "pay", lambda: "paid").result()
 
         assert job(handle).value == "paid"
+
+
+@pytest.mark.parametrize(
+    "result", [object(), float("nan"), bytes(9 * 1024 * 1024)], ids=["object", "nan", "large"]
+)
+def test_a_handler_cannot_mistake_an_unstorable_result_for_a_failed_step(result: object) -> None:
+    effects: list[str] = []
+
+    def handle() -> None:
+        try:
+            funker.step("charge", lambda: effects.append("charged") or result)
+        except Exception:  # noqa: BLE001
+            funker.step("charge another card", effects.append, "charged again")
+
+    with pytest.raises(funker.FunctionError, match="the step 'charge' has run, but"):
+        job(handle, retries=3)
+    assert effects == ["charged"]
+
+
+def test_an_ordinary_function_works_as_an_async_step() -> None:
+    async def handle() -> Any:
+        return await funker.aio.step("charge", lambda: "paid")
+
+    assert job(handle).value == "paid"
+
+
+def test_a_coroutine_in_a_synchronous_step_fails_with_a_hint() -> None:
+    with pytest.raises(funker.StepFailed, match=r"await funker\.aio\.step"):
+        job(lambda: funker.step("charge", asyncio.sleep, 0))
