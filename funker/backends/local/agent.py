@@ -66,7 +66,9 @@ class Agent:
             )
         actions: dict[str, Callable[[Request], None]] = {
             "look": self._reload,
-            "http": lambda request: self._listen(str(request["address"])),
+            "http": lambda request: self._listen(
+                str(request["address"]), will_retry=bool(request.get("will_retry"))
+            ),
             "try": self._start_preflight,
             "end_trial": lambda request: self._supervisor.stop_preflight(str(request["id"])),
         }
@@ -167,10 +169,12 @@ class Agent:
                 str(request["id"]), spec, variables, int(request["pid"])
             )
 
-    def _listen(self, address: str) -> None:
+    def _listen(self, address: str, *, will_retry: bool) -> None:
         if not self._shutdown_requests:
             self._gateway.listen(address)
-            self._supervisor.set_gateway_address(self._gateway.address)
+            # A change of FUNKER_URL replaces all replicas, so it waits for the final outcome.
+            if not (will_retry and self._gateway.listen_error):
+                self._supervisor.set_gateway_address(self._gateway.address)
             if self._caddy is not None:
                 self._caddy.serve(self._gateway.address)
 

@@ -3,7 +3,10 @@
     {"do": "status"}                        only return the status
     {"do": "look", "retry": NAME}           reload the functions' files, and restart the failed
                                             replicas of NAME (may be empty) without delay
-    {"do": "http", "address": HOST:PORT}    move the gateway to this address; empty stops it
+    {"do": "http", "address": HOST:PORT, "will_retry": false}
+                                            move the gateway to this address; empty stops it. With
+                                            `will_retry`, replicas keep their FUNKER_URL if the
+                                            address is in use
     {"do": "try", "id": ID, "pid": PID, "spec": {…}, "variables": {…}}
                                             start a preflight: a replica that gets no calls, and
                                             doesn't outlive the process PID

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import socket
 import subprocess
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from funker.backends.errors import ControllerFailed
+from funker.backends.errors import ControllerFailed, NoController
 from funker.deploy.keys import create_key, remove_key
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.ports import free_port
@@ -86,6 +89,43 @@ def test_a_port_that_is_taken_is_an_error_and_leaves_the_urls_alone(machine: Mac
         f"functions have URLs: http://0.0.0.0:{port}/function/NAME"
     ]
     assert ask(port) == b"3"
+
+
+@pytest.mark.parametrize("is_released", [True, False], ids=["released", "never released"])
+def test_replicas_keep_running_while_up_waits_for_the_port_of_the_previous_gateway(
+    machine: Machine, is_released: bool
+) -> None:
+    port = free_port()
+    up(machine, str(port))
+    machine.deploy("import os\ndef handle(): return os.environ.get('FUNKER_URL', '')", public=True)
+    assert ask(port)  # the gateway has started
+    before = machine.status()
+    gateway = before["children"]["gateway"]
+    os.kill(gateway, signal.SIGSTOP)  # it keeps the port, as it does during a slow request
+    with ThreadPoolExecutor() as threads:
+        try:
+            kill(before["pid"])
+            restart = threads.submit(machine.backend.up, {})
+            until(lambda: _is_port_refused(machine), "the next agent to find the port in use")
+            first = machine.replicas()[0]
+            if not is_released:
+                with pytest.raises(ControllerFailed, match="functions have no URLs"):
+                    restart.result(PATIENCE)
+        finally:
+            os.kill(gateway, signal.SIGCONT)
+    if is_released:
+        restart.result()
+        assert machine.call() == f"http://127.0.0.1:{port}"
+        assert [replica["pid"] for replica in machine.replicas()] == [first["pid"]]
+    else:
+        until(lambda: machine.call() == "", "a replica without the URL of a foreign port")
+
+
+def _is_port_refused(machine: Machine) -> bool:
+    try:
+        return bool(machine.status()["http"]["refused"])
+    except NoController:
+        return False
 
 
 def test_requests_and_the_calls_that_functions_make_go_on_with_the_next_controller(

@@ -173,11 +173,13 @@ def _request_listen(state: StateDirectory, address: str, *, timeout_s: float) ->
     Retries for `timeout_s`, because the previous controller's gateway may still hold the port.
     """
     deadline = time.monotonic() + timeout_s
-    while problem := agent_api.send_request(state, "http", address=address)["http"]["refused"]:
-        if time.monotonic() > deadline:
-            return str(problem)
+    while True:
+        will_retry = time.monotonic() < deadline
+        status = agent_api.send_request(state, "http", address=address, will_retry=will_retry)
+        problem = str(status["http"]["refused"])
+        if not (problem and will_retry):
+            return problem
         time.sleep(_POLL_INTERVAL_S)
-    return ""
 
 
 def _wait_for_https(state: StateDirectory) -> int:
