@@ -12,7 +12,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from playwright.sync_api import Browser, expect, sync_playwright
+from playwright.sync_api import Browser, Page, Request, Response, expect, sync_playwright
+
+from tests import without_netlink
 
 #: The timeout of assertions. It equals Playwright's default for actions and navigation.
 TIMEOUT_MS = 30_000
@@ -41,6 +43,26 @@ def launch_chromium() -> Iterator[Browser]:
     expect.set_options(timeout=TIMEOUT_MS)
     with (
         sync_playwright() as playwright,
-        playwright.chromium.launch(executable_path=program, args=NO_BACKGROUND_TRAFFIC) as browser,
+        playwright.chromium.launch(
+            executable_path=without_netlink.__file__,
+            args=NO_BACKGROUND_TRAFFIC,
+            env={**os.environ, without_netlink.PROGRAM_VARIABLE: program},
+        ) as browser,
     ):
         yield browser
+
+
+def print_problems(page: Page) -> None:
+    """Print the page's console, exceptions and failed requests, which pytest shows on a failure."""
+
+    def on_failure(request: Request) -> None:
+        print(f"request failed: {request.method} {request.url}: {request.failure}")
+
+    def on_response(response: Response) -> None:
+        if response.status >= 400:
+            print(f"status {response.status}: {response.request.method} {response.url}")
+
+    page.on("console", lambda message: print(f"console: {message.text}"))
+    page.on("pageerror", lambda error: print(f"uncaught exception: {error}"))
+    page.on("requestfailed", on_failure)
+    page.on("response", on_response)

@@ -115,11 +115,12 @@ def chromium() -> Iterator[Browser]:
 
 @pytest.fixture
 def page(chromium: Browser) -> Iterator[Page]:
-    """A browser tab with a new profile. If the test fails, pytest shows the tab's console."""
+    """A browser tab with a new profile. If the test fails, pytest shows the tab's errors."""
+    from tests.browser import print_problems  # imports Playwright, which few tests need
+
     with chromium.new_context() as context:
         tab = context.new_page()
-        tab.on("console", lambda message: print(message.text))
-        tab.on("pageerror", lambda error: print(error))
+        print_problems(tab)
         yield tab
 
 

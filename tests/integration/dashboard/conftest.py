@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
+from tests.browser import print_problems
 from tests.integration.dashboard.shop import Shop
 from tests.integration.local.conftest import MachineOfItsOwn
 
@@ -47,8 +48,7 @@ def console() -> Iterator[Console]:
     yield said
     expected = [f"Failed to load resource: .* status of {each}" for each in said.refused]
     others = [line for line in said if not any(re.match(each, line) for each in expected)]
-    # Chromium repeats this whenever another test's engine adds a network to the machine.
-    assert [line for line in others if "ERR_NETWORK_CHANGED" not in line] == []
+    assert others == []
 
 
 @pytest.fixture
@@ -60,6 +60,7 @@ def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
         context = chromium.new_context(**about)
         contexts.append(context)
         page = context.new_page()
+        print_problems(page)
         page.on("console", lambda message: console.append(message.text))
         page.on("pageerror", lambda error: console.append(str(error)))
         page.goto(address)
