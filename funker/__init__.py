@@ -56,11 +56,14 @@ if TYPE_CHECKING:
         Unauthorized,
     )
     from funker_runtime import handle
+    from funker_runtime.sdk.child_jobs import ChildJob, start_child, wait_all, wait_any
     from funker_runtime.sdk.hooks import after_fork
     from funker_runtime.sdk.http import Request, Response
     from funker_runtime.sdk.steps import (
+        Step,
         StepFailed,
         idempotency_key,
+        job_id,
         progress,
         sleep,
         step,
@@ -75,6 +78,7 @@ __all__ = [
     "BadRequest",
     "CallError",
     "Cancelled",
+    "ChildJob",
     "DeadlineExceeded",
     "Function",
     "FunctionCrashed",
@@ -91,6 +95,7 @@ __all__ = [
     "Request",
     "Response",
     "RouterUnavailable",
+    "Step",
     "StepFailed",
     "Unauthorized",
     "after_fork",
@@ -99,21 +104,37 @@ __all__ = [
     "function",
     "handle",
     "idempotency_key",
+    "job_id",
     "progress",
     "publish",
     "sleep",
+    "start_child",
     "step",
     "stream",
     "submit",
     "subscriber",
+    "wait_all",
+    "wait_any",
     "wait_for",
 ]
 
 #: The module that defines each public name. The remaining names are in `funker.protocol.errors`.
 _MODULES = {
     **dict.fromkeys(
-        ("StepFailed", "idempotency_key", "progress", "sleep", "step", "wait_for"),
+        (
+            "Step",
+            "StepFailed",
+            "idempotency_key",
+            "job_id",
+            "progress",
+            "sleep",
+            "step",
+            "wait_for",
+        ),
         "funker_runtime.sdk.steps",
+    ),
+    **dict.fromkeys(
+        ("ChildJob", "start_child", "wait_all", "wait_any"), "funker_runtime.sdk.child_jobs"
     ),
     "after_fork": "funker_runtime.sdk.hooks",
     "aio": "funker.aio",

@@ -20,12 +20,16 @@ from funker.client.transport.stream import Stream
 
 
 def __getattr__(name: str) -> Any:
-    """Lazily import `step`, `sleep`, `wait_for` and `idempotency_key`, which only handlers use."""
-    if name not in ("step", "sleep", "wait_for", "idempotency_key"):
-        raise AttributeError(f"module 'funker.aio' has no attribute {name!r}")
-    from funker_runtime.sdk import steps
+    """Lazily import the functions for workflows, which only handlers use."""
+    if name in ("step", "sleep", "wait_for", "idempotency_key", "job_id"):
+        from funker_runtime.sdk import steps
 
-    return getattr(steps, f"{name}_async", steps.idempotency_key)
+        return getattr(steps, f"{name}_async", None) or getattr(steps, name)
+    if name in ("start_child", "wait_all", "wait_any"):
+        from funker_runtime.sdk import child_jobs
+
+        return getattr(child_jobs, f"{name}_async")
+    raise AttributeError(f"module 'funker.aio' has no attribute {name!r}")
 
 
 async def call(name: str, /, **kwargs: Any) -> Any:

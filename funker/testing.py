@@ -37,7 +37,7 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from funker import aio
-from funker.client import call_context, jobs_api
+from funker.client import call_context, jobs, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport import event_loop, pool
@@ -47,8 +47,9 @@ from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
 from funker_runtime.invocation.handler import invoke
-from funker_runtime.sdk import steps as durable_steps
+from funker_runtime.sdk import step_values
 from funker_runtime.sdk.wrapping import prepare_handler
+from funker_runtime.workflow import run as workflow_run
 
 #: A callable that handles a function's calls, or the error with which all its calls fail.
 Handler = Callable[..., Any] | CallError
@@ -158,20 +159,36 @@ def job(
     signal times out.
 
     Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `signals`. Use
-    `functions` around `job` if the handler calls functions.
+    `functions` around `job` if the handler calls functions or starts child jobs.
     """
     from funker.jobs.api import step_requests
-    from funker.jobs.queue import steps
-    from funker.jobs.queue.store import NewJob, Store
+    from funker.jobs.queue import step_rows, steps
+    from funker.jobs.queue.store import NewJob, State, Store, Transition
 
-    now = time.time()
+    skipped_s = 0.0
+    lock = threading.Lock()
+
+    def run_child(id: str) -> None:
+        """Run a recorded job, and store its outcome where the workflow looks for it."""
+        outcome = jobs.send_jobs_request(jobs_api.result(id, wait_s=0))
+        ended = Transition(State(outcome["state"]), error=outcome.get("failure"))
+        if ended.state == State.DONE:
+            answer_type, answer = encode_value(jobs.decode_job_result(outcome))
+            ended = ended._replace(answer=answer, answer_type=answer_type)
+        with lock, store.transaction():
+            now = time.time() + skipped_s
+            for child in store.begin(store.add([NewJob("child", id=id)], now), now, {}):
+                store.end(child, ended, now)
 
     def ask(fields: BuiltinRequest[Any], **_: float) -> Any:
+        for step in fields.get("begin", ()):
+            if step["kind"] == "child":
+                run_child(step["child"])
         request_class = getattr(step_requests, fields.operation.title())
         request = request_class(**{name: value for name, value in fields.items() if name != "do"})
         try:
-            with store.transaction():
-                return request.apply(store, running, now)
+            with lock, store.transaction():
+                return request.apply(store, running, time.time() + skipped_s)
         except FunkerError as error:
             raise FunctionError(error.message, hint=error.hint) from None
 
@@ -179,28 +196,30 @@ def job(
         tempfile.TemporaryDirectory() as directory,
         contextlib.closing(Store(f"{directory}/jobs.db")) as store,
         _recording() as sent,
-        mock.patch.object(durable_steps, "send_request", ask),
+        mock.patch.object(workflow_run, "send_request", ask),
         contextlib.ExitStack() as cleanup,
     ):
         cleanup.callback(call_context.begin, {})
+        now = time.time()
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
         for name, value in (answers or {}).items():
             ask(jobs_api.complete_step(running.id, name, *encode_value(value)))
         # With no time left in the call, the handler suspends before its second step.
-        call = {"content_type": JSON, "job": running.id, "timeout_ms": 1e-9}
+        call = {"content_type": JSON, "job": running.id, "handoff_s": 0.0}
         while True:
             head, body = invoke(prepare_handler(handler), call, encode_value(arguments)[1])
             result = Result(id=running.id, content_type=head["content_type"], body=body)
+            now = time.time() + skipped_s
             ended = steps.after_call(store, running, result, now)
             if ended.error:
                 raise Error(**ended.error).exception()
             if not ended.is_paused:
                 break
-            now = ended.due_at
+            skipped_s += max(ended.due_at - now, 0.0)
             running = running._replace(attempt=running.attempt + 1, started_at=math.inf)
-        begun_steps = [step for step in steps.of_job(store, running.id) if step.kind]
+        begun_steps = [step for step in step_rows.of_job(store, running.id) if step.kind]
     values = {
-        step.name: decode_value(step.answer_type, step.answer)
+        step.name: step_values.decode(step.answer_type, step.answer)
         for step in begun_steps
         if step.answer
     }

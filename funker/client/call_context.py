@@ -9,11 +9,15 @@ import os
 import re
 import sys
 import time
+from _thread import get_ident
 from collections.abc import Mapping
 from contextvars import ContextVar
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from funker.protocol.errors import FunkerError
+
+if TYPE_CHECKING:
+    from asyncio import Task
 
 
 class RunningCall(NamedTuple):
@@ -49,20 +53,31 @@ def parent() -> str | None:
 
 
 class RunningJob:
-    """The running call of a job. `run` holds the state of `funker_runtime.sdk.steps`."""
+    """The running call of a job. `run` is its `funker_runtime.workflow.run.Run`, if it has one."""
 
     def __init__(self, call: Mapping[str, Any]) -> None:
         self.call = call
         self.started_at = time.monotonic()
-        self.run: object = None
+        #: The handler's thread, and its task if it is async.
+        self.thread_id = get_ident()
+        self.task: Task[Any] | None = None
+        #: The IDs of the threads that existed before the call.
+        self.earlier_threads = frozenset(sys._current_frames())
+        self.run: Any = None
         #: Set once the job is suspended: the steps that it waits for, one per line. Never reset.
         self.suspended_on: str | None = None
+        #: Set if the job can't continue, whatever the handler does.
+        self.error: FunkerError | None = None
+
+    @property
+    def is_stopped(self) -> bool:
+        return self.suspended_on is not None or self.error is not None
 
 
 #: Has the key "alone", with the current job, if this process serves one call at a time. Has the key
 #: "several" if it serves calls concurrently. The job is then in the context variable below.
 _jobs: dict[str, RunningJob | None] = {}
-_current_job: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
+current_job: ContextVar[RunningJob | None] = ContextVar("funker_running_job", default=None)
 
 
 def begin(call: Mapping[str, Any]) -> RunningJob | None:
@@ -75,7 +90,7 @@ def begin(call: Mapping[str, Any]) -> RunningJob | None:
         os.environ["FUNKER_JOB_ID"] = call.get("job", "")
     else:
         _jobs["several"] = None
-        _current_job.set(running_job)
+    current_job.set(running_job)
     return running_job
 
 
@@ -88,4 +103,4 @@ def job() -> RunningJob | None:
             "this thread has no call context, and the process runs several calls. Start the thread "
             "with `contextvars.copy_context().run`, or deploy with `--isolation process`"
         )
-    return _current_job.get()
+    return current_job.get()

@@ -66,17 +66,31 @@ class JobResult(_Outcome):
 
 class Step(_Outcome):
     name: str
-    #: `step`, `sleep` or `wait`. Empty for a signal that arrived before the job reached its wait.
+    #: `step`, `sleep`, `wait` or `child`. Empty for a signal that the job hasn't reached.
     kind: str
     position: int
 
 
-class BegunStep(Step):
-    #: The job's other finished steps, if they were requested.
-    steps: list[Step]
+class JournalEntry(Step):
+    """A step as its handler sees it. docs/internals/workflows.md explains the fields."""
+
+    sequence: int
+    begun_after: int | None
+    is_cancelled: bool
+    may_rerun: bool
+    #: A Unix time.
+    ended_at: float | None
+    #: Seconds until a waiting step is due.
+    due_in: float | None
+    #: Seconds that the step's function may run.
+    timeout: float | None
 
 
-class CompletedStep(Step):
+class Journal(TypedDict):
+    steps: list[JournalEntry]
+
+
+class CompletedStep(JournalEntry):
     #: False if the step had a result already, which it keeps.
     is_new: bool
     job_state: str
@@ -161,26 +175,25 @@ def complete_step(
     return BuiltinRequest(JOBS, "answer", id=id, name=name, body=encoded, content_type=content_type)
 
 
-def begin_step(
+def load_journal(id: str, *, run: str) -> BuiltinRequest[Journal]:
+    """`run` identifies this run of the handler."""
+    return BuiltinRequest(JOBS, "journal", id=id, run=run, load=True)
+
+
+def update_journal(
     id: str,
-    name: str,
     *,
     run: str,
-    with_finished: bool,
-    kind: str | None = None,
-    until: float | str | None = None,
-    passed: int | None = None,
-) -> BuiltinRequest[BegunStep]:
-    """`run` identifies this run of the handler. `passed` is the last position it has replayed."""
-    request = BuiltinRequest[BegunStep](
-        JOBS, "begin", id=id, name=name, run=run, all=with_finished, kind=kind, passed=passed
-    )
-    if kind is not None:
-        request["until"] = until  # even None, which the controller must reject
-    return request
+    seen: Sequence[tuple[str, int, bool]],
+    begin: Sequence[Mapping[str, Any]],
+) -> BuiltinRequest[Journal]:
+    """Record the outcomes that the handler has seen, begin steps, and fetch new outcomes."""
+    return BuiltinRequest(JOBS, "journal", id=id, run=run, seen=seen, begin=begin)
 
 
-def fail_step(id: str, name: str, *, run: str, failure: Mapping[str, Any]) -> BuiltinRequest[Step]:
+def fail_step(
+    id: str, name: str, *, run: str, failure: Mapping[str, Any]
+) -> BuiltinRequest[JournalEntry]:
     return BuiltinRequest(JOBS, "fail", id=id, name=name, run=run, failure=failure)
 
 

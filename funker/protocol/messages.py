@@ -36,6 +36,10 @@ TEXT = "text/plain; charset=utf-8"
 BYTES = "application/octet-stream"
 #: Content type of the result of a suspended job: one line per step that the job is waiting for.
 PAUSE = "text/vnd.funker.pause"
+#: The body of such a result that asks for a new call at once. No step's name can contain a tab.
+RESUME_NOW = "\tresume"
+#: Content type of a step's result that has values beyond JSON, such as a `Decimal`.
+STEP_VALUE = "application/vnd.funker.step+json"
 
 #: If a header is too large, `encode` truncates these fields to this many bytes of JSON.
 _TRUNCATION_LIMITS = {

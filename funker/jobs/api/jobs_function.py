@@ -39,6 +39,7 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
         history_requests.Tree,
         history_requests.Replay,
         step_requests.Begin,
+        step_requests.Journal,
         step_requests.Fail,
         step_requests.Progress,
         step_requests.Answer,

@@ -9,17 +9,19 @@ import json
 import time
 from typing import Annotated, Any, Literal
 
-from pydantic import Base64Bytes, Field
+from pydantic import Base64Bytes, BeforeValidator, Field
 
 from funker.client.call_encoding import encode_value
 from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob
-from funker.jobs.queue import retries, serialize, steps
+from funker.jobs.queue import journal, retries, serialize, step_rows, steps
 from funker.jobs.queue.store import Job, State, Store
 from funker.names.canaries import canary_of
-from funker.protocol.messages import JSON, Call
-from funker.spec.parse.values import SpecError
+from funker.protocol.messages import JSON, STEP_VALUE, Call, media_type
+from funker.spec.attachments import Value
+from funker.spec.parse.values import MAX_TTL_S, SpecError, parse_duration
 
 Name = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,255}$")]
+Count = Annotated[int, Field(ge=0, le=2**30)]
 
 
 def is_handler(job: Job, call: Call) -> bool:
@@ -41,10 +43,14 @@ class HandlerRequest(JobsRequest):
             is_current = job and job.state == State.RUNNING and retries.call_id(job) == call.parent
             if job is None or not (is_current and is_handler(job, call)):
                 raise steps.StepRefused(f"this isn't the current call of the job {self.id}")
+            self.authorize(store, call)
             job = steps.with_defaults(job, jobs.runner.policies.get(job.function))
             return self.apply(store, job, time.time())
 
         return await jobs.store_thread.run(work)
+
+    def authorize(self, store: Store, call: Call) -> None:
+        """Raise `StepRefused` if the request reaches beyond its job."""
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         raise NotImplementedError
@@ -66,13 +72,73 @@ class Begin(HandlerRequest):
     all: bool = False
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
-        stored = steps.of_job(store, job.id) if self.all else []
+        stored = step_rows.of_job(store, job.id) if self.all else []
         finished = [
-            step.to_json() for step in stored if step.kind and step.state in steps.FINAL_STEP_STATES
+            step.to_json()
+            for step in stored
+            if step.kind and step.state in (State.DONE, State.DEAD)
         ]
         fields = self.model_dump(exclude={"id", "all"})
         others = [step for step in finished if step["name"] != self.name]
         return {**steps.begin(store, job, now, **fields).to_json(), "steps": others}
+
+
+def _seconds(field: str) -> BeforeValidator:
+    return BeforeValidator(lambda value: parse_duration(value, field=field, max_s=MAX_TTL_S))
+
+
+class _StepOptions(Value):
+    retries: int | None = Field(default=None, ge=0, le=1_000_000)
+    backoff: Annotated[float | None, _seconds("backoff")] = None
+    timeout: Annotated[float | None, _seconds("timeout"), Field(gt=0)] = None
+    idempotent: bool | None = None
+
+
+class _ReachedStep(Value):
+    name: Name
+    kind: Literal["step", "sleep", "wait", "child"]
+    begun_after: Count
+    until: float | str = 0.0
+    child: str = Field(default="", pattern="^([0-9a-f]{32})?$")
+    options: _StepOptions = _StepOptions()
+
+
+class Journal(HandlerRequest):
+    """Record the outcomes that the handler has `seen`, and `begin` steps. See `journal.update`.
+
+    Returns the `steps` that have changed. With `load`, returns all steps instead.
+    """
+
+    do = "journal"
+    run: str = Field(min_length=1, max_length=64)
+    load: bool = False
+    #: For each outcome: the step's name, its sequence number, and whether it was cancelled.
+    seen: tuple[tuple[Name, Count, bool], ...] = ()
+    begin: tuple[dict[str, Any], ...] = ()
+
+    def authorize(self, store: Store, call: Call) -> None:
+        for id in (step.child for step in self._reached() if step.child):
+            if (child := store.locked(id)) and child.caller != call.caller:
+                raise steps.StepRefused(f"the job {id} wasn't submitted by this function")
+
+    def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        if self.load:
+            changed = journal.load(store, job, now, self.run)
+        else:
+            seen = [journal.Seen(*event) for event in self.seen]
+            changed = journal.update(store, job, now, self.run, seen, self._reached())
+        return {"steps": [journal.entry(step, now) for step in changed]}
+
+    def _reached(self) -> list[journal.Reached]:
+        reached = []
+        for fields in self.begin:
+            try:
+                step = _ReachedStep(**fields)
+            except SpecError as error:
+                field = f"the step {fields.get('name')!r}: {error.field}"
+                raise SpecError(field, error.problem, hint=error.hint) from None
+            reached.append(journal.Reached(**dict(step) | {"options": step.options.non_defaults()}))
+        return reached
 
 
 class Fail(HandlerRequest):
@@ -84,7 +150,7 @@ class Fail(HandlerRequest):
     failure: dict[str, str | bool]
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
-        return steps.fail(store, job, now, **self.model_dump(exclude={"id"})).to_json()
+        return journal.entry(steps.fail(store, job, now, **self.model_dump(exclude={"id"})), now)
 
 
 class Progress(HandlerRequest):
@@ -122,6 +188,8 @@ class Answer(JobsRequest):
         # Most of these requests come from the handler. Authorizing others takes a router query.
         applied = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
         if applied is None:
+            if media_type(self.content_type) == STEP_VALUE:  # it names classes to instantiate
+                raise SpecError("content_type", f"only the job's handler may send {STEP_VALUE}")
             id = (await jobs.find(self.id, call.caller, or_function=call.caller)).id
             applied = await jobs.store_thread.run(lambda store: work(store, id, is_allowed=True))
         if applied is None:
@@ -140,7 +208,7 @@ class Answer(JobsRequest):
         step, is_new = steps.complete(
             store, job, now, name=self.name, content_type=content_type, body=body
         )
-        return {**step.to_json(), "is_new": is_new, "job_state": job.state}
+        return {**journal.entry(step, now), "is_new": is_new, "job_state": job.state}
 
 
 class Steps(JobsRequest):
@@ -151,12 +219,16 @@ class Steps(JobsRequest):
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller, or_function=call.caller)
-        return [
-            step.to_json()
-            | {"failures": step.failures}
-            | {
-                field: serialize.format_time(getattr(step, field))
-                for field in ("begun_at", "until", "ended_at")
-            }
-            for step in await jobs.store_thread.run(lambda store: steps.of_job(store, job.id))
-        ]
+        job_steps = await jobs.store_thread.run(lambda store: step_rows.of_job(store, job.id))
+        return [_describe(job, step) for step in job_steps]
+
+
+def _describe(job: Job, step: step_rows.Step) -> dict[str, Any]:
+    if job.state in (State.DONE, State.CANCELLED) and step.state in (State.WAITING, State.RUNNING):
+        step = step._replace(state=State.CANCELLED, until=None)  # such as the loser of a race
+    times = {
+        field: serialize.format_time(getattr(step, field))
+        for field in ("begun_at", "until", "ended_at")
+    }
+    child = {"child": step.child} if step.child else {}
+    return step.to_json() | {"failures": step.failures} | times | child

@@ -59,6 +59,8 @@ jobs = sa.Table(
     # Whether a waiting job was suspended by its handler, and the signal that it waits for, if any.
     sa.Column("is_paused", sa.Boolean, nullable=False, server_default=sa.false()),
     sa.Column("awaits", sa.Text, nullable=False, server_default=""),
+    # The number of unfinished child jobs when the job was suspended.
+    sa.Column("open_children", sa.Integer, nullable=False, server_default="0"),
     # The progress that the handler last reported, as JSON.
     sa.Column("progress", sa.Text, nullable=False, server_default=""),
     # The concurrency key and limit. At most `at_once` of a function's jobs per key are due or
@@ -143,9 +145,9 @@ steps = sa.Table(
     sa.Column("job", sa.String(32), primary_key=True),
     sa.Column("name", sa.Text, primary_key=True),
     sa.Column("kind", sa.String(16), nullable=False),
-    # As for jobs: waiting, running, done or dead.
+    # As for jobs: waiting, running, done, dead or cancelled.
     sa.Column("state", sa.String(16), nullable=False),
-    # 1-based position in the handler's main sequence of steps. 0 for a step in a parallel branch.
+    # 1-based position in the order in which the steps began. 0 if the handler didn't report it.
     sa.Column("position", sa.Integer, nullable=False),
     # The job attempt and handler execution that last ran the step. One attempt can have several
     # executions, because a router may retry a call.
@@ -159,7 +161,18 @@ steps = sa.Table(
     sa.Column("error", sa.Text, nullable=False),
     sa.Column("begun_at", sa.Double, nullable=False),
     sa.Column("ended_at", sa.Double),
+    # The step's own retry policy, as JSON.
+    sa.Column("options", sa.Text, nullable=False, server_default=""),
+    # The child job whose outcome this step waits for.
+    sa.Column("child", sa.String(32), nullable=False, server_default=""),
+    # The remaining columns record the replay order. See `funker.jobs.queue.journal`.
+    sa.Column("sequence", sa.Integer, nullable=False, server_default="0"),
+    sa.Column("begun_after", sa.Integer, server_default=sa.null()),
+    sa.Column("is_cancelled", sa.Boolean, nullable=False, server_default=sa.false()),
+    sa.Column("may_rerun", sa.Boolean, nullable=False, server_default=sa.false()),
 )
+HAS_CHILD = steps.c.child != sa.literal_column("''")
+_index("steps_by_child", steps.c.child, where=HAS_CHILD)
 
 #: A key-value table for metadata, such as the schema version and each schedule's last run.
 notes = sa.Table(

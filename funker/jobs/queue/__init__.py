@@ -5,6 +5,9 @@ store_thread        runs queries in one thread, with group commit
 runner              sends the calls of due jobs, and stores their outcomes
 retries             decides after each call whether a job is done, retried, dead or lost
 steps               durable workflows: steps, sleeps, and waits for signals
+step_rows           the SQL queries for steps
+journal             the order in which a workflow saw its steps finish, for replays
+child_jobs          wakes a workflow when one of its child jobs finishes
 concurrency_keys    limits how many jobs with the same concurrency key run at a time
 anonymous_keys      idempotency keys of unauthenticated requests
 owners              finds the jobs of a key, and transfers them to another

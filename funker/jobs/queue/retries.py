@@ -25,6 +25,7 @@ class Progress(NamedTuple):
     #: If the handler suspended the job: when to resume it, and the signal that it waits for.
     paused_until: float | None = None
     awaits: str = ""
+    open_children: int = 0
     has_steps: bool = False
     #: Whether a step finished during this call.
     has_advanced: bool = False
@@ -122,4 +123,10 @@ def _suspended(job: Job, progress: Progress, now: float) -> Transition:
             State.DEAD, error={"code": "deadline_exceeded", "message": "the job's deadline passed"}
         )
     due_at = min(progress.paused_until, job.expires_at or math.inf)
-    return Transition(State.WAITING, due_at=due_at, is_paused=True, awaits=progress.awaits)
+    return Transition(
+        State.WAITING,
+        due_at=due_at,
+        is_paused=True,
+        awaits=progress.awaits,
+        open_children=progress.open_children,
+    )

@@ -61,6 +61,8 @@ def _activity(job: Job) -> str:
             return f"waits for its turn in {job.share}"
         if job.awaits:
             return f"waits for {job.awaits}"
+        if job.is_paused and (count := job.open_children):
+            return f"waits for {count} child job{'s' * (count > 1)}"
         return "sleeps" if job.is_paused else ""
     if job.state != State.RUNNING or not job.progress:
         return ""

@@ -3,14 +3,16 @@
     step     completed by the handler, once it has run the step's function
     sleep    completed when its time has passed
     wait     completed by a signal from any authorized caller
+    child    completed with the outcome of a child job
 
-The main sequence is the steps that a handler runs one after another, outside of parallel branches.
+`journal` adds the replay order that the SDKs use. Without it, a handler can report its position in
+its main sequence: the steps that it runs one after another, outside of parallel branches.
 
 Invariants:
 - A step's function runs only after `begin` has recorded that it is running. Only the job's current
   call can begin a step.
 - A step that started but has no result is run again by another execution of the handler only if the
-  job or its function is idempotent.
+  step, the job or its function is idempotent.
 - A step whose function has returned is never marked as failed. If its result can't be stored, it
   stays `running`, and only a person's retry runs it again.
 - In the main sequence, a new step is never inserted before a finished one.
@@ -27,78 +29,24 @@ import contextlib
 import json
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any
 
-import sqlalchemy as sa
-
-from funker.jobs.db.schema import steps
-from funker.jobs.queue import retries, serialize
+from funker.jobs.queue import retries, serialize, step_rows
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
-from funker.jobs.queue.store import Job, State, Store, Transition
+from funker.jobs.queue.step_rows import FINAL_STEP_STATES, Step, of_job
+from funker.jobs.queue.store import FINAL, Job, State, Store, Transition
 from funker.protocol.errors import FunctionError, FunkerError
-from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker.protocol.messages import JSON, PAUSE, RESUME_NOW, Error, Result
 from funker.protocol.retry_policy import CallPolicy, backoff_delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
 #: Limit on the total size of a job's step results, because each call loads them in one message.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
-FINAL_STEP_STATES = (State.DONE, State.DEAD)
 
 
 class StepRefused(FunkerError):
     """Raised when a step must not run. The job then needs manual intervention."""
-
-
-class Step(NamedTuple):
-    """A row of the `steps` table. `answer` is the step's result, or the signal's value."""
-
-    job: str
-    name: str
-    #: `step`, `sleep` or `wait`. Empty if a signal arrived before the handler reached this step.
-    kind: str = ""
-    state: str = State.WAITING
-    position: int = 0
-    attempt: int = 0
-    run: str = ""
-    failures: int = 0
-    until: float | None = None
-    answer: bytes | None = None
-    answer_type: str = ""
-    error: str = ""
-    begun_at: float = 0.0
-    ended_at: float | None = None
-
-    @property
-    def unstored_reason(self) -> str:
-        """Why the result of a step that has run couldn't be stored. Empty for all other steps."""
-        failure = json.loads(self.error) if self.error and self.state == State.RUNNING else {}
-        return str(failure.get("message") or "unknown") if failure.get("has_run") else ""
-
-    def to_json(self) -> dict[str, Any]:
-        fields = {name: getattr(self, name) for name in ("name", "kind", "state", "position")}
-        if self.state == State.DONE:
-            return fields | serialize.content(self.answer or b"", self.answer_type)
-        return fields | ({"failure": json.loads(self.error)} if self.error else {})
-
-
-# Built only once, because building a statement takes as long as running it.
-_c = steps.c
-_of_job = _c.job == sa.bindparam("of_job")
-_named = (_of_job, _c.name == sa.bindparam("of_name"))
-_select = sa.select(*(_c[name] for name in Step._fields))
-_select_one = _select.where(*_named)
-_select_all = _select.where(_of_job).order_by(_c.begun_at, _c.position)
-_select_later = sa.select(_c.name, _c.position, _c.state).where(
-    _of_job, _c.position > sa.bindparam("after")
-)
-_select_size = sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job)
-_insert = steps.insert()
-_update = steps.update().where(*_named)
-
-
-def of_job(store: Store, id: str) -> list[Step]:
-    return [Step(*row) for row in _rows(store, _select_all, of_job=id)]
 
 
 def with_defaults(job: Job, policy: CallPolicy | None) -> Job:
@@ -126,36 +74,85 @@ def begin(
     `waiting` or finished. `passed` is the highest position that the main sequence has replayed, or
     None in a parallel branch. Raises `StepRefused` or `SpecError`.
     """
-    stored = _find(store, job.id, name)
+    stored = step_rows.find(store, job.id, name)
     step = stored or Step(job.id, name, begun_at=now)
     if not step.kind:
         step = step._replace(kind=kind, position=_position(store, step, passed))
-        if step.state == State.WAITING:
-            step = step._replace(until=now if kind == "step" else _resolve_time(until, now))
+        step = scheduled(step, until, now)
+    return step_rows.put(store, stored, advanced(store, job, step, run, now))
+
+
+def scheduled(step: Step, until: float | str, now: float) -> Step:
+    """Return a new step with the time at which it is due. Raises `SpecError`."""
+    if step.state != State.WAITING:
+        return step
+    return step._replace(until=_resolve_time(until, now) if step.kind in ("sleep", "wait") else now)
+
+
+def advanced(store: Store, job: Job, step: Step, run: str, now: float) -> Step:
+    """Return the step as it is once this `run` has reached it. Raises `StepRefused`."""
+    check_repeatable(job, step, run)
+    is_due = step.state == State.WAITING and step.until is not None and step.until <= now
+    if step.state == State.RUNNING or (is_due and step.kind == "step"):
+        return step._replace(state=State.RUNNING, attempt=job.attempt, run=run, until=None)
+    if is_due:
+        step = finish_due(store, step)
+    # Recording the attempt allows this call to suspend the job.
+    return step._replace(attempt=job.attempt) if step.state == State.WAITING else step
+
+
+def check_repeatable(job: Job, step: Step, run: str) -> None:
+    """Raise `StepRefused` if the step has or may have run, and must not run again."""
     if step.unstored_reason:
-        raise StepRefused(f"the step {name!r} has run, but {step.unstored_reason}")
-    if step.state == State.RUNNING and step.run != run and not job.idempotent:
+        raise StepRefused(f"the step {step.name!r} has run, but {step.unstored_reason}")
+    if step.state == State.RUNNING and step.run != run and not step.is_idempotent(job):
         raise StepRefused("the replica that ran the step has exited")
-    is_due = step.state == State.WAITING and (step.until or 0.0) <= now
-    if step.state == State.RUNNING or (is_due and kind == "step"):
-        step = step._replace(state=State.RUNNING, attempt=job.attempt, run=run, until=None)
-    elif is_due and kind == "sleep":
-        step = step._replace(state=State.DONE, answer=b"null", answer_type=JSON, ended_at=now)
-    elif is_due:
-        timeout_error = json.dumps({"message": f"timed out waiting for the signal {name!r}"})
-        step = step._replace(state=State.DEAD, error=timeout_error, ended_at=now)
-    elif step.state == State.WAITING:  # recording the attempt allows this call to suspend the job
-        step = step._replace(attempt=job.attempt)
-    return _put(store, stored, step)
+
+
+def finish_due(store: Store, step: Step) -> Step:
+    """Return a due sleep as done, a due wait as timed out, or a child step with its outcome."""
+    if step.kind == "child":
+        return _with_child_outcome(store, step)
+    if step.kind == "sleep":
+        return step._replace(
+            state=State.DONE, answer=b"null", answer_type=JSON, ended_at=step.until
+        )
+    return _failed(step, {"message": f"timed out waiting for the signal {step.name!r}"})
+
+
+def _with_child_outcome(store: Store, step: Step) -> Step:
+    # The lock keeps the child from finishing unnoticed before this step is committed.
+    if (child := store.locked(step.child)) and child.state not in FINAL:
+        return step._replace(until=None)
+    if (child := store.get(step.child)) is None:
+        return _failed(step, {"message": f"the job {step.child} has been removed"})
+    step = step._replace(until=child.ended_at)
+    if isinstance(outcome := serialize.outcome(child, child), Error):
+        failure = {"message": f"the job {child.id} is {child.state}: {outcome.message}"}
+        return _failed(step, failure | {"exception_type": outcome.exception_type})
+    if excess := _size_error(store, step, child.answer or b""):
+        return _failed(step, {"message": f"the job {child.id} is done, but {excess}"})
+    return step._replace(
+        state=State.DONE, answer=child.answer, answer_type=child.answer_type, ended_at=step.until
+    )
+
+
+def _failed(step: Step, failure: Mapping[str, Any]) -> Step:
+    return step._replace(state=State.DEAD, error=json.dumps(failure), ended_at=step.until)
+
+
+def _size_error(store: Store, step: Step, result: bytes) -> str:
+    """Return why the result doesn't fit into the job, or ""."""
+    if (size := step_rows.result_bytes(store, step.job) + len(result)) <= MAX_RESULT_BYTES:
+        return ""
+    return f"the job's step results would total {size} bytes, the limit is {MAX_RESULT_BYTES}"
 
 
 def _position(store: Store, step: Step, passed: int | None) -> int:
     """Return a new step's position in the main sequence, or 0 in a branch. Raises `StepRefused`."""
     if passed is None:
         return 0
-    later = sorted(
-        _rows(store, _select_later, of_job=step.job, after=passed), key=lambda row: row.position
-    )
+    later = step_rows.after_position(store, step.job, passed)
     overtaken = [row.name for row in later if row.state != State.WAITING]
     if overtaken and step.state != State.DONE:
         raise StepRefused(
@@ -186,16 +183,15 @@ def complete(
 
     Returns the step, and whether this call finished it. Raises `SpecError`.
     """
-    stored = _find(store, job.id, name)
-    if stored is not None and stored.state in FINAL_STEP_STATES:
-        return stored, False
+    stored = step_rows.find(store, job.id, name)
     step = stored or Step(job.id, name, begun_at=now)
-    if (
-        size := (_rows(store, _select_size, of_job=job.id)[0][0] or 0) + len(body)
-    ) > MAX_RESULT_BYTES:
-        message = (
-            f"the job's step results would total {size} bytes, the limit is {MAX_RESULT_BYTES}"
-        )
+    is_overdue = step.state == State.WAITING and step.kind == "wait" and (step.until or 0.0) < now
+    if is_overdue and job.state not in FINAL:  # the job just hasn't resumed yet
+        step = step_rows.put(store, stored, finish_due(store, step))
+    # A cancelled step's function may return all the same.
+    if step.state in FINAL_STEP_STATES and (step.kind, step.state) != ("step", State.CANCELLED):
+        return step, False
+    if message := _size_error(store, step, body):
         if step.state != State.RUNNING:
             raise SpecError("value", message, hint="Send a reference to the data instead.")
         failure = {"message": f"{message}. Return a reference to the data", "has_run": True}
@@ -203,7 +199,7 @@ def complete(
     if step.state == State.WAITING:
         store.wake_paused(job.id, now)
     done = step._replace(answer=body, answer_type=content_type, error="", ended_at=now)
-    return _put(store, stored, done._replace(state=State.DONE)), True
+    return step_rows.put(store, stored, done._replace(state=State.DONE)), True
 
 
 def fail(
@@ -211,19 +207,24 @@ def fail(
 ) -> Step:
     """Record a running step's error. The step is retried after a backoff, or marked dead.
 
-    With `has_run` in the failure, only the result was lost, and the step stays `running`.
+    With `has_run` in the failure, only the result was lost, and the step stays `running`. With
+    `timed_out`, the step may have had its effect, so it is retried only if it is idempotent.
     """
-    if (stored := _find(store, job.id, name)) is None:
+    if (stored := step_rows.find(store, job.id, name)) is None:
         raise SpecError("name", f"the step {name!r} hasn't begun")
     if stored.state != State.RUNNING or stored.run != run:  # a duplicate request
         return stored
     if failure.get("has_run"):
-        return _put(store, stored, stored._replace(error=json.dumps(failure)))
+        return step_rows.put(store, stored, stored._replace(error=json.dumps(failure)))
     step = stored._replace(failures=stored.failures + 1, error=json.dumps(failure))
-    if failure.get("permanent") or step.failures > (job.retries or 0):
-        return _put(store, stored, step._replace(state=State.DEAD, ended_at=now))
-    until = now + backoff_delay(f"{job.id}:{name}", step.failures, INITIAL_BACKOFF_S)
-    return _put(store, stored, step._replace(state=State.WAITING, until=until))
+    is_final = failure.get("permanent") or (
+        failure.get("timed_out") and not step.is_idempotent(job)
+    )
+    if is_final or step.failures > step.option("retries", job.retries or 0):
+        return step_rows.put(store, stored, step._replace(state=State.DEAD, ended_at=now))
+    backoff_s = step.option("backoff", INITIAL_BACKOFF_S)
+    until = now + backoff_delay(f"{job.id}:{name}", step.failures, backoff_s)
+    return step_rows.put(store, stored, step._replace(state=State.WAITING, until=until))
 
 
 def after_call(
@@ -239,9 +240,21 @@ def after_call(
     job_steps = of_job(store, job.id)
     if not is_cancelled and (unstored := [step for step in job_steps if step.unstored_reason]):
         return _needs_result(job, unstored[0])
-    progress = _progress(job, job_steps, outcome, now)
-    if progress.open_step:  # the router has already used the function's retries for the whole call
-        job = with_defaults(job, policy)._replace(retries=job.retries)
+    if isinstance(outcome, Result):
+        progress = _suspension(job, job_steps, outcome.body or b"", now)
+    else:
+        running = [step for step in job_steps if step.state == State.RUNNING]
+        unsafe = [step for step in running if not step.is_idempotent(with_defaults(job, policy))]
+        if running:
+            job = job._replace(idempotent=not unsafe)
+        progress = Progress(
+            has_steps=bool(job_steps),
+            has_advanced=any(
+                step.attempt == job.attempt and step.state in FINAL_STEP_STATES
+                for step in job_steps
+            ),
+            open_step=next((step.name for step in unsafe or running), ""),
+        )
     return retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
 
 
@@ -255,22 +268,21 @@ def _needs_result(job: Job, step: Step) -> Transition:
     return Transition(State.LOST, failures=job.failures + 1, error=error)
 
 
-def _progress(job: Job, job_steps: list[Step], outcome: Result | Error, now: float) -> Progress:
-    if isinstance(outcome, Error):
-        return Progress(
-            has_steps=bool(job_steps),
-            has_advanced=any(
-                step.attempt == job.attempt and step.state in FINAL_STEP_STATES
-                for step in job_steps
-            ),
-            open_step=next((step.name for step in job_steps if step.state == State.RUNNING), ""),
-        )
-    if not (waiting := _suspending_steps(job, job_steps, outcome.body or b"")):
+def _suspension(job: Job, job_steps: list[Step], body: bytes, now: float) -> Progress:
+    """Return when to resume a job whose result has the suspension content type."""
+    if not (awaited := _suspending_steps(job, job_steps, body)):
         return NO_STEPS
+    waiting = [step for step in awaited if step.state == State.WAITING]
     # A signal may have arrived since the handler suspended the job.
-    resume_times = [step.until or now if step.state == State.WAITING else now for step in waiting]
-    awaited = [step.name for step in waiting if (step.kind, step.state) == ("wait", State.WAITING)]
-    return Progress(paused_until=min(resume_times), awaits="".join(awaited[:1]))
+    if len(waiting) < len(awaited) or body == RESUME_NOW.encode():
+        resume_at = now
+    else:
+        resume_at = min(step.until or now + MAX_WAIT_S for step in waiting)
+    return Progress(
+        paused_until=resume_at,
+        awaits=next((step.name for step in waiting if step.kind == "wait"), ""),
+        open_children=sum(step.kind == "child" for step in waiting),
+    )
 
 
 def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step]:
@@ -286,27 +298,11 @@ def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step
         has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
         return step.attempt == job.attempt or has_ended_since
 
-    names = body.decode(errors="replace").split("\n")
+    names = set(body.decode(errors="replace").split("\n"))
     begun = [step for step in job_steps if step.kind]
-    waiting = [step for step in begun if step.state == State.WAITING or is_of_call(step)]
-    return [step for step in waiting if step.name in names] or [*filter(is_of_call, begun)]
-
-
-def _find(store: Store, id: str, name: str) -> Step | None:
-    return next((Step(*row) for row in _rows(store, _select_one, of_job=id, of_name=name)), None)
-
-
-def _put(store: Store, stored: Step | None, step: Step) -> Step:
-    with store.transaction() as connection:
-        if stored is None:
-            connection.execute(_insert, step._asdict())
-        elif step != stored:
-            connection.execute(
-                _update, {**step._asdict(), "of_job": step.job, "of_name": step.name}
-            )
-    return step
-
-
-def _rows(store: Store, query: sa.Select[Any], **values: object) -> list[Any]:
-    with store.transaction() as connection:
-        return [*connection.execute(query, values)]
+    named = [
+        step
+        for step in begun
+        if step.name in names and (step.state == State.WAITING or is_of_call(step))
+    ]
+    return named or [*filter(is_of_call, begun)]

@@ -38,7 +38,7 @@ from funker.jobs.db.schema import (
     runners,
     steps,
 )
-from funker.jobs.queue import concurrency_keys
+from funker.jobs.queue import child_jobs, concurrency_keys
 from funker.protocol.errors import Unauthorized
 from funker.protocol.messages import JSON
 from funker.protocol.retry_policy import BACKOFF_MAX_S
@@ -155,6 +155,7 @@ class Job(NamedTuple):
     is_paused: bool = False
     awaits: str = ""
     progress: str = ""
+    open_children: int = 0
 
 
 class DueJob(NamedTuple):
@@ -179,6 +180,7 @@ class Transition(NamedTuple):
     #: Whether the handler suspended the job, and the signal that it waits for, if any.
     is_paused: bool = False
     awaits: str = ""
+    open_children: int = 0
 
 
 _c = jobs.c
@@ -389,6 +391,7 @@ class Store(Database):
             "unwanted": False,
             "is_paused": ended.is_paused,
             "awaits": ended.awaits,
+            "open_children": ended.open_children,
         }
         if ended.state in FINAL:
             values["ended_at"] = now
@@ -408,6 +411,8 @@ class Store(Database):
             concurrency_keys.admit(self, job.function, job.share, now)
             if ended.state in FINAL:
                 self.notify(f"ended {job.id}")
+                if job.parent:  # only a handler can submit a child job
+                    child_jobs.wake_parent(self, job.id, now)
             return True
 
     def cancel(self, id: str, now: float) -> bool:
@@ -422,6 +427,7 @@ class Store(Database):
             if row := connection.execute(cancel_waiting.returning(_c.function, _c.share)).first():
                 concurrency_keys.admit(self, row.function, row.share, now)
                 self.notify(f"ended {id}")
+                child_jobs.wake_parent(self, id, now)
                 return True
             if connection.execute(update.where(IS_RUNNING).values(unwanted=True)).rowcount:
                 self.notify(f"unwanted {id}")
@@ -450,7 +456,8 @@ class Store(Database):
     def restart(self, ids: Sequence[str], now: float) -> int:
         """Requeue finished jobs, and return how many.
 
-        Completed steps are kept, as are failed steps that the handler has moved past.
+        Completed steps are kept. A failed or cancelled step runs again, unless the handler has
+        moved past it. Only a replay can tell that for a step in a branch, so it is just marked.
         """
         values = {
             "state": State.WAITING, "due_at": now, "is_due": ~HAS_CONCURRENCY_KEY,
@@ -461,6 +468,10 @@ class Store(Database):
         ended = (_c.id.in_(ids), _c.state.in_(FINAL))
         with self.transaction() as connection:
             connection.execute(steps.delete().where(_of_jobs(*ended), _must_rerun))
+            unsuccessful = (steps.c.state == State.DEAD) | steps.c.is_cancelled
+            connection.execute(
+                steps.update().where(_of_jobs(*ended), unsuccessful).values(may_rerun=True)
+            )
             return connection.execute(jobs.update().where(*ended).values(**values)).rowcount
 
     def remove(self, ids: Sequence[str]) -> int:

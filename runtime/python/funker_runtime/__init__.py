@@ -19,6 +19,7 @@ invocation          runs a call inside a worker
 codec               decodes request bodies, and encodes results and errors
 handlers            loads Python handlers, and adapts programs, Node.js and web servers
 sdk                 the API that handlers use through `import funker`
+workflow            runs and replays the durable steps of jobs
 sandbox             restricts calls under `isolation: process`, and cleans up after them
 rlimits             per-call resource limits
 linux               system calls that Python doesn't wrap

@@ -33,6 +33,7 @@ DEPLOY_FIELDS = {
 ARGUMENTS = {
     "after": "1d" * 16,
     "at": "2026-01-01T00:00:00Z",
+    "begin": [{"name": "charge"}],
     "credential": "1d" * 32,
     "deploys": [DEPLOY_FIELDS],
     "environment": "shop/preview/1",
@@ -40,8 +41,8 @@ ARGUMENTS = {
     "failure": {"message": "boom"},
     "fields": DEPLOY_FIELDS,
     "id": "1d" * 16,
-    "kind": "sleep",
     "scope": DEPLOY,
+    "seen": [("charge", 1, False)],
     "state": "done",
 }
 BY_TYPE = {"bool": True, "bytes": b"{}", "float": 1.0, "int": 1, "str": "add"}
@@ -73,9 +74,3 @@ def test_the_server_accepts_the_request(build, with_options):
     kind, fields = read_request(call, SERVERS[call.function])
 
     assert kind(**fields).model_fields_set == fields.keys()
-
-
-def test_a_wait_without_a_time_is_sent_as_it_is_for_the_controller_to_reject():
-    request = jobs_api.begin_step("1", "a", run="r", with_finished=False, kind="wait", until=None)
-
-    assert request["until"] is None

@@ -125,10 +125,12 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
         else:
             result = to_result(_call_function(handler, call, body), call)
     except BaseException as error:
-        if isinstance(error, KeyboardInterrupt) or (paused := pause_result(job)) is None:
+        if job and job.run and isinstance(error, Exception):
+            job.run.drain()
+        if isinstance(error, KeyboardInterrupt) or (paused := _end_job(job)) is None:
             raise
         return paused
-    return result if job is None else pause_result(job) or result
+    return result if job is None else _end_job(job) or result
 
 
 async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedResult:
@@ -146,10 +148,19 @@ async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -
         else:
             result = await to_result_async(_call_function(handler, call, body), call)
     except BaseException:
-        if (paused := pause_result(job)) is None:
+        if (paused := _end_job(job)) is None:
             raise
         return paused
-    return pause_result(job) or result
+    return _end_job(job) or result
+
+
+def _end_job(job: call_context.RunningJob | None) -> EncodedResult | None:
+    """Close the job's run. Returns its `pause_result`, or raises the error that has stopped it."""
+    if job and job.run:
+        job.run.close()
+        if job.error:
+            raise job.error from None
+    return pause_result(job)
 
 
 def pause_result(job: call_context.RunningJob | None) -> EncodedResult | None:
@@ -204,6 +215,25 @@ def to_result(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
 
 async def to_result_async(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
     """Like `to_result`, in the running event loop."""
+    if "job" not in call or (job := call_context.job()) is None:
+        return await _encode_async(returned, call)
+    import asyncio
+
+    call_context.current_job.set(job)  # the loop of a startup hook has an older context
+    job.task = asyncio.current_task()
+    try:
+        return await _encode_async(returned, call)
+    except Exception:
+        if job.run:
+            await asyncio.to_thread(job.run.drain)
+        raise
+    finally:
+        job.task = None
+        if job.run:  # before the event loop cancels the remaining tasks
+            job.run.close()
+
+
+async def _encode_async(returned: Any, call: Mapping[str, Any]) -> EncodedResult:
     head, body = encode(await returned if hasattr(returned, "__await__") else returned)
     if type(body) is bytes:
         return head, body

@@ -285,7 +285,7 @@ class AsyncRunner(_Runner):
 
     async def _serve(self) -> None:
         loop = asyncio.get_running_loop()
-        self._tasks: dict[int, tuple[str, asyncio.Task[Any]]] = {}
+        self._tasks: dict[int, tuple[dict[str, Any], asyncio.Task[Any]]] = {}
         self._shutdown = asyncio.Event()
         if isinstance(self._function, RawHandler):
             await self._function.attach_to_loop()
@@ -305,8 +305,9 @@ class AsyncRunner(_Runner):
         elif "stop" in message:
             if not is_server(self._function):  # for Node.js, the "stopped" outcome acknowledges it
                 self._acknowledge_stop(message)
-            id, task = self._tasks.get(message["slot"], ("", None))
-            if task is not None and id == message["stop"]:
+            call, task = self._tasks.get(message["slot"], ({}, None))
+            if task is not None and call["id"] == message["stop"]:
+                call["is_interrupted"] = True  # so that a workflow doesn't record a cancellation
                 task.cancel()
         elif "end" in message:
             self._shutdown.set()
@@ -315,7 +316,7 @@ class AsyncRunner(_Runner):
         context = self._begin(message)
         call = message["call"]
         task = asyncio.get_running_loop().create_task(self._outcome(call, body))
-        self._tasks[context.slot] = context.id, task
+        self._tasks[context.slot] = call, task
         # Not inside the task: a task cancelled before its first step would never send an outcome.
         task.add_done_callback(lambda task: self._on_task_done(context, task))
 

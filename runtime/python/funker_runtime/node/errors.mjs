@@ -10,6 +10,9 @@ const MAX_MESSAGE_CHARS = 2000
 
 const RUNTIME_DIR = path.dirname(fileURLToPath(import.meta.url))
 
+/** Returns a non-retryable error. */
+export const permanentError = (name, message) => Object.assign(new Error(message), {name, permanent: true})
+
 /** Returns {message, exception_type, traceback, permanent}. The runtime's own errors get no stack. */
 export function describe(error) {
   try {

@@ -10,6 +10,7 @@ const TEXT_TYPE = 'text/plain; charset=utf-8'
 const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
+const WORKFLOW_FUNCTIONS = ['step', 'sleep', 'waitFor', 'startChild']
 /** Prefixes that identify text as HTML, as in codec/results.py. */
 const HTML_PREFIX = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
 const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g
@@ -107,30 +108,26 @@ export async function invoke(handler, argumentSpec, request, signal, timeoutMs) 
     if (handler.length < 2) throw error
     value = request.body // the handler has the request, and can parse the body itself
   }
-  const {steps, paused} = stepsFor(request, signal, timeoutMs)
-  const result = await Promise.race([handler(value, {request, signal, ...steps}), paused])
-  if (result instanceof Pause) return {head: {content_type: PAUSE_TYPE}, body: Buffer.from(result.names)}
+  const {result, pause} = await callHandler(handler, value, request, signal, timeoutMs)
+  if (pause !== undefined) return {head: {content_type: PAUSE_TYPE}, body: Buffer.from(pause)}
   // Avoids `instanceof`, because the first reference to the class takes Node.js 20 ms.
   if (Object.prototype.toString.call(result) === '[object Response]') return encodeResponse(result)
   return isStreamed(result) ? encodeChunks(result) : encode(result)
 }
 
-/** The result of a suspended job. */
-class Pause {
-  constructor(names) {
-    this.names = names
-  }
-}
-
-/** Returns `step`, `sleep`, `waitFor` and `progress`, whose module is loaded on first use. */
-function stepsFor(request, signal, timeoutMs) {
-  let pause
+/** Calls the handler. Resolves to its {result}, or to the body of a {pause} if its job is suspended. */
+async function callHandler(handler, value, request, signal, timeoutMs) {
+  const call = {callId: request.callId, jobId: request.jobId, signal, startedAt: Date.now(), timeoutMs}
   let loaded
-  const paused = new Promise((resolve) => { pause = (names) => resolve(new Pause(names)) })
-  const handoffAt = Date.now() + timeoutMs / 2
-  const load = () => (loaded ??= import('./steps.mjs').then(({stepsOf}) => stepsOf(request, {handoffAt, signal, pause})))
-  const lazy = (name) => [name, async (...args) => (await load())[name](...args)]
-  return {steps: Object.fromEntries(['step', 'sleep', 'waitFor', 'progress'].map(lazy)), paused}
+  const load = () => (loaded ??= import('./steps.mjs').then(({workflowOf}) => workflowOf(call)))
+  if (call.jobId) {
+    const {steps, runJob} = await load()
+    const hasSteps = WORKFLOW_FUNCTIONS.some((name) => Function.prototype.toString.call(handler).includes(name))
+    return runJob(() => handler(value, {request, signal, ...steps}), {hasSteps, isStreamed})
+  }
+  // Most calls use none of these functions, so their module is loaded on first use.
+  const lazy = (name) => [name, async (...args) => (await load()).steps[name](...args)]
+  return {result: await handler(value, {request, signal, ...Object.fromEntries([...WORKFLOW_FUNCTIONS, 'progress'].map(lazy))})}
 }
 
 /** Whether the result is an iterator or a stream. Arrays and buffers are neither. */

@@ -20,9 +20,8 @@ from typing import Any
 
 from funker.client.call_encoding import decode_value, encode_value
 from funker.protocol.errors import FunkerError
-from funker.protocol.messages import media_type
+from funker.protocol.messages import STEP_VALUE, media_type
 
-TYPED_JSON = "application/vnd.funker.step+json"
 FORMAT_VERSION = 1
 
 #: The key that marks a JSON object as a typed value. A user's dict with it is stored as pairs.
@@ -66,12 +65,12 @@ def encode(value: Any) -> tuple[str, bytes]:
         raise _refusal("result", value, f" that can't be restored ({_describe(error)})") from error
     if restored_tree != tree:
         raise _refusal("result", value, " that would change when it is restored")
-    return TYPED_JSON, body.encode()
+    return STEP_VALUE, body.encode()
 
 
 def decode(content_type: str, body: bytes) -> Any:
     """Return a stored result. Raises `ValueCodecError` if typed JSON can't be restored."""
-    if media_type(content_type) != TYPED_JSON:
+    if media_type(content_type) != STEP_VALUE:
         return decode_value(content_type, body)
     try:
         document = json.loads(body)

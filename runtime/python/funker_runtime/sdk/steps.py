@@ -1,117 +1,91 @@
-"""Durable workflow steps, on the handler's side. `funker.jobs.queue.steps` stores their results.
+"""The API for durable workflows: steps, sleeps, and waits for signals.
 
 When a job resumes, its handler is replayed from the start, and finished steps return their stored
 results. Suspending a job exits the process without running `finally` blocks. Only in a long-lived
 process (`isolation: none`) is the handler unwound instead, with `Paused`.
-
-Invariants:
-- A run is suspended only while none of its steps is running, and then stays suspended.
-- A suspended run starts no step, and its call ends as a pause (`handler.pause_result`), whatever
-  the handler does with `Paused`.
+`funker_runtime.workflow` implements the replay.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import sys
-import threading
-import time
-from collections.abc import Awaitable, Callable, Generator
+from base64 import b64decode
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, cast
+from weakref import WeakKeyDictionary
 
-from funker.client import call_context, jobs, jobs_api
-from funker.client.builtin_request import BuiltinRequest
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client import call_context, jobs_api
+from funker.client.call_encoding import decode_value
 from funker.protocol.errors import CallError, FunctionError, FunkerError
 from funker_runtime.codec import error_report
 from funker_runtime.codec.errors import permanent
-from funker_runtime.invocation import handler, worker_link
-from funker_runtime.invocation.handler import Paused
+from funker_runtime.sdk import step_values
 from funker_runtime.sdk.throttle import Throttle
-from funker_runtime.settings import call_timeout_ms
+from funker_runtime.workflow import flows
+from funker_runtime.workflow import run as workflow_run
+from funker_runtime.workflow.flows import Call, Flow, Wait, current_run, drive, drive_async
+from funker_runtime.workflow.replay import Operation
+from funker_runtime.workflow.run import Run
 
 if TYPE_CHECKING:
     from datetime import datetime, timedelta
-    from types import FrameType
 
 P = ParamSpec("P")
 T = TypeVar("T")
-Fields = dict[str, Any]
-#: Sans-I/O logic. Yields a request for `funker.jobs`, seconds to sleep, or None to run the step's
-#: function.
-Flow = Generator[BuiltinRequest[Any] | float | None, Any, Any]
 
-#: Delay between attempts to reach the job service.
-RETRY_DELAY_S = 0.5
-#: Error codes after which a request to the job service is retried.
-TRANSIENT_ERROR_CODES = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_lost")
-#: With concurrent branches, how long no step must have run before a waiting one suspends the job.
-QUIET_PERIOD_S = 0.05
 #: Minimum interval between progress updates.
 PROGRESS_INTERVAL_S = 0.2
-#: The modules whose stack frames lie below the function that a thread runs.
-_THREAD_MODULES = ("threading", "concurrent.futures.thread")
 
 #: The name of the step that is running in this context.
 _current_step: ContextVar[str] = ContextVar("funker_step", default="")
-#: The run token and name of the previous step in this context, used to name anonymous sleeps.
+#: The run token and name of the previous step in this context, used to name unnamed sleeps.
 _previous_step: ContextVar[tuple[str, str]] = ContextVar("funker_step_before", default=("", ""))
-_lock = threading.Lock()
-#: Per thread: `task` is the `_task_frame` in which `Paused` was last raised, and `run` is its run.
-_unwound = threading.local()
+_progress_throttles: WeakKeyDictionary[Run, Throttle] = WeakKeyDictionary()
 
 
 class StepFailed(FunctionError):
     """Raised for a step that has failed its last retry, and again whenever the job is replayed.
 
-    `exception_type` names the exception that the step raised.
+    `exception_type` names the exception that the step raised. It is "TimeoutError" if the step
+    exceeded its timeout. A failed child job raises `StepFailed`, too.
     """
 
 
-class _Run:
-    """One execution of a job's handler, shared by its threads."""
+class Step(NamedTuple):
+    """A step's name with its own policy. Pass it to `funker.step` in place of the name.
 
-    def __init__(self, job: call_context.RunningJob) -> None:
-        self.job = job
-        self.call = job.call
-        self.token = os.urandom(8).hex()
-        #: Half of the timeout. After this, the next step starts in a new call with a fresh timeout.
-        self.handoff_at = job.started_at + call_timeout_ms(job.call) / 2000
-        #: The finished steps of earlier runs, by name. None until loaded.
-        self.finished_steps: dict[str, Fields] | None = None
-        self.used_names: set[str] = set()
-        self.waiting: list[str] = []
-        #: The highest position of a finished step that this run has reached.
-        self.passed = 0
-        #: The number of steps in progress.
-        self.running = 0
-        #: The number of step functions that this run has executed.
-        self.executed = 0
-        self.quiet_since = 0.0
-        self.progress_throttle = Throttle(PROGRESS_INTERVAL_S)
+        funker.step(funker.Step("charge", retries=5, no_retry=CardDeclined), charge, order)
 
-    @property
-    def is_suspended(self) -> bool:
-        return self.job.suspended_on is not None
+    - `retries`: how often to retry the step after an exception. Defaults to the job's retries.
+    - `backoff`: the delay before the first retry is at most this, and doubles with each retry.
+    - `timeout`: how long each attempt may run. A coroutine is cancelled. An ordinary function runs
+      in a thread, which is abandoned.
+    - `idempotent`: the step may run again after a crash or a timeout. Defaults to the job's option.
+    - `no_retry`: the exception classes that fail the step at once.
+    """
 
-    def is_quiet(self, seconds: float) -> bool:
-        return not self.running and time.monotonic() >= self.quiet_since + seconds
+    name: str
+    retries: int | None = None
+    backoff: float | str | timedelta | None = None
+    timeout: float | str | timedelta | None = None
+    idempotent: bool | None = None
+    no_retry: type[Exception] | tuple[type[Exception], ...] = ()
 
 
-def step(name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+def step(name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Run `function(*args, **kwargs)` once in a job, and return its result.
 
         payment = funker.step("charge", charge, order)
 
-    When the job is replayed, `step` returns the stored result, which is a JSON value or `bytes`. A
-    failed step is retried as often as the job would be, and then `step` raises `StepFailed`. A
-    result that can't be stored stops the job instead, because the step has had its effect.
-    Outside of a job, or inside another step, the function simply runs.
+    When the job is replayed, `step` returns the stored result. A failed step is retried as its
+    `Step` or the job says, and then `step` raises `StepFailed`. A result that can't be stored stops
+    the job instead, because the step has had its effect. Outside of a job, or inside another step,
+    the function simply runs.
     """
-    return cast("T", _drive(_step(name), lambda: function(*args, **kwargs)))
+    return cast("T", drive(step_flow(name, Call(lambda: function(*args, **kwargs)))))
 
 
 def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
@@ -119,7 +93,7 @@ def sleep(until: float | str | datetime | timedelta, /, *, name: str = "") -> No
 
     `until` is a duration like `60` or `"2d"`, a time, or a schedule as for `--schedule`.
     """
-    _drive(_wait("sleep", name, until))
+    drive(_wait_flow("sleep", name, until))
 
 
 def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
@@ -128,171 +102,111 @@ def wait_for(name: str, /, *, within: float | str | datetime | timedelta) -> Any
     `Job.signal` sends one. A signal sent before the wait counts, too. Raises `TimeoutError` if none
     arrives `within` the time.
     """
-    return _drive(_wait("wait", name, within))
+    return drive(_wait_flow("wait", name, within))
 
 
 async def step_async(
-    name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    name: str | Step, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
 ) -> T:
-    """Await a coroutine once in a job. See `funker.step`."""
-    return cast("T", await _drive_async(_step(name), lambda: function(*args, **kwargs)))
+    """Await a coroutine once in a job. See `funker.step`. A cancellation is recorded."""
+    return cast("T", await drive_async(step_flow(name, Call(lambda: function(*args, **kwargs)))))
 
 
 async def sleep_async(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:
     """See `funker.sleep`."""
-    await _drive_async(_wait("sleep", name, until))
+    await drive_async(_wait_flow("sleep", name, until))
 
 
 async def wait_for_async(name: str, /, *, within: float | str | datetime | timedelta) -> Any:
     """See `funker.wait_for`."""
-    return await _drive_async(_wait("wait", name, within))
+    return await drive_async(_wait_flow("wait", name, within))
+
+
+def job_id() -> str | None:
+    """Return the ID of the job that the handler is running, or None in an ordinary call."""
+    run = current_run()
+    return run.job_id if run else None
 
 
 def idempotency_key() -> str:
     """Return an idempotency key for other services, the same for every run of this step."""
-    run = _current_run()
-    scope = run.call["job"] if run else call_context.parent() or os.urandom(16).hex()
-    return f"{scope}:{_current_step.get()}"
+    return f"{job_id() or call_context.parent() or os.urandom(16).hex()}:{_current_step.get()}"
 
 
 def progress(fraction: float, text: str = "") -> None:
     """Report a job's progress, from 0 to 1, for `funker jobs ls` and the dashboard.
 
-    At most five updates per second are sent, always including the latest. They have no effect
-    outside of a job.
+    At most five updates per second are sent. The latest one is delayed instead of dropped, unless
+    the call ends first. Updates have no effect outside of a job.
     """
-    if (run := _current_run()) is None:
+    if (run := current_run()) is None:
         return
-    request = jobs_api.progress(run.call["job"], min(max(fraction, 0), 1), text[:200])
 
     def send() -> None:
-        if call_context.job() is run.job:  # a delayed update may outlive its call
+        if not run.is_closed:
+            request = jobs_api.progress(run.job_id, min(max(fraction, 0), 1), text[:200])
             with contextlib.suppress(CallError):
-                send_request(request, deadline=1)
+                workflow_run.send_request(request, deadline=1)
 
-    run.progress_throttle.run(send, immediately=fraction >= 1)
-
-
-#: `funker.testing.job` replaces this.
-send_request = jobs.send_jobs_request
+    throttle = _progress_throttles.setdefault(run, Throttle(PROGRESS_INTERVAL_S))
+    throttle.run(send, immediately=fraction >= 1)
 
 
-def _current_run() -> _Run | None:
-    # A thread that outlives its suspended call must not join the process's next call.
-    if (task := getattr(_unwound, "task", None)) is not None:
-        if task is _task_frame():
-            return cast("_Run", _unwound.run)
-        _unwound.task = _unwound.run = None
-    if (job := call_context.job()) is None:
-        return None
-    with _lock:
-        job.run = job.run or _Run(job)
-    return cast("_Run", job.run)
+# The logic that the synchronous and asynchronous APIs share
 
 
-# Sans-I/O logic, shared by the synchronous and asynchronous APIs
-
-
-def _step(name: str) -> Flow:
-    run = _current_run()
-    if _current_step.get():
-        if run and run.is_suspended:  # in a task that has outlived its step
-            yield from _refuse_step(run)
-        return (yield None)
+def step_flow(name: str | Step, call: Call) -> Flow:
+    policy = name if isinstance(name, Step) else Step(name)
+    run = current_run()
     if run:
-        _previous_step.set((run.token, name))
-        return _value((yield from _replay_or_run(run, name, {})), name)
-    outcome = yield from _outcome(name)
-    if "failure" in outcome:
-        return _value({**outcome, "state": "dead"}, name)
-    return decode_value(**outcome)
-
-
-def _wait(kind: str, name: str, until: Any) -> Flow:
-    if _current_step.get() or not (run := _current_run()):
-        hint = "Submit a job with `funker.submit`. In a test, use `funker.testing.job`."
-        raise FunkerError(f"only a job can {kind}, and not within a step. {hint}")
-    if hasattr(until, "astimezone"):
-        until = until.astimezone().isoformat()
-    elif hasattr(until, "total_seconds"):
-        until = until.total_seconds()
-    if name:
-        _previous_step.set((run.token, name))
-    else:  # unlike a counter, this name doesn't depend on the order in which branches run
-        token, previous_step = _previous_step.get()
-        name = base_name = f"sleep after {previous_step}"[:240] if token == run.token else "sleep"
-        for number in range(2, len(run.used_names) + 2):
-            name = f"{base_name} ({number})" if name in run.used_names else name
-    record = yield from _replay_or_run(run, name, {"kind": kind, "until": until})
-    if record["state"] == "dead":
-        raise TimeoutError(record["failure"]["message"])
-    return _value(record, name)
-
-
-def _replay_or_run(run: _Run, name: str, fields: Fields) -> Flow:
-    """Return a finished step's record, running the step first if needed, or suspend the job."""
-    if run.is_suspended:
-        yield from _refuse_step(run)
-    is_main = _is_main_branch()
-    with _lock:
-        if name in run.used_names:
-            hint = "Add what differs: f'charge {order}'"
-            raise permanent(FunkerError(f"the job has two steps with the name {name!r}. {hint}"))
-        run.used_names.add(name)
-    if (record := (run.finished_steps or {}).get(name)) is None:
-        if is_main and run.executed and time.monotonic() >= run.handoff_at:
-            yield from _pause(run, "", is_main)
-        with _lock:
-            may_begin = not run.is_suspended  # another thread may have suspended it since
-            if may_begin:
-                run.running += 1
-        if not may_begin:
-            _unwind(run)
-        try:
-            record = yield from _run_step(
-                run, name, fields | ({"passed": run.passed} if is_main else {})
-            )
-        finally:
-            with _lock:
-                run.running -= 1
-                run.quiet_since = time.monotonic()
-    if record["state"] not in ("done", "dead"):
-        yield from _pause(run, name, is_main)
-    run.passed = max(run.passed, record["position"])
-    return record
-
-
-def _run_step(run: _Run, name: str, fields: Fields) -> Flow:
-    job_id = run.call["job"]
-    record = yield from _request_with_retries(
-        jobs_api.begin_step(
-            job_id, name, run=run.token, with_finished=run.finished_steps is None, **fields
-        )
-    )
-    run.finished_steps = run.finished_steps or {
-        finished["name"]: finished for finished in record["steps"]
+        yield from flows.refuse_if_closed(run)
+    if _current_step.get():
+        return (yield call)
+    if run is None:
+        outcome = yield from _outcome(policy, call)
+        if "failure" in outcome:
+            raise _step_failed(policy.name, outcome["failure"])
+        return step_values.decode(outcome["content_type"], outcome["body"])
+    _previous_step.set((run.token, policy.name))
+    options = {
+        option: _as_json(value)
+        for option in ("retries", "backoff", "timeout", "idempotent")
+        if (value := getattr(policy, option)) is not None
     }
-    if record["state"] != "running":
-        return record
-    outcome = yield from _outcome(name)
-    run.executed += 1
-    if "failure" not in outcome:
-        completion = jobs_api.complete_step(job_id, name, **outcome)
-        try:
-            return (yield from _request_with_retries(completion))
-        except FunkerError as error:  # such as a result that exceeds the size of a request
-            outcome = {"failure": {"message": error.message, "has_run": True}}
-    failure = jobs_api.fail_step(job_id, name, run=run.token, **outcome)
-    return (yield from _request_with_retries(failure))
-
-
-def _outcome(name: str) -> Flow:
-    """Run a step's function, and return the fields of its result or its failure."""
-    token = _current_step.set(name)
+    operation = Operation(policy.name, "step", options=options)
+    run.reach(operation)
+    outcome = None
     try:
-        returned = yield None
+        while True:
+            yield Wait(run, [operation], outcome)
+            if run.is_closed or not run.take_turn(operation):
+                break
+            assert operation.entry is not None
+            timed_call = call._replace(run=run, timeout_s=operation.entry["timeout"])
+            try:
+                outcome = yield from _outcome(policy, timed_call)
+            except BaseException:
+                run.release(operation)
+                raise
+    except flows.TaskCancelled:
+        run.cancel(operation)
+        raise
+    return (yield from result_flow(run, operation))
+
+
+def _outcome(policy: Step, call: Call) -> Flow:
+    """Run a step's function, and return the fields of its result or its failure."""
+    token = _current_step.set(policy.name)
+    try:
+        returned = yield call
+    except flows.StepTimedOut:
+        message = f"it exceeded its timeout of {call.timeout_s:g}s, and may have had an effect"
+        return {
+            "failure": {"message": message, "exception_type": "TimeoutError", "timed_out": True}
+        }
     except Exception as error:  # noqa: BLE001 - a step can raise anything
-        return {"failure": error_report.describe(error)}
+        is_final = {"permanent": True} if isinstance(error, policy.no_retry) else {}
+        return {"failure": error_report.describe(error) | is_final}
     finally:
         _current_step.reset(token)
     if isinstance(returned, CoroutineType):  # its code hasn't run
@@ -300,139 +214,74 @@ def _outcome(name: str) -> Flow:
         misuse = TypeError("the step is a coroutine. Use `await funker.aio.step(…)`")
         return {"failure": error_report.describe(permanent(misuse))}
     try:
-        content_type, body = encode_value(returned)
-    except TypeError as error:
-        message = f"its result is neither a JSON value nor bytes ({error.__context__})"
+        content_type, body = step_values.encode(returned)
+    except step_values.ValueCodecError as error:
+        message = f"its result can't be stored: {error.message}. {error.hint}".strip(". ")
         failure = {"message": message, "exception_type": "TypeError", "permanent": True}
         return {"failure": failure | {"has_run": True}}
     return {"content_type": content_type, "body": body}
 
 
-def _request_with_retries(request: BuiltinRequest[Any]) -> Flow:
-    """Retry a request until the job service responds, so that a step that ran is never lost."""
-    while True:
-        try:
-            return (yield request)
-        except CallError as error:
-            if error.code not in TRANSIENT_ERROR_CODES:
-                raise permanent(FunkerError(f"{error.message}. {error.hint}".strip())) from None
-        yield RETRY_DELAY_S
+def workflow_flow(action: str) -> Flow:
+    """Return the current run, for an action that only a job's handler can take."""
+    if _current_step.get() or not (run := current_run()):
+        hint = "Submit a job with `funker.submit`. In a test, use `funker.testing.job`."
+        raise FunkerError(f"only a job can {action}, and not within a step. {hint}")
+    yield from flows.refuse_if_closed(run)
+    return run
 
 
-def _value(record: Fields, name: str) -> Any:
-    if record["state"] == "done":
-        return jobs.decode_job_result(record)
-    message, exception_type, trace = (
-        record["failure"].get(key, "") for key in ("message", "exception_type", "traceback")
+def _wait_flow(kind: str, name: str, until: Any) -> Flow:
+    run: Run = yield from workflow_flow(kind)
+    if name or kind == "wait":
+        _previous_step.set((run.token, name))
+        operation = Operation(name, kind, until=_as_json(until))
+    else:  # unlike a counter, this name doesn't depend on the order in which branches run
+        token, previous_step = _previous_step.get()
+        name = f"sleep after {previous_step}"[:240] if token == run.token else "sleep"
+        operation = Operation(name, kind, is_unnamed=True, until=_as_json(until))
+    run.reach(operation)
+    try:
+        yield Wait(run, [operation])
+    except flows.TaskCancelled:
+        run.cancel(operation)
+        raise
+    return (yield from result_flow(run, operation))
+
+
+def result_flow(run: Run, operation: Operation) -> Flow:
+    """Return the result of an operation that the branch has waited for, or raise its error."""
+    if run.is_closed:
+        flows.unwind(run)
+    assert operation.entry is not None
+    entry = operation.entry
+    if entry["state"] != "done":
+        if operation.kind == "wait":
+            raise TimeoutError(entry["failure"]["message"])
+        raise _step_failed(operation.name, entry["failure"])
+    if "value" in entry:
+        return entry["value"]
+    try:
+        decode = step_values.decode if operation.kind == "step" else decode_value
+        return decode(entry["content_type"], b64decode(entry["body"]))
+    except FunkerError as error:  # the step hasn't failed, so the handler must not react
+        message = f"the result of the step {operation.name!r} can't be read: {error.message}"
+        run.stop(FunkerError(f"{message}. {error.hint}".strip()))
+    yield Wait(run, [])
+    flows.unwind(run)
+
+
+def _step_failed(name: str, failure: dict[str, Any]) -> StepFailed:
+    return StepFailed(
+        f"the step {name!r} has failed: {failure.get('message', '')}",
+        exception_type=failure.get("exception_type", ""),
+        traceback=failure.get("traceback", ""),
+        permanent=True,
     )
-    text = f"the step {name!r} has failed: {message}"
-    raise StepFailed(text, exception_type=exception_type, traceback=trace, permanent=True)
 
 
-def _pause(run: _Run, name: str, is_main: bool) -> Flow:
-    """Suspend the job once the steps of other branches have progressed as far as they can."""
-    run.waiting.append(name)
-    quiet_s = 0.0 if is_main and len(run.waiting) == 1 else QUIET_PERIOD_S
-    while True:
-        with _lock:  # no other branch may start a step or send the call's result
-            if run.is_suspended:
-                break
-            if run.is_quiet(quiet_s):
-                run.job.suspended_on = "\n".join(run.waiting)
-                _exit_if_isolated(run)
-                break
-        yield QUIET_PERIOD_S / 10
-    _unwind(run)
-
-
-def _exit_if_isolated(run: _Run) -> None:
-    """Send the suspended call's result and exit, unless the process serves other calls."""
-    outlet: tuple[Any, int | None, int] = run.call.get("outlet") or (None, 0, 0)
-    link, slot, max_body = outlet
-    if slot is None and (result := handler.pause_result(run.job)):
-        with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
-            sys.stdout.flush()
-        worker_link.send_outcome(link, *worker_link.result_message(result, max_body))
-        os._exit(0)
-
-
-def _unwind(run: _Run) -> NoReturn:
-    """Raise `Paused` in a branch of a suspended run."""
-    # With concurrent calls, each thread's context already identifies its call.
-    if call_context.current_call.get() is None:
-        _unwound.task = _task_frame()
-        _unwound.run = run
-    raise Paused(run.job.suspended_on)
-
-
-def _refuse_step(run: _Run) -> Flow:
-    """Refuse a step. The delay keeps a handler's retry loop from starving other calls."""
-    yield QUIET_PERIOD_S / 10
-    _unwind(run)
-
-
-def _task_frame() -> FrameType | None:
-    """Return the frame of the function that a thread or a pool runs. None in the main thread."""
-    if threading.current_thread() is threading.main_thread():
-        return None
-    outermost = None
-    frame: FrameType | None = sys._getframe()
-    while frame and frame.f_globals.get("__name__") not in _THREAD_MODULES:
-        if frame.f_globals is vars(handler):  # the thread runs whole calls, as in a test
-            return None
-        outermost = frame
-        frame = frame.f_back
-    return outermost
-
-
-def _is_main_branch() -> bool:
-    """Return whether this is the handler's main branch, not a thread or task that it started."""
-    frame: FrameType | None = sys._getframe()
-    while frame and frame.f_globals.get("__name__") not in (handler.__name__, "asyncio.events"):
-        frame = frame.f_back
-    return frame is not None and frame.f_globals is vars(handler)
-
-
-def _drive(flow: Flow, function: Callable[[], Any] = dict) -> Any:
-    with contextlib.closing(flow):
-        try:
-            effect = next(flow)
-            while True:
-                try:
-                    if isinstance(effect, float):
-                        time.sleep(effect)
-                    value = (
-                        send_request(effect)
-                        if isinstance(effect, BuiltinRequest)
-                        else effect or function()
-                    )
-                except Exception as error:  # noqa: BLE001 - the flow decides
-                    effect = flow.throw(error)
-                else:
-                    effect = flow.send(value)
-        except StopIteration as end:
-            return end.value
-
-
-async def _drive_async(flow: Flow, function: Callable[[], Any] = dict) -> Any:
-    import asyncio  # takes 25 ms
-    import inspect
-
-    with contextlib.closing(flow):
-        try:
-            effect = next(flow)
-            while True:
-                try:
-                    if isinstance(effect, BuiltinRequest):
-                        value = await asyncio.to_thread(send_request, effect)
-                    else:
-                        value = asyncio.sleep(effect) if effect else function()
-                        # An ordinary function has already run, so its result must not be an error.
-                        if inspect.isawaitable(value):
-                            value = await value
-                except Exception as error:  # noqa: BLE001 - the flow decides
-                    effect = flow.throw(error)
-                else:
-                    effect = flow.send(value)
-        except StopIteration as end:
-            return end.value
+def _as_json(value: Any) -> Any:
+    """Convert a `datetime` to text, and a `timedelta` to seconds."""
+    if hasattr(value, "astimezone"):
+        return value.astimezone().isoformat()
+    return value.total_seconds() if hasattr(value, "total_seconds") else value

@@ -13,7 +13,7 @@ import pytest
 
 from funker.jobs.api.context import JobsContext, NoSuchJob
 from funker.jobs.api.step_requests import Answer, Begin, Fail, Progress, Steps
-from funker.jobs.queue import retries, steps
+from funker.jobs.queue import retries, step_rows
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.jobs.queue.store_thread import StoreThread
@@ -76,11 +76,11 @@ async def test_a_replica_whose_call_was_given_up_changes_nothing(order, since):
         assert [job.state for job in begun(order.store, time.time() + 1)] == [State.RUNNING]
     if since == "is removed":
         order.store.remove([order.id])
-    before = order.job, steps.of_job(order.store, order.id)
+    before = order.job, step_rows.of_job(order.store, order.id)
     for request, fields in HANDLER_REQUESTS:
         with pytest.raises(StepRefused, match="isn't the current call"):
             await order.ask(request, **fields)
-    assert (order.job, steps.of_job(order.store, order.id)) == before
+    assert (order.job, step_rows.of_job(order.store, order.id)) == before
 
 
 async def test_only_the_function_of_the_job_takes_its_steps(order):
@@ -130,14 +130,14 @@ async def test_other_keys_neither_answer_nor_list(order, caller):
             await order.ask(Answer, caller, id=id, name="approved", value=True)
         with pytest.raises(NoSuchJob):
             await order.ask(Steps, caller, id=id)
-    assert steps.of_job(order.store, order.id) == []
+    assert step_rows.of_job(order.store, order.id) == []
 
 
 async def test_an_answer_wakes_the_paused_job(order):
     await order.ask(Begin, name="approved", run="a", kind="wait", until="1d")
     order.end_call(State.WAITING, due_at=time.time() + 86_400, is_paused=True)
     await order.ask(Answer, "shop", name="approved", body="/w==", content_type="image/png")
-    (step,) = steps.of_job(order.store, order.id)
+    (step,) = step_rows.of_job(order.store, order.id)
     assert (step.answer, step.answer_type) == (b"\xff", "image/png")
     assert order.job.due_at == step.ended_at
     assert order.runner_woken.is_set()

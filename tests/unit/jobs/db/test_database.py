@@ -15,7 +15,7 @@ import sqlalchemy as sa
 from funker.jobs.db import database
 from funker.jobs.db.database import BadStore, StoreUnreachable
 from funker.jobs.history.records import CallHistoryStore, HistoryQuery
-from funker.jobs.queue import steps
+from funker.jobs.queue import step_rows, steps
 from funker.jobs.queue import store as store_module
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
@@ -164,7 +164,7 @@ def test_two_processes_that_remove_old_jobs_leave_no_steps(
 
         while one.remove_old(NOW + 10) or one.get(ids[1]):
             pass
-        assert steps.of_job(one, ids[1]) == []
+        assert step_rows.of_job(one, ids[1]) == []
 
 
 def test_an_old_sqlite_is_refused_with_a_remedy(

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from funker.jobs.db import schema
-from funker.jobs.queue import steps
+from funker.jobs.queue import step_rows, steps
 from funker.jobs.queue.steps import StepRefused
 from funker.jobs.queue.store import Job, NewJob, State, Store
 from funker.protocol.messages import JSON, PAUSE, Error, Result
@@ -93,14 +93,16 @@ def test_answers_over_the_limit_are_refused(store: Store, job: Job) -> None:
         answer(store, job, "second")
     steps.begin(store, job, NOW, name="third", run="a")
     answer(store, job, "third")
-    assert {step.name: step.state for step in steps.of_job(store, job.id)}["third"] == State.RUNNING
+    assert {step.name: step.state for step in step_rows.of_job(store, job.id)}[
+        "third"
+    ] == State.RUNNING
 
 
 def test_steps_go_with_their_job(store: Store, job: Job) -> None:
     steps.begin(store, job, NOW, name="charge", run="a")
     end(store, job, LOST)
     store.remove([job.id])
-    assert steps.of_job(store, job.id) == []
+    assert step_rows.of_job(store, job.id) == []
 
 
 def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> None:
@@ -143,7 +145,7 @@ def test_a_pause_with_a_wrong_name_waits_for_the_steps_of_its_call(store: Store,
 def test_a_pause_counts_if_an_earlier_release_has_stored_its_wait(
     store: Store, job: Job, is_answered: bool, due_at: float
 ) -> None:
-    wait = steps.Step(job.id, "approved", kind="wait", attempt=0, until=NOW + 60, begun_at=NOW)
+    wait = step_rows.Step(job.id, "approved", kind="wait", attempt=0, until=NOW + 60, begun_at=NOW)
     with store.transaction() as connection:
         connection.execute(schema.steps.insert(), wait._asdict())
     if is_answered:
@@ -202,7 +204,7 @@ def test_an_idempotent_job_runs_an_open_step_again(store: Store) -> None:
 def test_a_sleep_or_wait_ends_at_its_first_deadline(
     store: Store, job: Job, kind: str, outcome: dict[str, object]
 ) -> None:
-    def ask(now: float) -> steps.Step:
+    def ask(now: float) -> step_rows.Step:
         return steps.begin(store, job, now, name="it", run="a", kind=kind, until=60)
 
     waiting = {"name": "it", "kind": kind, "state": State.WAITING, "position": 0}
@@ -214,7 +216,7 @@ def test_a_sleep_or_wait_ends_at_its_first_deadline(
 
 
 def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: Job) -> None:
-    def fail(run: str, now: float) -> steps.Step:
+    def fail(run: str, now: float) -> step_rows.Step:
         return steps.fail(store, job, now, name="charge", run=run, failure={"message": run})
 
     job = job._replace(retries=1)
@@ -231,7 +233,7 @@ def test_a_failed_step_is_retried_as_often_as_its_job_allows(store: Store, job: 
     dead = fail("b", NOW + 5)
     assert (dead.state, dead.failures, dead.ended_at) == (State.DEAD, 2, NOW + 5)
     assert json.loads(dead.error) == {"message": "b"}
-    assert steps.of_job(store, job.id) == [dead]
+    assert step_rows.of_job(store, job.id) == [dead]
 
 
 def test_a_step_whose_answer_is_too_large_is_not_retried(
@@ -240,7 +242,7 @@ def test_a_step_whose_answer_is_too_large_is_not_retried(
     monkeypatch.setattr(steps, "MAX_RESULT_BYTES", 1)
     steps.begin(store, job, NOW, name="charge", run="a")
     assert answer(store, job._replace(retries=5), "charge", b"12")
-    (step,) = steps.of_job(store, job.id)
+    (step,) = step_rows.of_job(store, job.id)
     assert "2 bytes, the limit is 1" in step.to_json()["failure"]["message"]
     ended = end(store, job._replace(retries=5), "charge")
     assert ended.state == State.LOST
@@ -333,7 +335,7 @@ def test_an_answer_keeps_its_type_and_replaces_an_earlier_failure(store: Store, 
     steps.begin(store, job, NOW, name="charge", run="a")
     steps.fail(store, job, NOW, name="charge", run="a", failure={"message": "declined"})
     steps.complete(store, job, NOW, name="charge", content_type="text/plain", body=b"paid")
-    (step,) = steps.of_job(store, job.id)
+    (step,) = step_rows.of_job(store, job.id)
     assert (step.answer, step.answer_type, step.error) == (b"paid", "text/plain", "")
 
 

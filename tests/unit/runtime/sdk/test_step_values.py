@@ -24,7 +24,7 @@ from pydantic import BaseModel, ConfigDict, Field, HttpUrl, PrivateAttr, RootMod
 
 from funker.client.call_encoding import decode_value, encode_value
 from funker_runtime.sdk import step_values
-from funker_runtime.sdk.step_values import TYPED_JSON, ValueCodecError, decode, encode
+from funker_runtime.sdk.step_values import STEP_VALUE, ValueCodecError, decode, encode
 
 T = TypeVar("T")
 DAY = date(2026, 1, 2)
@@ -201,7 +201,7 @@ TYPED_VALUES = [
 def test_a_typed_value_is_restored_exactly(value: Any) -> None:
     content_type, body = encode(value)
     restored = decode(content_type, body)
-    assert content_type == TYPED_JSON
+    assert content_type == STEP_VALUE
     assert (restored, type(restored), repr(restored)) == (value, type(value), repr(value))
     if isinstance(value, BaseModel):
         assert restored.model_dump_json(exclude_unset=True) == value.model_dump_json(
@@ -221,7 +221,7 @@ def test_a_time_that_pydantic_parsed_keeps_its_offset() -> None:
 
 def test_the_format_is_stable() -> None:
     body = b'{"version":1,"value":{"total":{"$type":"decimal","value":"9.90"}}}'
-    assert encode({"total": Decimal("9.90")}) == (TYPED_JSON, body)
+    assert encode({"total": Decimal("9.90")}) == (STEP_VALUE, body)
 
 
 @pytest.mark.parametrize(
@@ -264,7 +264,7 @@ def test_a_refusal_names_the_part_at_fault(value: Any, message: str) -> None:
     ],
 )
 def test_new_fields_get_defaults_and_removed_ones_are_dropped(body: bytes, expected: Any) -> None:
-    assert decode(TYPED_JSON, body) == expected
+    assert decode(STEP_VALUE, body) == expected
 
 
 @pytest.mark.parametrize(
@@ -286,7 +286,7 @@ def test_new_fields_get_defaults_and_removed_ones_are_dropped(body: bytes, expec
 )
 def test_a_result_that_cannot_be_restored_is_explained(body: bytes, message: str) -> None:
     with pytest.raises(ValueCodecError, match=message):
-        decode(TYPED_JSON, body)
+        decode(STEP_VALUE, body)
 
 
 def test_random_values_are_restored_exactly() -> None:
@@ -315,10 +315,10 @@ import sys
 sys.path.insert(0, {str(Path(step_values.__file__).parents[2])!r})
 import funker.client.call_encoding, funker_runtime.sdk
 before = set(sys.modules)
-from funker_runtime.sdk.step_values import TYPED_JSON, decode, encode
+from funker_runtime.sdk.step_values import STEP_VALUE, decode, encode
 decode(*encode([1]))
 assert set(sys.modules) - before == {{"funker_runtime.sdk.step_values"}}
-order = decode(TYPED_JSON, {stored("dataclass", "handler:Order", fields={"id": 7})!r})
+order = decode(STEP_VALUE, {stored("dataclass", "handler:Order", fields={"id": 7})!r})
 assert decode(*encode({{order.id}})) == {{7}} and decode(*encode(order)) == order
 assert "pydantic" not in sys.modules
 """

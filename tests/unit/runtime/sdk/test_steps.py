@@ -8,6 +8,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -187,3 +188,34 @@ def test_an_ordinary_function_works_as_an_async_step() -> None:
 def test_a_coroutine_in_a_synchronous_step_fails_with_a_hint() -> None:
     with pytest.raises(funker.StepFailed, match=r"await funker\.aio\.step"):
         job(lambda: funker.step("charge", asyncio.sleep, 0))
+
+
+def test_a_wait_without_a_time_is_refused() -> None:
+    with pytest.raises(funker.FunkerError, match="the step 'approved': until"):
+        job(lambda: funker.wait_for("approved", within=None))
+
+
+def test_a_typed_result_is_the_same_in_every_replay() -> None:
+    totals = []
+
+    def handle() -> None:
+        totals.append(funker.step("total", lambda: {"net": Decimal("9.90")}))
+        funker.sleep("1d")
+
+    job(handle)
+    assert len(totals) > 1
+    assert all(repr(total) == "{'net': Decimal('9.90')}" for total in totals)
+
+
+def test_a_synchronous_handler_waits_for_one_or_all_of_its_children() -> None:
+    def handle() -> Any:
+        children = [funker.start_child(f"part {n}", "double", n=n) for n in (1, 2)]
+        return [funker.wait_any(children).result(), funker.wait_all(children), funker.job_id()]
+
+    with funker.testing.functions(double=lambda n: 2 * n):
+        run = job(handle)
+    first, results, id = run.value
+    assert (first, results) == (2, [2, 4])
+    assert [sent.options["idempotency_key"] for sent in run.sent.jobs] == [
+        f"{id}:part {n}" for n in (1, 2)
+    ]

@@ -1,0 +1,122 @@
+"""The journal of a workflow: its steps, and the order in which the handler saw their outcomes.
+
+The handler decides that order, and reports it in the same transaction that begins its next steps.
+So no step runs before the decisions that led to it are stored. docs/internals/workflows.md
+describes how a replay uses the journal. Callers lock the job's row and stay within one transaction.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from funker.jobs.queue import step_rows, steps
+from funker.jobs.queue.step_rows import FINAL_STEP_STATES, Step
+from funker.jobs.queue.store import Job, State, Store
+
+
+class Seen(NamedTuple):
+    """The handler has seen this step's outcome, or has cancelled the step."""
+
+    name: str
+    sequence: int
+    is_cancelled: bool = False
+
+
+class Reached(NamedTuple):
+    """A step that the handler wants to begin."""
+
+    name: str
+    kind: str
+    begun_after: int
+    until: float | str = 0.0
+    child: str = ""
+    options: Mapping[str, Any] | None = None
+
+
+def load(store: Store, job: Job, now: float, run: str) -> list[Step]:
+    """Return all of a job's steps for a new `run` of its handler. Raises `StepRefused`."""
+    _refresh(store, job, now)
+    stored = step_rows.of_job(store, job.id)
+    for step in stored:
+        steps.check_repeatable(job, step, run)
+    return [step_rows.put(store, step, _with_order(step)) for step in stored]
+
+
+def _with_order(step: Step) -> Step:
+    """Derive the order of a step that was begun without a journal, as by an earlier release."""
+    if step.begun_after is not None or not step.position:
+        return step
+    sequence = step.position if step.state in FINAL_STEP_STATES else 0
+    return step._replace(begun_after=step.position - 1, sequence=sequence)
+
+
+def update(
+    store: Store, job: Job, now: float, run: str, seen: Sequence[Seen], reached: Sequence[Reached]
+) -> list[Step]:
+    """Record what the handler has seen, and begin the steps that it has reached.
+
+    Returns these steps, and all others with an outcome that the handler hasn't seen. Repeating the
+    request changes nothing. Raises `StepRefused` or `SpecError`.
+    """
+    for event in seen:
+        if event.is_cancelled:
+            _cancel(store, job, now, event)
+        else:
+            step_rows.record_seen(store, job.id, event.name, event.sequence)
+    first_position = step_rows.last_position(store, job.id) + 1 if reached else 0
+    changed = {
+        request.name: _begin(store, job, now, run, request, position)
+        for position, request in enumerate(reached, first_position)
+    }
+    return [*(changed | {step.name: step for step in _refresh(store, job, now)}).values()]
+
+
+def _refresh(store: Store, job: Job, now: float) -> list[Step]:
+    """Finish the due sleeps, waits and child steps. Returns the steps with an unseen outcome."""
+    return [
+        step_rows.put(store, step, steps.finish_due(store, step))
+        if step.state == State.WAITING
+        else step
+        for step in step_rows.news(store, job.id, now)
+    ]
+
+
+def _cancel(store: Store, job: Job, now: float, event: Seen) -> None:
+    if (stored := step_rows.find(store, job.id, event.name)) is None:
+        return
+    step = stored._replace(sequence=event.sequence, is_cancelled=True, may_rerun=False)
+    if step.state not in FINAL_STEP_STATES:
+        step = step._replace(state=State.CANCELLED, ended_at=now)
+    step_rows.put(store, stored, step)
+
+
+def _begin(store: Store, job: Job, now: float, run: str, request: Reached, position: int) -> Step:
+    stored = step_rows.find(store, job.id, request.name)
+    step = stored or Step(job.id, request.name, begun_at=now)
+    if step.may_rerun:
+        step = step._replace(may_rerun=False, is_cancelled=False, sequence=0)
+        if step.state != State.DONE:
+            step = Step(job.id, step.name, begun_after=step.begun_after, begun_at=now)
+    if not step.kind:
+        step = step._replace(kind=request.kind, position=position, child=request.child)
+        step = steps.scheduled(step, request.until, now)
+    if step.begun_after is None:
+        step = step._replace(begun_after=request.begun_after)
+    step = step._replace(options=json.dumps(request.options) if request.options else "")
+    return step_rows.put(store, stored, steps.advanced(store, job, step, run, now))
+
+
+def entry(step: Step, now: float) -> dict[str, Any]:
+    """Return a step as JSON for its handler. Times are relative, because clocks differ."""
+    is_timed = step.state == State.WAITING and step.until is not None
+    return step.to_json() | {
+        "sequence": step.sequence,
+        "begun_after": step.begun_after,
+        "is_cancelled": step.is_cancelled,
+        "may_rerun": step.may_rerun,
+        "ended_at": step.ended_at,
+        "due_in": (step.until or now) - now if is_timed else None,
+        "timeout": step.option("timeout", None),
+    }

@@ -1,0 +1,211 @@
+/**
+ * Decides which outcome a workflow's handler sees next, and which steps may begin. Pure.
+ * workflow/replay.py has the same rules, and documents each field and method.
+ */
+
+import {permanentError} from './errors.mjs'
+
+const GENERATED_NAME = /^sleep( after .*| \(\d+\))?$/s
+
+const hasOutcome = (entry) => ['done', 'dead', 'cancelled'].includes(entry.state)
+const hasEffect = (entry) => (entry.kind === 'wait' ? entry.sequence > 0 || entry.state === 'done' : entry.kind === 'step')
+const isUnordered = (operation) => operation.isSkipped || operation.entry.begun_after === null
+const byOutcomeOrder = ({entry: a}, {entry: b}) => (a.sequence || 2 ** 31) - (b.sequence || 2 ** 31) || a.ended_at - b.ended_at
+const byName = (entries) => new Map(entries.map((entry) => [entry.name, entry]))
+const dueAt = (entry, now) => (entry.due_in === null ? Infinity : now + 1000 * entry.due_in)
+const diverged = (message) => permanentError('ReplayDiverged', message)
+
+/** The state of one run of a handler. An operation is {name, kind, fields, isUnnamed}. Times are in ms. */
+export class Replay {
+  reached = new Map()
+  open = new Map()
+  seen = []
+  #jobId
+  #entries = new Map()
+  #earlySignals = new Set()
+  #expected = new Map()
+  #missing = new Map()
+  #blockers = new Map()
+  #finished = new Map()
+  #unbegun = new Map()
+  #lastSequence = 0
+  #passed = 0
+
+  constructor(jobId) {
+    this.#jobId = jobId
+  }
+
+  load(entries, now) {
+    for (const entry of entries) {
+      if (entry.kind) this.#entries.set(entry.name, {...entry, dueAt: dueAt(entry, now)})
+      else if (entry.state === 'done') this.#earlySignals.add(entry.name)
+      this.#lastSequence = Math.max(this.#lastSequence, entry.sequence)
+    }
+    const ordered = [...this.#entries.values()].filter((entry) => entry.begun_after !== null)
+    this.#expected = byName(ordered.filter((entry) => entry.sequence).sort((a, b) => a.sequence - b.sequence))
+    this.#missing = byName(ordered.sort((a, b) => a.begun_after - b.begun_after || a.position - b.position))
+    this.#blockers = new Map(this.#missing)
+    this.reached.forEach((operation) => this.#attach(operation))
+  }
+
+  reach(operation) {
+    this.reached.set(operation.name, operation)
+    this.#attach(operation)
+  }
+
+  #attach(operation) {
+    const {name} = operation
+    const entry = this.#entries.get(name)
+    Object.assign(operation, {begunAfter: this.#lastSequence, passed: this.#passed, entry, dueAt: entry?.dueAt ?? Infinity})
+    this.open.set(name, operation)
+    this.#unbegun.set(name, operation)
+    this.#missing.delete(name)
+    this.#blockers.delete(name)
+    if (!entry || entry.may_rerun) return
+    if (hasOutcome(entry) && !this.#expected.has(name)) this.#finished.set(name, operation)
+    if (hasOutcome(entry) || (entry.kind !== 'step' && entry.begun_after !== null)) this.#unbegun.delete(name)
+  }
+
+  update(entry, now) {
+    const operation = this.open.get(entry.name)
+    if (!operation || this.#expected.has(entry.name)) return undefined
+    Object.assign(operation, {entry, dueAt: dueAt(entry, now)})
+    if (hasOutcome(entry)) {
+      this.#unbegun.delete(entry.name)
+      this.#finished.set(entry.name, operation)
+    } else if (entry.kind === 'step' && entry.state === 'waiting') {
+      this.#unbegun.set(entry.name, operation)
+    }
+    return operation
+  }
+
+  get isLive() {
+    return !this.#nextExpected() && this.#blockers.size === 0
+  }
+
+  deliver() {
+    const operation = this.#nextOutcome()
+    if (!operation) return undefined
+    this.#close(operation)
+    if (!operation.entry.sequence) this.#record(operation)
+    if (operation.entry.begun_after !== null) this.#passed = Math.max(this.#passed, operation.entry.sequence)
+    return operation
+  }
+
+  #nextOutcome() {
+    const {isLive} = this
+    const [first] = [...this.#finished.values()].filter((each) => isLive || isUnordered(each)).sort(byOutcomeOrder)
+    return first ?? (this.#blocker() ? undefined : this.open.get(this.#nextExpected()?.name))
+  }
+
+  #nextExpected() {
+    for (const [name, entry] of this.#expected) {
+      const isIgnored = this.#missing.has(name) && !this.#blockers.has(name)
+      if (!isIgnored && !entry.may_rerun) return entry
+    }
+    return undefined
+  }
+
+  #blocker() {
+    const [first] = this.#blockers.values()
+    return first?.begun_after >= this.#nextExpected()?.sequence ? undefined : first
+  }
+
+  #close({name}) {
+    for (const operations of [this.open, this.#finished, this.#unbegun, this.#expected]) operations.delete(name)
+  }
+
+  #record(operation) {
+    const sequence = operation.entry.sequence || (this.#lastSequence += 1)
+    operation.entry = {...operation.entry, sequence}
+    this.seen.push([operation.name, sequence, false])
+  }
+
+  readyToBegin(now) {
+    if (!this.isLive) return [...this.#unbegun.values()].filter((operation) => operation.isSkipped)
+    for (const operation of this.#newOperations()) {
+      if (!this.#adoptSleep(operation)) this.#checkNew(operation)
+    }
+    return [...this.#unbegun.values()].filter((each) => each.kind !== 'step' || !(now < each.dueAt && each.dueAt < Infinity))
+  }
+
+  begin({name, kind, begunAfter, fields}) {
+    this.#unbegun.delete(name)
+    this.#expected.delete(name)
+    return {name, kind, begun_after: begunAfter, ...fields}
+  }
+
+  unblock() {
+    const blocker = this.#blocker()
+    const newOperations = this.#newOperations()
+    if (this.#keepFailure(blocker) || newOperations.some((operation) => this.#adoptSleep(operation))) return
+    const skipped = newOperations.find(({name}) => this.#earlySignals.has(name))
+    if (skipped) {
+      skipped.isSkipped = true
+      return
+    }
+    if (hasEffect(blocker)) {
+      newOperations.forEach((operation) => this.#checkNew(operation))
+      this.#checkRemoved(blocker)
+    }
+    this.#blockers.delete(blocker.name)
+  }
+
+  #newOperations() {
+    return [...this.#unbegun.values()].filter((operation) => !operation.entry)
+  }
+
+  #keepFailure(blocker) {
+    const held = [...this.#expected.values()].findLast(
+      (entry) => entry.may_rerun && this.open.has(entry.name) && entry.sequence <= blocker.begun_after)
+    if (!held) return false
+    this.#expected.set(held.name, {...held, may_rerun: false})
+    this.#unbegun.delete(held.name)
+    this.#record(this.open.get(held.name))
+    return true
+  }
+
+  #adoptSleep(operation) {
+    const entry = operation.isUnnamed && (this.#unorderedSleep() ?? this.#missingSleep(operation))
+    if (!entry) return false
+    this.#close(operation)
+    operation.name = entry.name
+    this.reach(operation)
+    return true
+  }
+
+  /** Needed until 0.3: once steps had overlapped, earlier releases only numbered unnamed sleeps. */
+  #unorderedSleep() {
+    const isCounted = ({name, kind}) => kind === 'sleep' && /^sleep( \(\d+\))?$/.test(name)
+    return [...this.#entries.values()].find((entry) => !entry.position && isCounted(entry) && !this.reached.has(entry.name))
+  }
+
+  #missingSleep({passed}) {
+    for (const entry of this.#missing.values()) {
+      const isPassed = entry.sequence > 0 && entry.sequence <= passed
+      if (entry.kind === 'sleep' && GENERATED_NAME.test(entry.name) && !isPassed) return entry
+      if (hasEffect(entry) && entry.begun_after >= passed) break
+    }
+    return undefined
+  }
+
+  #checkNew({name, kind, passed}) {
+    if (this.#earlySignals.has(name)) return
+    for (const entry of this.#missing.values()) {
+      const mayRepeat = hasEffect(entry) || (entry.kind === 'sleep' && kind === 'sleep')
+      if (mayRepeat && entry.begun_after >= passed) {
+        throw diverged(
+          `the step '${name}' is new, but the job has already done '${entry.name}', which now comes later or has ` +
+          'another name. Deploy code that begins with the same steps, or skip the new one with ' +
+          `\`funker jobs signal ${this.#jobId} '${name}'\`. Then run \`funker jobs retry ${this.#jobId}\``)
+      }
+    }
+  }
+
+  #checkRemoved(missing) {
+    if ([...this.open.values()].some(({entry}) => (entry?.begun_after ?? Infinity) >= missing.begun_after)) return
+    throw diverged(
+      `the job has already done '${missing.name}', but this replay took another path. Read the time, random numbers ` +
+      `and other changing data in steps, or deploy the earlier code. Then run \`funker jobs retry ${this.#jobId}\``)
+  }
+}

@@ -1,0 +1,193 @@
+/** One execution of a job's handler, as in workflow/run.py. It reaches the job service through the gateway. */
+
+import {randomUUID} from 'node:crypto'
+import {setImmediate as settle, setTimeout as delay} from 'node:timers/promises'
+
+import {unwatched} from './activity.mjs'
+import {permanentError} from './errors.mjs'
+import {Replay} from './replay.mjs'
+
+/** workflow/run.py explains these. */
+const RETRY_DELAY_MS = 500
+const POLL_INTERVAL_MS = 500
+const IDLE_CHECK_INTERVAL_MS = 20
+const HANDOFF_FRACTION = 0.5
+const FORCED_SUSPENSION_FRACTION = 0.9
+/** The body of a pause that asks for a new call at once. */
+const RESUME_NOW = '\tresume'
+
+/** Sends a request to `funker.jobs`, and retries it until the job service responds. */
+export async function sendRequest({callId, jobId, signal}, fields) {
+  const {FUNKER_URL: url, FUNKER_TOKEN: token} = process.env
+  if (!url) throw permanentError('Error', 'steps in JavaScript need the gateway: `funker up --http 8080`')
+  const headers = {authorization: `Bearer ${token}`, 'content-type': 'application/json', 'x-parent-call-id': callId}
+  const request = {method: 'POST', headers, body: JSON.stringify({...(fields.do !== 'submit' && {id: jobId}), ...fields})}
+  for (;; await delay(RETRY_DELAY_MS, null, {signal})) {
+    const response = await fetch(`${url}/function/funker.jobs`, request).catch(() => null)
+    const reply = await response?.json().catch(() => null)
+    if (reply && response.ok) return reply
+    if (reply && (response.status === 500 || response.status < 429)) throw permanentError('Error', reply.message)
+  }
+}
+
+/** The durable operations of one call. Once it has ended, their promises never settle. */
+export class Run {
+  /** Resolves to the body of a pause, or rejects with an error that the handler can't catch. */
+  stopped
+  #call
+  #activity
+  #replay
+  #token = randomUUID()
+  #handoffAt
+  #deadline
+  #running = new Set()
+  #hasRunStep = false
+  #polledAt = 0
+  #isDraining = false
+  #isClosed = false
+  #error
+  #coordinator
+  #settleStopped
+  #notify = () => {}
+
+  constructor(call, activity) {
+    this.#call = call
+    this.#activity = activity
+    this.#replay = new Replay(call.jobId)
+    this.#handoffAt = call.startedAt + call.timeoutMs * HANDOFF_FRACTION
+    this.#deadline = call.startedAt + call.timeoutMs * FORCED_SUSPENSION_FRACTION
+    this.stopped = new Promise((resolve, reject) => { this.#settleStopped = {resolve, reject} })
+  }
+
+  get isClosed() {
+    return this.#isClosed || Boolean(this.#call.signal?.aborted)
+  }
+
+  /** Registers an operation, and resolves to its final entry. A step has `execute`, which returns its outcome. */
+  reach(operation) {
+    const {reached} = this.#replay
+    const baseName = operation.name
+    for (let number = 2; operation.isUnnamed && reached.has(operation.name); number += 1) operation.name = `${baseName} (${number})`
+    if (reached.has(operation.name)) throw permanentError('Error', `the job has two steps with the name '${operation.name}'`)
+    this.#activity.watch()
+    return unwatched(() => new Promise((resolve) => {
+      this.#replay.reach(Object.assign(operation, {resolve}))
+      this.#coordinator ??= this.#coordinate()
+      this.#notify()
+    }))
+  }
+
+  /** After the handler has failed, waits until its running steps have stored their outcomes. */
+  async drain() {
+    this.#isDraining = true
+    this.#notify()
+    await this.#coordinator
+  }
+
+  close() {
+    this.#isClosed = true
+    this.#notify()
+  }
+
+  #stop(error) {
+    this.#error ??= error
+    this.#isDraining = true
+  }
+
+  #send(fields) {
+    return sendRequest(this.#call, fields)
+  }
+
+  async #coordinate() {
+    await this.#load().catch((error) => this.#stop(error))
+    while (!this.isClosed) await this.#advance().catch((error) => this.#stop(error))
+  }
+
+  async #load() {
+    const {steps} = await this.#send({do: 'journal', run: this.#token, load: true})
+    this.#polledAt = Date.now()
+    this.#replay.load(steps, this.#polledAt)
+  }
+
+  /** Delivers an outcome, exchanges the journal, suspends the job, or waits for a change. */
+  async #advance() {
+    await settle()
+    if (this.isClosed) return undefined
+    const replay = this.#replay
+    const now = Date.now()
+    if (this.#isDraining) return this.#running.size && now < this.#deadline ? this.#waitForChange(POLL_INTERVAL_MS) : this.#end()
+    if (this.#deliver()) return undefined
+    const ready = replay.readyToBegin(now)
+    if (ready.length && this.#hasRunStep && now >= this.#handoffAt) {
+      return this.#running.size ? this.#waitForChange(POLL_INTERVAL_MS) : this.#suspend(RESUME_NOW)
+    }
+    if (ready.length) return this.#exchange(ready.map((operation) => replay.begin(operation)))
+    if (this.#deliver()) return undefined // a sleep has just found its entry
+    const pollAt = replay.isLive ? this.#nextPoll() : Infinity
+    if (now >= pollAt) return this.#exchange([])
+    const isWaiting = replay.open.size > 0 && this.#running.size === 0
+    if (isWaiting && (now >= this.#deadline || this.#activity.isIdle(this.#deadline))) {
+      if (!replay.isLive) return replay.unblock()
+      return replay.seen.length ? this.#exchange([]) : this.#suspend([...replay.open.keys()].join('\n'))
+    }
+    return this.#waitForChange(Math.min(pollAt - now, isWaiting ? IDLE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS))
+  }
+
+  #deliver() {
+    const operation = this.#replay.deliver()
+    operation?.resolve(operation.entry)
+    return Boolean(operation)
+  }
+
+  #nextPoll() {
+    let pollAt = Infinity
+    for (const operation of this.#replay.open.values()) {
+      if (!this.#running.has(operation)) pollAt = Math.min(pollAt, operation.dueAt, this.#polledAt + POLL_INTERVAL_MS)
+    }
+    return Math.max(pollAt, this.#polledAt + IDLE_CHECK_INTERVAL_MS)
+  }
+
+  #waitForChange(timeoutMs) {
+    return new Promise((resolve) => {
+      const timer = this.#replay.open.size || this.#running.size ? setTimeout(resolve, timeoutMs) : undefined
+      this.#notify = () => { clearTimeout(timer); resolve() }
+    })
+  }
+
+  async #exchange(begin) {
+    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin})
+    this.#polledAt = Date.now()
+    for (const entry of steps) {
+      const operation = this.#replay.update(entry, this.#polledAt)
+      if (operation && entry.state === 'running' && !this.isClosed) this.#runStep(operation)
+    }
+  }
+
+  async #runStep(operation) {
+    this.#running.add(operation)
+    const {name} = operation
+    const fail = (failure) => this.#send({do: 'fail', name, run: this.#token, failure})
+    try {
+      const outcome = await operation.execute(operation.entry.timeout)
+      // The job service may refuse the result, for example if it exceeds the size of a request.
+      const store = () => this.#send({do: 'answer', name, ...outcome}).catch(({message}) => fail({message, has_run: true}))
+      this.#replay.update(await (outcome.failure ? fail(outcome.failure) : store()), Date.now())
+    } catch (error) {
+      this.#stop(error)
+    }
+    this.#running.delete(operation)
+    this.#hasRunStep = true
+    this.#notify()
+  }
+
+  async #suspend(body) {
+    if (this.#replay.seen.length) await this.#exchange([])
+    this.close()
+    this.#settleStopped.resolve(body)
+  }
+
+  #end() {
+    this.close()
+    if (this.#error) this.#settleStopped.reject(this.#error)
+  }
+}

@@ -1,0 +1,8 @@
+"""Runs and replays durable workflows. docs/internals/workflows.md describes the model.
+
+replay          decides which outcome the handler sees next, and which steps may begin
+run             one execution of a handler: talks to the job service, and suspends the job
+flows           runs the logic of an operation in a thread or in a task
+branches        whether the handler's threads can make progress
+tasks           whether the handler's asyncio tasks can make progress
+"""

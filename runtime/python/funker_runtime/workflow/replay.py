@@ -1,0 +1,317 @@
+"""Decides which outcome a workflow's handler sees next, and which steps may begin. Pure.
+
+node/replay.mjs has the same rules, and docs/internals/workflows.md explains them.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from funker.protocol.errors import FunkerError
+
+#: A step in the journal, as in `jobs_api.JournalEntry`.
+Entry = Mapping[str, Any]
+
+_is_generated_name = re.compile(r"sleep( after .*| \(\d+\))?").fullmatch
+
+
+class ReplayDiverged(FunkerError):
+    """Raised when a handler takes another path than its journal has recorded."""
+
+
+class Operation:
+    """A step, sleep, wait or child job that the handler has reached."""
+
+    def __init__(self, name: str, kind: str, *, is_unnamed: bool = False, **fields: Any) -> None:
+        self.name = name
+        self.kind = kind
+        self.is_unnamed = is_unnamed
+        #: The other fields of the request that begins the operation.
+        self.fields = fields
+        #: None until the job service knows the operation.
+        self.entry: Entry | None = None
+        #: The highest sequence number that existed when the handler reached the operation.
+        self.begun_after = 0
+        #: The highest sequence number that the handler had seen by then.
+        self.passed = 0
+        #: When a waiting operation is due, by the clock of `now`.
+        self.due_at = math.inf
+        self.is_begun = False
+        #: Whether it is new code that a person has skipped, by recording its result.
+        self.is_skipped = False
+        self.is_delivered = False
+        self.is_cancelled = False
+
+
+class Replay:
+    """The state of one run of a handler. Not thread-safe."""
+
+    def __init__(self, job_id: str) -> None:
+        self._job_id = job_id
+        #: All operations that the handler has reached, by the names that it gave them.
+        self.reached: dict[str, Operation] = {}
+        #: The operations that are neither delivered nor cancelled.
+        self.open: dict[str, Operation] = {}
+        #: Name, sequence number and cancellation of the outcomes that aren't recorded yet.
+        self.seen: list[tuple[str, int, bool]] = []
+        self._entries: dict[str, Entry] = {}
+        self._early_signals: set[str] = set()
+        #: The recorded outcomes that remain to be replayed, by sequence number.
+        self._expected: dict[str, Entry] = {}
+        #: The recorded operations that the handler hasn't reached, in the order they began.
+        self._missing: dict[str, Entry] = {}
+        #: Those missing operations that the replay still waits for.
+        self._blockers: dict[str, Entry] = {}
+        #: Open operations with an outcome that has no place in the recorded order.
+        self._finished: dict[str, Operation] = {}
+        #: Open operations that need a request to begin, now or after a backoff.
+        self._unbegun: dict[str, Operation] = {}
+        self._last_sequence = 0
+        self._passed = 0
+
+    def load(self, entries: Iterable[Entry], now: float) -> None:
+        """Load the journal. The handler may have reached operations already."""
+        for entry in entries:
+            if entry["kind"]:
+                due_in = entry["due_in"]
+                due_at = math.inf if due_in is None else now + due_in
+                self._entries[entry["name"]] = {**entry, "due_at": due_at}
+                self._last_sequence = max(self._last_sequence, entry["sequence"])
+            elif entry["state"] == "done":
+                self._early_signals.add(entry["name"])
+        ordered = [entry for entry in self._entries.values() if entry["begun_after"] is not None]
+        ordered.sort(key=lambda entry: entry["sequence"])
+        self._expected = {entry["name"]: entry for entry in ordered if entry["sequence"]}
+        ordered.sort(key=lambda entry: (entry["begun_after"], entry["position"]))
+        self._missing = {entry["name"]: entry for entry in ordered}
+        self._blockers = dict(self._missing)
+        for operation in self.reached.values():
+            self._attach(operation)
+            if operation.is_cancelled:
+                self.cancel(operation)
+
+    def reach(self, operation: Operation) -> None:
+        self.reached[operation.name] = operation
+        self._attach(operation)
+
+    def _attach(self, operation: Operation) -> None:
+        name = operation.name
+        operation.begun_after = self._last_sequence
+        operation.passed = self._passed
+        self.open[name] = self._unbegun[name] = operation
+        self._missing.pop(name, None)
+        self._blockers.pop(name, None)
+        if (entry := self._entries.get(name)) is None:
+            return
+        operation.entry = entry
+        operation.due_at = entry["due_at"]
+        if entry["may_rerun"]:
+            return
+        if _has_outcome(entry):
+            del self._unbegun[name]
+            if name not in self._expected and not entry["is_cancelled"]:
+                self._finished[name] = operation
+        elif entry["kind"] != "step" and entry["begun_after"] is not None:
+            del self._unbegun[name]
+
+    def update(self, entry: Entry, now: float) -> Operation | None:
+        """Take in a step's new state. Returns its operation if the handler waits for it."""
+        if (operation := self.open.get(entry["name"])) is None or entry["name"] in self._expected:
+            return None
+        operation.entry = entry
+        operation.due_at = math.inf if entry["due_in"] is None else now + entry["due_in"]
+        if _has_outcome(entry):
+            self._unbegun.pop(operation.name, None)
+            self._finished[operation.name] = operation
+        elif (entry["kind"], entry["state"]) == ("step", "waiting"):
+            self._unbegun[operation.name] = operation
+        return operation
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the handler has caught up with its journal."""
+        return self._next_expected() is None and not self._blockers
+
+    @property
+    def has_cancelled(self) -> bool:
+        """Whether a cancellation remains to be recorded."""
+        return any(is_cancelled for _, _, is_cancelled in self.seen)
+
+    def deliver(self) -> Operation | None:
+        """Close and return the operation whose outcome the handler must see now, if any."""
+        if (operation := self._next_outcome()) is None:
+            return None
+        assert operation.entry is not None
+        self._close(operation)
+        operation.is_delivered = True
+        if not operation.entry["sequence"]:
+            self._record(operation)
+        if operation.entry["begun_after"] is not None:
+            self._passed = max(self._passed, operation.entry["sequence"])
+        return operation
+
+    def _next_outcome(self) -> Operation | None:
+        is_live = self.is_live
+        if ready := [each for each in self._finished.values() if is_live or _is_unordered(each)]:
+            return min(ready, key=_outcome_order)
+        expected = self._next_expected()
+        if expected is None or expected["is_cancelled"] or self._blocker():
+            return None
+        return self.open[expected["name"]]
+
+    def _next_expected(self) -> Entry | None:
+        for name, entry in self._expected.items():
+            is_ignored = name in self._missing and name not in self._blockers
+            if not (is_ignored or entry["may_rerun"]):
+                return entry
+        return None
+
+    def _blocker(self) -> Entry | None:
+        """Return an operation that the handler must reach before it sees its next outcome."""
+        expected = self._next_expected()
+        first = next(iter(self._blockers.values()), None)
+        if first and expected and first["begun_after"] >= expected["sequence"]:
+            return None
+        return first
+
+    def cancel(self, operation: Operation) -> None:
+        """Record that the handler has seen a cancellation, even of a delivered outcome."""
+        self._close(operation)
+        operation.is_cancelled = True
+        entry = operation.entry
+        is_recorded = entry and entry["is_cancelled"] and not entry["may_rerun"]
+        if (entry or operation.is_begun) and not is_recorded:
+            self._record(operation)
+
+    def _close(self, operation: Operation) -> None:
+        for operations in (self.open, self._finished, self._unbegun, self._expected):
+            operations.pop(operation.name, None)
+
+    def _record(self, operation: Operation) -> None:
+        sequence = operation.entry["sequence"] if operation.entry else 0
+        if not sequence:
+            sequence = self._last_sequence = self._last_sequence + 1
+        if operation.entry:
+            operation.entry = {**operation.entry, "sequence": sequence}
+        self.seen.append((operation.name, sequence, operation.is_cancelled))
+
+    def ready_to_begin(self, now: float) -> list[Operation]:
+        """Return the operations that may begin. Raises `ReplayDiverged`."""
+        if not self.is_live:
+            return [operation for operation in self._unbegun.values() if operation.is_skipped]
+        for operation in self._new_operations():
+            if not self._adopt_sleep(operation):
+                self._check_new(operation)
+        return [
+            operation
+            for operation in self._unbegun.values()
+            if operation.kind != "step" or not now < operation.due_at < math.inf
+        ]
+
+    def begin(self, operation: Operation) -> dict[str, Any]:
+        """Return the fields that begin an operation. Pass the response to `update`."""
+        del self._unbegun[operation.name]
+        self._expected.pop(operation.name, None)
+        operation.is_begun = True
+        if operation.entry:
+            operation.entry = {**operation.entry, "sequence": 0, "is_cancelled": False}
+        identity = {"name": operation.name, "kind": operation.kind}
+        return identity | {"begun_after": operation.begun_after} | operation.fields
+
+    def unblock(self) -> None:
+        """Resolve a replay that is stuck, although the handler is idle. Raises `ReplayDiverged`."""
+        if (blocker := self._blocker()) is None:
+            expected = self._next_expected()
+            assert expected is not None
+            raise ReplayDiverged(
+                f"the handler cancelled the step {expected['name']!r} earlier, but not in this "
+                f"replay. If the step may run again, run `funker jobs retry {self._job_id}`"
+            )
+        new_operations = self._new_operations()
+        if self._keep_failure(blocker) or any(map(self._adopt_sleep, new_operations)):
+            return
+        for operation in new_operations:
+            if operation.name in self._early_signals:
+                operation.is_skipped = True
+                return
+        if _has_effect(blocker):
+            for operation in new_operations:
+                self._check_new(operation)
+            self._check_removed(blocker)
+        del self._blockers[blocker["name"]]
+
+    def _new_operations(self) -> list[Operation]:
+        return [operation for operation in self._unbegun.values() if operation.entry is None]
+
+    def _keep_failure(self, blocker: Entry) -> bool:
+        """After `jobs retry`, replay a failure instead of retrying it if later steps need it."""
+        for name, entry in reversed(self._expected.items()):
+            is_held = entry["may_rerun"] and not entry["is_cancelled"] and name in self.open
+            if is_held and entry["sequence"] <= blocker["begun_after"]:
+                self._expected[name] = {**entry, "may_rerun": False}
+                self._record(self._unbegun.pop(name))
+                return True
+        return False
+
+    def _adopt_sleep(self, operation: Operation) -> bool:
+        """Match an unnamed sleep with its entry, if a deploy has changed the step before it."""
+        for name, entry in self._missing.items() if operation.is_unnamed else ():
+            is_passed = 0 < entry["sequence"] <= operation.passed
+            if entry["kind"] == "sleep" and _is_generated_name(name) and not is_passed:
+                self._close(operation)
+                operation.name = name
+                self._attach(operation)
+                return True
+            if _has_effect(entry) and entry["begun_after"] >= operation.passed:
+                break
+        return False
+
+    def _check_new(self, operation: Operation) -> None:
+        """Refuse a new operation that may be a recorded one under another name."""
+        if operation.name in self._early_signals:
+            return
+        for name, entry in self._missing.items():
+            may_repeat = _has_effect(entry) or entry["kind"] == operation.kind == "sleep"
+            if may_repeat and entry["begun_after"] >= operation.passed:
+                raise ReplayDiverged(
+                    f"the step {operation.name!r} is new, but the job has already done {name!r}, "
+                    "which now comes later or has another name. Deploy code that begins with the "
+                    f"same steps, or skip the new one with `funker jobs signal {self._job_id} "
+                    f"{operation.name!r}`. Then run `funker jobs retry {self._job_id}`"
+                )
+
+    def _check_removed(self, missing: Entry) -> None:
+        """Accept a missing operation only if the handler has reached one that began no earlier."""
+        for operation in self.open.values():
+            begun_after = operation.entry and operation.entry["begun_after"]
+            if begun_after is None or begun_after >= missing["begun_after"]:
+                return
+        raise ReplayDiverged(
+            f"the job has already done {missing['name']!r}, but this replay took another path. "
+            "Read the time, random numbers and other changing data in steps, or deploy the "
+            f"earlier code. Then run `funker jobs retry {self._job_id}`"
+        )
+
+
+def _has_outcome(entry: Entry) -> bool:
+    return entry["state"] in ("done", "dead", "cancelled")
+
+
+def _has_effect(entry: Entry) -> bool:
+    """Whether something would be repeated or lost if the operation began again under a new name."""
+    if entry["kind"] == "wait":
+        return bool(entry["sequence"] or entry["state"] == "done")
+    return bool(entry["kind"] == "step")
+
+
+def _is_unordered(operation: Operation) -> bool:
+    assert operation.entry is not None
+    return operation.is_skipped or operation.entry["begun_after"] is None
+
+
+def _outcome_order(operation: Operation) -> tuple[float, float]:
+    assert operation.entry is not None
+    return operation.entry["sequence"] or math.inf, operation.entry["ended_at"] or 0.0

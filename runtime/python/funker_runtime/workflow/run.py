@@ -1,0 +1,431 @@
+"""One execution of a job's handler. node/run.mjs is the same for JavaScript.
+
+The handler's branches reach operations and wait for them. A coordinator thread delivers one outcome
+at a time, exchanges the journal with the job service, and suspends the job.
+
+Invariants:
+- A run is suspended only while none of its steps is running, and then stays suspended.
+- A stopped run begins no step, and its call ends as a pause or with the run's error
+  (`handler.pause_result`), whatever the handler does with `Paused`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import math
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from funker.client import call_context, jobs, jobs_api
+from funker.client.builtin_request import BuiltinRequest
+from funker.client.transport import pool
+from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.messages import RESUME_NOW
+from funker_runtime.codec import error_report
+from funker_runtime.codec.errors import permanent
+from funker_runtime.invocation import handler, worker_link
+from funker_runtime.settings import call_timeout_ms
+from funker_runtime.workflow.branches import Branches, call_in_loop
+from funker_runtime.workflow.replay import Entry, Operation, Replay
+
+T = TypeVar("T")
+
+#: Delay between attempts to reach the job service.
+RETRY_DELAY_S = 0.5
+#: Error codes after which a request to the job service is retried.
+TRANSIENT_ERROR_CODES = ("router_unavailable", "queue_full", "deadline_exceeded", "replica_lost")
+#: Interval between polls for signals, while other branches keep the job from being suspended.
+POLL_INTERVAL_S = 0.5
+#: Interval between checks whether the handler has become idle.
+IDLE_CHECK_INTERVAL_S = 0.02
+#: After this part of the call's timeout, the next step begins in a new call with a fresh timeout.
+HANDOFF_FRACTION = 0.5
+#: After this part, a job that waits is suspended even if code outside of steps is still active.
+FORCED_SUSPENSION_FRACTION = 0.9
+#: How long a suspended async handler may take to unwind before its task is cancelled.
+UNWIND_LIMIT_S = 1.0
+
+#: `funker.testing.job` replaces this.
+send_request = jobs.send_jobs_request
+
+
+class Run:
+    """The durable operations of one call. Thread-safe."""
+
+    def __init__(self, job: call_context.RunningJob) -> None:
+        self.job = job
+        self.job_id: str = job.call["job"]
+        self.token = os.urandom(8).hex()
+        self.branches = Branches(job)
+        timeout_s = call_timeout_ms(job.call) / 1000
+        self._handoff_at = job.started_at + job.call.get("handoff_s", timeout_s * HANDOFF_FRACTION)
+        self._deadline = job.started_at + timeout_s * FORCED_SUSPENSION_FRACTION
+        self._replay = Replay(self.job_id)
+        self._changed = threading.Condition()
+        #: Increases whenever a branch does something, which outdates earlier observations.
+        self._version = 0
+        self._coordinator: threading.Thread | None = None
+        #: The callbacks that wake the branches that wait for an operation.
+        self._waiters: dict[Operation | None, list[Callable[[], None]]] = {}
+        #: Steps that have begun, and whose functions no branch has called yet.
+        self._granted: set[Operation] = set()
+        #: Steps that have begun, and whose outcomes the job service doesn't have yet.
+        self._running: set[Operation] = set()
+        self._has_run_step = False
+        self._polled_at = 0.0
+        #: Once the handler has failed or must stop, only the running steps may still finish.
+        self._is_draining = False
+        self._error: FunkerError | None = None
+        self._closed = threading.Event()
+
+    @property
+    def is_closed(self) -> bool:
+        return self._closed.is_set()
+
+    # For the handler's branches
+
+    def reach(self, operation: Operation) -> None:
+        """Register an operation. Raises `FunkerError` if its name is taken."""
+        with self._changed:
+            taken = self._replay.reached
+            base_name, number = operation.name, 1
+            while operation.is_unnamed and operation.name in taken:
+                number += 1
+                operation.name = f"{base_name} ({number})"
+            if operation.name in taken:
+                message = f"the job has two steps with the name {operation.name!r}"
+                raise permanent(FunkerError(f"{message}. Add what differs: f'charge {{order}}'"))
+            self._replay.reach(operation)
+            self.branches.add_thread(threading.get_ident())
+            self._notify()
+            if self._coordinator is None:
+                self._coordinator = start_thread(self._coordinate, "workflow")
+
+    def wait(
+        self, operations: Sequence[Operation], outcome: Mapping[str, Any] | None = None
+    ) -> None:
+        """Block until an operation is delivered or must be run, or the run is closed.
+
+        `outcome` is the result or the `failure` of the one step, if its function has just ended.
+        """
+        thread_id = threading.get_ident()
+        lock = threading.Lock()
+        lock.acquire()
+
+        def wake() -> None:
+            if lock.locked():
+                self.branches.note_woken(thread_id)
+                lock.release()
+
+        with self._changed:
+            self.branches.enter_operation(thread_id)
+            self._add_waiter(operations, wake)
+        try:
+            if outcome is not None:
+                self._report(operations[0], outcome)
+            lock.acquire()
+        finally:
+            with self._changed:
+                self._remove_waiter(operations, wake)
+                self.branches.leave_operation(thread_id)
+
+    async def wait_async(
+        self, operations: Sequence[Operation], outcome: Mapping[str, Any] | None = None
+    ) -> None:
+        """Like `wait`. If the handler has returned meanwhile, the task is cancelled."""
+        import asyncio
+
+        loop = asyncio.get_running_loop()
+        future = loop.create_future()
+        context = contextvars.copy_context()
+
+        def resolve() -> None:
+            if self.is_closed and not self.job.is_stopped:
+                future.cancel()
+            elif not future.done():
+                future.set_result(None)
+
+        def wake() -> None:
+            call_in_loop(loop, resolve, context=context)
+
+        with self._changed:
+            self.branches.add_loop(loop)
+            self.branches.futures.add(future)
+            self._add_waiter(operations, wake)
+        try:
+            if outcome is not None:  # in a thread, so that a cancellation can't lose it
+                pool.threads().submit(context.copy().run, self._report, operations[0], outcome)
+            await future
+        finally:
+            with self._changed:
+                self._remove_waiter(operations, wake)
+                self.branches.futures.discard(future)
+
+    def _add_waiter(self, operations: Sequence[Operation], wake: Callable[[], None]) -> None:
+        if self.is_closed or any(each.is_delivered or each in self._granted for each in operations):
+            wake()
+        else:
+            for operation in [*operations] or (None,):
+                self._waiters.setdefault(operation, []).append(wake)
+        self._notify()
+
+    def _remove_waiter(self, operations: Sequence[Operation], wake: Callable[[], None]) -> None:
+        for operation in operations:
+            with contextlib.suppress(KeyError, ValueError):
+                self._waiters[operation].remove(wake)
+
+    def take_turn(self, operation: Operation) -> bool:
+        """Return whether the caller must now run the step's function."""
+        with self._changed:
+            is_granted = operation in self._granted
+            self._granted.discard(operation)
+            return is_granted
+
+    def _report(self, operation: Operation, outcome: Mapping[str, Any]) -> None:
+        entry = None
+        try:
+            entry = self._store_outcome(operation.name, outcome)
+        except FunkerError as error:
+            self.stop(error)
+        finally:
+            with self._changed:
+                if entry is not None:
+                    self._replay.update(entry, time.monotonic())
+                self.release(operation)
+
+    def _store_outcome(self, name: str, outcome: Mapping[str, Any]) -> Entry:
+        if "failure" not in outcome:
+            try:
+                return self._request(jobs_api.complete_step(self.job_id, name, **outcome))
+            except FunkerError as error:  # such as a result that exceeds the size of a request
+                outcome = {"failure": {"message": error.message, "has_run": True}}
+        return self._request(jobs_api.fail_step(self.job_id, name, run=self.token, **outcome))
+
+    def release(self, operation: Operation) -> None:
+        """Note that a step's function is no longer running."""
+        with self._changed:
+            self._running.discard(operation)
+            self._has_run_step = True
+            self._notify()
+
+    def cancel(self, operation: Operation) -> None:
+        """Record that the handler has cancelled an operation."""
+        if self.job.call.get("is_interrupted"):  # not the handler's decision, but a timeout
+            self.close()
+        with self._changed:
+            self._replay.cancel(operation)
+            if self.take_turn(operation):
+                self._running.discard(operation)
+            self._notify()
+
+    def stop(self, error: FunkerError) -> None:
+        """End the call with an error that the handler can't catch, once no step is running."""
+        with self._changed:
+            self._error = self._error or permanent(error)
+            self._is_draining = True
+            self._notify()
+
+    def drain(self) -> None:
+        """After the handler has failed, block until its running steps have stored outcomes."""
+        with self._changed:
+            self._is_draining = True
+            self._notify()
+        if self._coordinator is not None:
+            self._closed.wait(max(self._deadline - time.monotonic(), UNWIND_LIMIT_S))
+
+    def close(self) -> None:
+        """End the run, and wake the branches that still wait."""
+        with self._changed:
+            self.job.error = self._error
+            self._closed.set()
+            for operation in [*self._waiters]:
+                self._wake(operation)
+            self._notify()
+
+    def _notify(self) -> None:
+        self._version += 1
+        self._changed.notify()
+
+    def _wake(self, operation: Operation | None) -> None:
+        for wake in self._waiters.pop(operation, ()):
+            wake()
+
+    # The coordinator
+
+    def _coordinate(self) -> None:
+        is_loaded = False
+        while not self.is_closed:
+            try:
+                if is_loaded:
+                    self._advance()
+                else:
+                    is_loaded = True
+                    self._load()
+            except FunkerError as error:
+                self.stop(error)
+            except Exception as error:  # noqa: BLE001 - otherwise the handler would wait forever
+                self._error = FunkerError(f"the workflow runtime has failed: {error!r}")
+                self._end(None)
+        if (task := self.job.task) is not None and self.job.is_stopped:
+            loop = task.get_loop()  # the task may wait for a branch that has unwound
+            call_in_loop(loop, self._limit_unwinding, context=contextvars.Context())
+
+    def _limit_unwinding(self) -> None:
+        if (task := self.job.task) is not None:
+            task.get_loop().call_later(UNWIND_LIMIT_S, self._cancel_handler)
+
+    def _cancel_handler(self) -> None:
+        if self.job.task is not None:
+            self.job.task.cancel()
+
+    def _load(self) -> None:
+        journal = self._request(jobs_api.load_journal(self.job_id, run=self.token))
+        with self._changed:
+            self._polled_at = time.monotonic()
+            self._replay.load(journal["steps"], self._polled_at)
+
+    def _advance(self) -> None:
+        """Deliver an outcome, exchange the journal, suspend the job, or wait for a change."""
+        replay = self._replay
+        with self._changed:
+            self._changed.wait_for(
+                lambda: replay.open or replay.has_cancelled or self._is_draining or self.is_closed
+            )
+        self.branches.settle()
+        with self._changed:
+            version, now = self._version, time.monotonic()
+            if self.is_closed:
+                return
+            is_draining = self._is_draining
+            if not is_draining and (delivered := replay.deliver()):
+                self._wake(delivered)
+                return
+            ready = [] if is_draining else replay.ready_to_begin(now)
+            needs_new_call = self._has_run_step and now >= self._handoff_at
+            is_handoff = needs_new_call and bool(ready)
+            begin = [] if is_handoff else [replay.begin(operation) for operation in ready]
+            if not is_draining and not begin and (delivered := replay.deliver()):
+                self._wake(delivered)  # a sleep has just found its entry
+                return
+            may_send = replay.is_live and self._error is None
+            has_cancelled = replay.has_cancelled
+            poll_at = (
+                self._next_poll() if may_send and not (is_draining or is_handoff) else math.inf
+            )
+            is_waiting = bool(replay.open) and not self._running
+            is_ending = (is_draining or is_handoff) and not self._running
+        if begin or now >= poll_at or (may_send and has_cancelled):
+            self._exchange(begin)
+        elif is_ending:
+            self._end(None if is_draining else RESUME_NOW)
+        elif is_waiting and (now >= self._deadline or self.branches.is_idle(self._deadline - now)):
+            self._when_idle(version)
+        else:
+            timeout_s = min(poll_at - now, IDLE_CHECK_INTERVAL_S if is_waiting else 3600.0)
+            with self._changed:
+                self._changed.wait_for(lambda: self._version != version, timeout_s)
+
+    def _next_poll(self) -> float:
+        waiting = [each for each in self._replay.open.values() if each not in self._running]
+        interval_end = self._polled_at + POLL_INTERVAL_S if waiting else math.inf
+        first_due = min((operation.due_at for operation in waiting), default=math.inf)
+        return min(interval_end, max(first_due, self._polled_at + IDLE_CHECK_INTERVAL_S))
+
+    def _exchange(self, begin: list[dict[str, Any]]) -> None:
+        """Send what the handler has seen, begin operations, and take in the new outcomes."""
+        with self._changed:
+            seen, self._replay.seen = self._replay.seen, []
+        request = jobs_api.update_journal(self.job_id, run=self.token, seen=seen, begin=begin)
+        entries = self._request(request, is_optional=True)["steps"]
+        with self._changed:
+            self._polled_at = time.monotonic()
+            for entry in entries:
+                operation = self._replay.update(entry, self._polled_at)
+                if operation and entry["state"] == "running" and not self.is_closed:
+                    self._granted.add(operation)
+                    self._running.add(operation)
+                    self._wake(operation)
+
+    def _when_idle(self, version: int) -> None:
+        with self._changed:
+            if self._version != version:
+                return
+            if not self._replay.is_live:
+                self._replay.unblock()
+                return
+            names = "\n".join(self._replay.open)
+            is_recorded = not self._replay.seen
+        if not is_recorded:
+            self._exchange([])
+            return
+        if time.monotonic() >= self._deadline:
+            _warn(
+                "code outside of steps kept it from being suspended until now. Move it into steps"
+            )
+        elif self.branches.has_late_timer:
+            _warn(
+                "an asyncio timeout or sleep outlasts the call, and restarts when the job resumes. "
+                "Use `funker.aio.sleep`, or `within=` of `wait_for`"
+            )
+        self._end(names)
+
+    def _end(self, suspended_on: str | None) -> None:
+        """Close the run. Suspends the job if `suspended_on` has the body of a pause."""
+        if suspended_on is not None and self._replay.seen:
+            self._exchange([])
+        with self._changed:  # no branch may send the call's result meanwhile
+            if self.is_closed:
+                return
+            self.job.error = self._error
+            self.job.suspended_on = suspended_on
+            if self.job.is_stopped:
+                self._exit_if_isolated()
+            self.close()
+
+    def _exit_if_isolated(self) -> None:
+        """Send the stopped call's outcome and exit, unless the process serves other calls."""
+        outlet: tuple[Any, int | None, int] = self.job.call.get("outlet") or (None, 0, 0)
+        link, slot, max_body = outlet
+        if slot is not None:
+            return
+        with contextlib.suppress(OSError, ValueError):  # the handler may have closed it
+            sys.stdout.flush()
+        if self._error is not None:
+            worker_link.send_outcome(link, {"error": error_report.describe(self._error)}, None)
+        elif result := handler.pause_result(self.job):
+            worker_link.send_outcome(link, *worker_link.result_message(result, max_body))
+        os._exit(0)
+
+    def _request(self, request: BuiltinRequest[T], *, is_optional: bool = False) -> T:
+        """Retry a request until the job service responds, so that a step that ran is never lost.
+
+        An optional request is given up when the run is closed. Raises `FunkerError`.
+        """
+        while not (is_optional and self.is_closed):
+            try:
+                return send_request(request)
+            except CallError as error:
+                if error.code not in TRANSIENT_ERROR_CODES:
+                    raise FunkerError(f"{error.message}. {error.hint}".strip()) from None
+            except TypeError as error:  # an argument isn't a JSON value
+                raise FunkerError(f"invalid step: {error.__context__}") from None
+            time.sleep(RETRY_DELAY_S)
+        raise FunkerError("the call has ended")
+
+
+def start_thread(function: Callable[[], object], name: str) -> threading.Thread:
+    """Run a function in a daemon thread, with a copy of the current context."""
+    context = contextvars.copy_context()
+    thread = threading.Thread(target=context.run, args=(function,), name=name, daemon=True)
+    thread.start()
+    return thread
+
+
+def _warn(text: str) -> None:
+    with contextlib.suppress(OSError, ValueError):
+        print(f"warning: the job is suspended, but {text}.", file=sys.stderr, flush=True)
