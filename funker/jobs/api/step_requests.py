@@ -149,6 +149,10 @@ class Fail(HandlerRequest):
     run: str
     failure: dict[str, str | bool]
 
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        await jobs.triggers.refresh_status()  # a deploy may just have changed the retries
+        return await super().handle(jobs, call)
+
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         return journal.entry(steps.fail(store, job, now, **self.model_dump(exclude={"id"})), now)
 

@@ -170,12 +170,15 @@ class TriggeredJobs:
         return named or self.environments.event_targets(call.service, call.caller)
 
     async def _refresh(self) -> None:
+        await self.refresh_status()
+        await self._has_functions.wait()
+
+    async def refresh_status(self) -> None:
         """Query the router for new functions, because the long poll's updates are rate-limited."""
         if time.monotonic() >= self._queried_at + STATUS_CACHE_TTL_S:
             self._queried_at = time.monotonic()
             self._query_task = asyncio.create_task(self._query_status())
         await asyncio.shield(self._query_task)
-        await self._has_functions.wait()
 
     async def _query_status(self) -> None:
         with contextlib.suppress(CallError):  # without a router, keep using the last status

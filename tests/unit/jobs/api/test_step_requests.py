@@ -40,8 +40,9 @@ class Order:
 
         self.store, self.runner_woken = store, asyncio.Event()
         runner = SimpleNamespace(wake=self.runner_woken.set, policies={})
+        triggers = SimpleNamespace(refresh_status=lambda: asyncio.sleep(0))
         self._jobs = JobsContext(
-            StoreThread(store), runner, None, SimpleNamespace(grants=grants), None
+            StoreThread(store), runner, triggers, SimpleNamespace(grants=grants), None
         )
         new = NewJob("order", caller="shop", idempotency_key="order-1")
         (self.id,) = store.add([new], time.time())
