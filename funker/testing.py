@@ -204,7 +204,7 @@ def job(
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
         for name, value in (answers or {}).items():
             ask(jobs_api.complete_step(running.id, name, *encode_value(value)))
-        # With no time left in the call, the handler suspends before its second step.
+        # With an immediate handoff, the handler suspends before its second step.
         call = {"content_type": JSON, "job": running.id, "handoff_s": 0.0}
         while True:
             head, body = invoke(prepare_handler(handler), call, encode_value(arguments)[1])
@@ -220,7 +220,7 @@ def job(
         begun_steps = [step for step in step_rows.of_job(store, running.id) if step.kind]
     values = {
         step.name: step_values.decode(step.answer_type, step.answer)
-        for step in begun_steps
+        for step in sorted(begun_steps, key=lambda step: step.position)
         if step.answer
     }
     run = JobRun(decode_value(result.content_type, body), values)

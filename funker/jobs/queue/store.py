@@ -24,6 +24,7 @@ from funker.jobs.db.schema import (
     ANY_DUE_TIME,
     ANY_END_TIME,
     AWAITS_SIGNAL,
+    HAS_CHILD,
     HAS_CONCURRENCY_KEY,
     HAS_IDEMPOTENCY_KEY,
     IS_DEAD,
@@ -38,7 +39,7 @@ from funker.jobs.db.schema import (
     runners,
     steps,
 )
-from funker.jobs.queue import child_jobs, concurrency_keys
+from funker.jobs.queue import concurrency_keys
 from funker.protocol.errors import Unauthorized
 from funker.protocol.messages import JSON
 from funker.protocol.retry_policy import BACKOFF_MAX_S
@@ -200,6 +201,13 @@ _attempt_is_running = (
 )
 _update_owned = jobs.update().where(*_attempt_is_running, _c.owner == sa.bindparam("me"))
 _locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
+_awaits_child = (
+    HAS_CHILD,
+    steps.c.child == sa.bindparam("of_child"),
+    steps.c.state == State.WAITING,
+)
+_select_parents = sa.select(steps.c.job).where(*_awaits_child)
+_make_child_step_due = steps.update().where(*_awaits_child)
 
 
 class Store(Database):
@@ -412,7 +420,7 @@ class Store(Database):
             if ended.state in FINAL:
                 self.notify(f"ended {job.id}")
                 if job.parent:  # only a handler can submit a child job
-                    child_jobs.wake_parent(self, job.id, now)
+                    self._wake_parent(job.id, now)
             return True
 
     def cancel(self, id: str, now: float) -> bool:
@@ -427,7 +435,7 @@ class Store(Database):
             if row := connection.execute(cancel_waiting.returning(_c.function, _c.share)).first():
                 concurrency_keys.admit(self, row.function, row.share, now)
                 self.notify(f"ended {id}")
-                child_jobs.wake_parent(self, id, now)
+                self._wake_parent(id, now)
                 return True
             if connection.execute(update.where(IS_RUNNING).values(unwanted=True)).rowcount:
                 self.notify(f"unwanted {id}")
@@ -448,6 +456,14 @@ class Store(Database):
         with self.transaction() as connection:
             paused = jobs.update().where(_c.id == id, IS_SCHEDULED, _c.is_paused)
             connection.execute(paused.values(due_at=now, awaits=""))
+
+    def _wake_parent(self, child: str, now: float) -> None:
+        """Make the step due that waits for a finished job. Its next call copies the outcome."""
+        with self.transaction() as connection:
+            for parent in connection.scalars(_select_parents, {"of_child": child}).all():
+                self.locked(parent)  # otherwise the parent could be suspended without seeing this
+                connection.execute(_make_child_step_due, {"of_child": child, "until": now})
+                self.wake_paused(parent, now)
 
     def record_progress(self, id: str, progress: str) -> None:
         with self.transaction() as connection:
