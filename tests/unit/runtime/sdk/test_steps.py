@@ -219,3 +219,18 @@ def test_a_synchronous_handler_waits_for_one_or_all_of_its_children() -> None:
     assert [sent.options["idempotency_key"] for sent in run.sent.jobs] == [
         f"{id}:part {n}" for n in (1, 2)
     ]
+
+
+def test_a_step_that_is_renamed_in_a_branch_does_not_run_again() -> None:
+    charges: list[int] = []
+
+    async def handle() -> None:
+        await asyncio.gather(
+            funker.aio.step("reserve", int),
+            funker.aio.step(f"charge {len(charges)}", charges.append, 1),
+        )
+        await funker.aio.sleep("1d")
+
+    with pytest.raises(funker.FunkerError, match=r"'charge 1' is new, but .* done 'charge 0'"):
+        job(handle)
+    assert charges == [1]
