@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import time
+from functools import cached_property
 from typing import Annotated, Any, Literal
 
 from pydantic import Base64Bytes, BeforeValidator, Field
@@ -68,7 +69,7 @@ class Begin(HandlerRequest):
     run: str = Field(min_length=1, max_length=64)
     kind: Literal["step", "sleep", "wait"] = "step"
     until: float | str = 0.0
-    passed: int | None = Field(default=None, ge=0, le=2**30)
+    passed: Count | None = None
     all: bool = False
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
@@ -117,7 +118,7 @@ class Journal(HandlerRequest):
     begin: tuple[dict[str, Any], ...] = ()
 
     def authorize(self, store: Store, call: Call) -> None:
-        for id in (step.child for step in self._reached() if step.child):
+        for id in (step.child for step in self.reached if step.child):
             if (child := store.locked(id)) and child.caller != call.caller:
                 raise steps.StepRefused(f"the job {id} wasn't submitted by this function")
 
@@ -126,10 +127,12 @@ class Journal(HandlerRequest):
             changed = journal.load(store, job, now, self.run)
         else:
             seen = [journal.Seen(*event) for event in self.seen]
-            changed = journal.update(store, job, now, self.run, seen, self._reached())
+            changed = journal.update(store, job, now, self.run, seen, self.reached)
         return {"steps": [journal.entry(step, now) for step in changed]}
 
-    def _reached(self) -> list[journal.Reached]:
+    @cached_property
+    def reached(self) -> list[journal.Reached]:
+        """The validated steps of `begin`. An error names the step."""
         reached = []
         for fields in self.begin:
             try:
