@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from funker.project.merge import Fields
-from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, JOBS, covers
+from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, covers, preview_grants
 from funker.spec.export import with_implied_defaults
 from funker.spec.parse.values import parse_patterns
 
@@ -37,7 +37,7 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
             else MAX_PREVIEW_REPLICAS,
         },
         "triggers": {"subscribe": triggers.get("subscribe")},
-        "may_call": [name for name in (*sorted(names), JOBS) if covers(allowed, name)],
+        "may_call": [name for name in preview_grants(names) if covers(allowed, name)],
     }
 
 

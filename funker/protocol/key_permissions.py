@@ -8,7 +8,7 @@ the function includes all its scopes.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
@@ -22,6 +22,8 @@ DEPLOY = f"{FLEET}:deploy"
 PREVIEW = f"{FLEET}:preview"
 #: Stores and runs jobs.
 JOBS = f"{RESERVED_PREFIX}jobs"
+#: Not a function, only a grant: `funker.signal:order` may send signals to all jobs of `order`.
+SIGNAL = f"{RESERVED_PREFIX}signal"
 #: Submits jobs over HTTP. Needs no grant, because a job has only its submitter's permissions.
 ASYNC = f"{RESERVED_PREFIX}async"
 #: Function status for the dashboard and `funker ls`. Any key may call it, because results are
@@ -121,6 +123,16 @@ def covers_previews(patterns: Sequence[str], project: str) -> bool:
     """Whether the patterns allow the previews of this project."""
     unscoped = [pattern for pattern in patterns if not pattern.startswith(f"{PREVIEW}:")]
     return covers(unscoped, PREVIEW) or covers(patterns, f"{PREVIEW}:{project}")
+
+
+def signal_grant(function: str) -> str:
+    """Return the grant for sending signals to a function's jobs, whoever submitted them."""
+    return f"{SIGNAL}:{function}"
+
+
+def preview_grants(names: Collection[str]) -> list[str]:
+    """Return all grants that a function may have in a preview with these function names."""
+    return [*sorted(names), JOBS, *map(signal_grant, sorted(names))]
 
 
 def function_key(name: str, public: str, may_call: Sequence[str]) -> Key:

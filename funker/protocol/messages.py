@@ -361,6 +361,15 @@ class Cancel(Message, kind="CANCEL"):
     id: Id
 
 
+class Withdraw(Message, kind="WITHDRAW"):
+    """Cancel a call only if it is queued at the router and has never started.
+
+    This isn't a field of CANCEL, because an older router would ignore it and stop a running call.
+    """
+
+    id: Id
+
+
 class Served(Message, kind="SERVED"):
     """A gateway's report of the requests that it proxied under a lease since its last report.
 

@@ -1,81 +1,158 @@
-"""No step of a job runs twice, whichever process is killed."""
+"""No step of a job runs twice and no decision changes, whichever process is killed."""
 
 from __future__ import annotations
 
+import contextlib
 import random
 import re
 import shutil
+import subprocess
+import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import pytest
+
+from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.client.call_encoding import decode_result, encode_value
 from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
+from funker.jobs.queue.store import Store
 from tests.effort import by_tier
-from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER, Ground
-from tests.faults.test_jobs import jobs_of, place  # noqa: F401 - a fixture
+from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER
+from tests.faults.local_ground import LocalGround
+from tests.faults.test_jobs import jobs_of
 
-STEPS = 8
+#: The steps of every finished job. It also has one of `left won` and `right won`.
+STEPS = {"first", *(f"{branch} {part}" for branch in "abc" for part in (1, 2)), "last"}
 NUMBER, KILLS = by_tier((24, 8), release=(200, 60))
-HANDLER = f"""
-import time
+HANDLER = """
+import asyncio, random
 import funker
 from notes import begin
 
-def work(key):
-    begin(key)
-    time.sleep(0.02)
+async def handle(key):
+    async def work(name):
+        begin(f"{key} {name}")
+        await asyncio.sleep(0.04 * random.random())
 
-def handle(key):
-    for number in range({STEPS}):
-        funker.step(str(number), work, f"{{key}} {{number}}")
-        time.sleep(0.05)
-        if number == 3:
-            funker.sleep(0.5)
+    async def step(name):
+        await funker.aio.step(name, work, name)
+        await asyncio.sleep(0.05)
+
+    async def branch(name):
+        await step(f"{name} 1")
+        if name == "a":
+            await funker.aio.sleep(0.5, name="nap")
+        await step(f"{name} 2")
+
+    await step("first")
+    await asyncio.gather(*map(branch, "abc"))
+    # Both are due by the time of a replay, and either may have finished first.
+    left, right = (
+        asyncio.create_task(funker.aio.sleep(0.2 + 0.2 * random.random(), name=name))
+        for name in ("left", "right")
+    )
+    done, _ = await asyncio.wait([left, right], return_when=asyncio.FIRST_COMPLETED)
+    await step("left won" if left in done else "right won")
+    await funker.aio.sleep(0.5, name="rest")
+    await step("last")
 """
 
 
+class SecondJobProcess:
+    """A job process beside the controller's own."""
+
+    def __init__(self, ground: LocalGround) -> None:
+        processes = controller_processes(ground.state, ground.environ)
+        (self._environ,) = (each._environment for each in processes if each.name == "jobs")
+        self._start()
+
+    def _start(self) -> None:
+        self._process = subprocess.Popen([sys.executable, "-m", JOBS], env=self._environ)
+
+    def kill(self) -> None:
+        self._process.kill()
+        self._process.wait()
+
+    def restart(self) -> None:
+        self.kill()
+        self._start()
+
+    def restart_if_ended(self) -> None:
+        if self._process.poll() is not None:
+            self._start()
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.release)])
+def place(request: pytest.FixtureRequest) -> Iterator[tuple[LocalGround, SecondJobProcess | None]]:
+    """A local backend. With PostgreSQL, it has a second job process."""
+    if request.param == "sqlite":
+        yield request.getfixturevalue("local"), None
+        return
+    with contextlib.closing(LocalGround(request.getfixturevalue("postgres"))) as ground:
+        second = SecondJobProcess(ground)
+        yield ground, second
+        second.kill()
+
+
 def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
-    place: Ground,  # noqa: F811
+    place: tuple[LocalGround, SecondJobProcess | None],
     seed: int,
     say: Callable[[str], None],
     tmp_path: Path,
 ) -> None:
+    ground, second = place
     name, chance = f"steps-{seed}", random.Random(seed)
     (tmp_path / "handler.py").write_text(HANDLER)
     shutil.copy(PROGRAM / "handler.py", tmp_path / "notes.py")
-    place.wipe()
-    place.deploy(name, source=read_source(tmp_path, name=name), isolation="process", replicas=2)
+    ground.wipe()
+    source = read_source(tmp_path, name=name)
+    ground.deploy(name, source=source, isolation="process", replicas=4)
     keys = {}
-    with place.backend.transport() as transport:
+    with ground.backend.transport() as transport:
         for number in range(NUMBER):
             job = {"function": name, "value": {"key": number}, "delay": number * KILLS / NUMBER}
             content_type, body = encode_value({"do": "submit", **job})
             keys[decode_result(invoke(transport, "funker.jobs", body, content_type))["id"]] = number
     for _ in range(KILLS):
         threading.Event().wait(2 * chance.random())
-        if module := chance.choice([ROUTER, JOBS, "", ""]):
-            place.kill_module(module)
+        module = chance.choice([ROUTER, JOBS, "", ""])
+        if module == JOBS and second and chance.random() < 0.5:
+            second.restart()
+        elif module:
+            ground.kill_module(module)
         else:
-            place.kill(lambda: place.front(name, chance.random()))
-    give_up = time.monotonic() + 2 * PATIENCE
-    while left := [job for job in jobs_of(place, name) if not job["ended_at"]]:
-        assert time.monotonic() < give_up, left
+            ground.kill(lambda: ground.front(name, chance.random()))
+        if second:
+            second.restart_if_ended()
+    last_kill_at = time.monotonic()
+    while left := [job for job in jobs_of(ground, name) if not job["ended_at"]]:
+        assert time.monotonic() < last_kill_at + 2 * PATIENCE, left
         threading.Event().wait(0.2)
-    jobs = jobs_of(place, name)
-    place.backend.remove(name)
+    drain_s = time.monotonic() - last_kill_at
+    jobs = jobs_of(ground, name)
+    ground.backend.remove(name)
 
-    ran = Counter(run.key for run in place.ledger().started)
-    say(f"\n{ran.total()} steps, {KILLS} kills: {dict(Counter(job['state'] for job in jobs))}")
+    ran = Counter(run.key for run in ground.ledger().started)
+    states = dict(Counter(job["state"] for job in jobs))
+    say(f"\n{ran.total()} steps, {KILLS} kills: {states}, drained in {drain_s:.0f} s")
     assert max(ran.values()) == 1
     for job in jobs:
-        done = sum(f"{keys[job['id']]} {number}" in ran for number in range(STEPS))
+        prefix = f"{keys[job['id']]} "
+        done = {key.removeprefix(prefix) for key in ran if key.startswith(prefix)}
+        assert not done >= {"left won", "right won"}, job
         if job["state"] == "done":
-            assert done == STEPS
-        elif named := re.search(r"the step '(\d)' may have run", job["error"]):
-            assert done - int(named[1]) in (0, 1)
+            assert done - STEPS in ({"left won"}, {"right won"})
+            assert done >= STEPS
         else:  # before its first step, a job is like any other
-            assert (job["state"], done) == ("lost", 0), job
+            assert job["state"] == "lost", job
+            assert not done or re.search(r"the step '.*' may have run", job["error"]), job
+    if second:
+        store = Store(ground.environ["FUNKER_STORE"])
+        with contextlib.closing(store), store.transaction() as connection:
+            owners = connection.exec_driver_sql("SELECT DISTINCT owner FROM jobs").all()
+        assert len(owners) > 1

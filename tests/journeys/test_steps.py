@@ -58,10 +58,10 @@ def declined():
         funker.sleep(0)
         return funker.step("undo", effect, error.exception_type)
 
-def threads():
+def threads(nap):
     def branch(number):
         if number == 0:
-            funker.sleep(0.3, name="nap")
+            funker.sleep(nap, name="nap")
         return funker.step(f"part {number}", effect, number)
     with ThreadPoolExecutor(4) as pool:
         return list(pool.map(branch, range(4)))
@@ -73,10 +73,10 @@ def report():
 def handle(do):
     return globals()[do]()
 
-async def gathered():
+async def gathered(nap):
     async def branch(number):
         if number == 0:
-            await funker.aio.sleep(0.3, name="nap")
+            await funker.aio.sleep(nap, name="nap")
         return await funker.aio.step(f"part {number}", asyncio.to_thread, effect, number)
     parts = await asyncio.gather(*map(branch, range(4)))
     return [*parts, await funker.aio.wait_for("approved", within=60)]
@@ -227,17 +227,30 @@ def test_a_step_runs_again_only_with_retries_or_if_it_is_idempotent(shop: LocalH
     assert effects(shop, declined) == {"charge": 2, "undo": 1}
 
 
-@pytest.mark.parametrize("isolation", ["process", pytest.param("none", marks=pytest.mark.release)])
-def test_branches_go_on_while_one_sleeps(shop: LocalHome, isolation: str) -> None:
-    name = f"gathered-{isolation}"
-    deploy(shop, name, "--handler", "handler:gathered", isolation=isolation)
-    threads, tasks = submit(shop, "shop", "threads"), submit(shop, name)
-    ask(shop, do="answer", id=tasks, name="approved", value="early")
-    assert (result(shop, threads), result(shop, tasks)) == ([0, 1, 2, 3], [0, 1, 2, 3, "early"])
-    for job in (threads, tasks):
-        assert effects(shop, job) == {f"part {number}": 1 for number in range(4)}
-        ended = {step["name"]: step["ended_at"] for step in ask(shop, do="steps", id=job)}
-        assert ended["part 3"] < ended["nap"] < ended["part 0"]
+@pytest.mark.parametrize(
+    ("handler", "isolation", "expected"),
+    [
+        ("threads", "process", [0, 1, 2, 3]),
+        ("gathered", "process", [0, 1, 2, 3, "early"]),
+        pytest.param("gathered", "none", [0, 1, 2, 3, "early"], marks=pytest.mark.release),
+    ],
+)
+def test_branches_go_on_while_one_sleeps(
+    shop: LocalHome, handler: str, isolation: str, expected: list[Any]
+) -> None:
+    name = f"{handler}-{isolation}"
+    deploy(shop, name, "--handler", f"handler:{handler}", isolation=isolation)
+    asleep, short = (
+        ask(shop, do="submit", function=name, value={"nap": nap})["id"] for nap in ("1d", 0.3)
+    )
+    ask(shop, do="answer", id=short, name="approved", value="early")
+    assert result(shop, short) == expected
+    assert effects(shop, short) == {f"part {number}": 1 for number in range(4)}
+
+    others = {f"part {number}": 1 for number in (1, 2, 3)}
+    until(lambda: effects(shop, asleep) == others, "the steps of the branches that don't sleep")
+    until_job(shop, asleep, state="waiting")
+    assert effects(shop, asleep) == others
 
 
 def test_javascript_has_steps(shop: LocalHome) -> None:
@@ -310,6 +323,41 @@ def test_only_the_present_call_begins_a_step_and_strangers_do_not_answer(shop: L
         assert text in shop.ask("/function/funker.jobs", body, "application/json", token=token)[1]
 
 
+WEBHOOK = """
+import funker
+
+def handle(job, name):
+    return funker.Job(job).signal(name, "by webhook")
+"""
+
+
+def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
+    shop: LocalHome,
+) -> None:
+    def send(job: str, name: str) -> Any:
+        return shop.funker("call", "webhook", f"job={job}", f"name={name}")
+
+    deploy(shop, "order-2")
+    grants = "funker.jobs,funker.signal:order-2"
+    shop.funker.ok("deploy", shop.write(WEBHOOK, "webhook"), "--may-call", grants)
+    job = submit(shop, "order-2", "order", idempotency_key="paid-7")
+    other = submit(shop, "shop", "order")
+    until_job(shop, job, awaits="approved")
+    assert "webhook needs funker.signal:FUNCTION" in send(other, "approved").stderr
+    assert "may only send signals" in send(job, "charge").stderr
+    assert send(job, "thanks").stdout.strip() == "true"  # too early to tell that it is a step
+
+    token = shop.funker.ok("keys", "create", "bank", "--call", grants, "--json").json["token"]
+    for do in ("status", "steps", "cancel"):
+        body = json.dumps({"do": do, "id": job})
+        _, text = shop.ask("/function/funker.jobs", body, "application/json", token=token)[:2]
+        assert "no job" in text
+
+    assert send("paid-7", "approved").stdout.strip() == "true"
+    assert result(shop, job) == ["paid", "thanks"]
+    assert effects(shop, job) == {"charge": 1, "thanks": 1}
+
+
 def test_a_job_knows_the_call_that_has_submitted_it(shop: LocalHome) -> None:
     job = submit(shop, "shop", "between", idempotent=True)
     result(shop, job)
@@ -326,6 +374,24 @@ def test_whoever_waits_for_a_replaced_job_hears_of_it(shop: LocalHome) -> None:
         shop.funker.ok("submit", "shop", "do=order", "--debounce", "other", "--delay", "1h")
         submit(shop, "shop", "order", debounce="page", delay="1h")
         assert told.result(30)["state"] == "cancelled"
+
+
+def test_debouncing_cancels_jobs_that_are_queued_for_a_replica_but_not_a_running_one(
+    shop: LocalHome,
+) -> None:
+    deploy(shop, "index", "--replicas", "1", "--slots", "1")
+    running = submit(shop, "index", "report", debounce="page")
+    until_job(shop, running, says="40 % page 12")
+    queued = submit(shop, "index", "declined", debounce="page")
+    call_id = until(lambda: ask(shop, do="inspect", id=queued)["calls"], "the job's call")[0]["id"]
+    with shop.backend.controller() as router:
+        until(lambda: router.query("call", id=call_id), "the call in the router's queue")
+    last = submit(shop, "index", "declined", debounce="page")
+    until_job(shop, queued, state="cancelled")
+    assert ask(shop, do="status", id=running)["state"] == "running"
+    ask(shop, do="cancel", id=running)
+    assert result(shop, last) == "ZeroDivisionError"
+    assert effects(shop, queued) == {}
 
 
 def test_shares_take_turns_and_progress_shows(shop: LocalHome) -> None:

@@ -44,7 +44,7 @@ from funker.client.transport.threaded import SessionConnection
 from funker.client.transport.upload import split_chunks
 from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
 from funker.protocol.key_files import Keys, client_keys
-from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, Served
+from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, Served, Withdraw
 from funker.protocol.status import HealthReport, RouterStatus
 
 #: Minimum interval between two statuses from `statuses`.
@@ -157,7 +157,7 @@ class LoopTransport:
     def cancel(self, id: str) -> None:
         self._on(CancelRequested(id))
 
-    def report(self, served: Served | Cancel) -> None:
+    def report(self, served: Served | Cancel | Withdraw) -> None:
         """Send a lease's request stats, or cancel another process's call. See `Reported`."""
         self._on(Reported(served))
 

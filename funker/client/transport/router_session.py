@@ -54,6 +54,7 @@ from funker.protocol.messages import (
     Reply,
     Result,
     Served,
+    Withdraw,
 )
 
 #: How long PINGs continue after the last call, so that the router can dispatch the next call
@@ -166,7 +167,7 @@ class Reported(NamedTuple):
     Best effort: the message isn't resent if the router fails.
     """
 
-    served: Served | Cancel
+    served: Served | Cancel | Withdraw
 
 
 class QuerySubmitted(NamedTuple):

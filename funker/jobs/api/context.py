@@ -15,7 +15,14 @@ from funker.jobs.queue.store import FINAL, Job, NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import FunkerError, PayloadTooLarge
-from funker.protocol.key_permissions import ANONYMOUS_OWNER, CONTROL, FLEET, covers, is_reserved
+from funker.protocol.key_permissions import (
+    ANONYMOUS_OWNER,
+    CONTROL,
+    FLEET,
+    covers,
+    is_reserved,
+    signal_grant,
+)
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request
 from funker.spec.parse.values import SpecError
@@ -72,30 +79,36 @@ class JobsContext:
         ]
         job = job._replace(function=function, callback=callback)
 
-        def add(store: Store) -> tuple[str, list[str]]:
+        def add(store: Store) -> tuple[str, list[str], list[Job]]:
             replaced = store.replaced_by(job)
             (id,) = store.add([anonymous_keys.with_scoped_key(store, job)], time.time())
             if id == job.id:
-                return id, replaced
+                return id, replaced, store.dispatched_before(job)
             if (existing := store.get(id)) and existing.body != job.body:
                 raise KeyReused(
                     f"the idempotency key {job.idempotency_key!r} was used for another input",
                     hint="Use a new key for a new input.",
                 )
-            return id if not existing or anonymous_keys.may_learn_id(existing, job) else "", []
+            may_learn_id = not existing or anonymous_keys.may_learn_id(existing, job)
+            return id if may_learn_id else "", [], []
 
-        id, replaced = await self.store_thread.run(add)
+        id, replaced, dispatched = await self.store_thread.run(add)
+        for earlier in dispatched:  # only the router knows whether it has started
+            self.runner.withdraw(earlier)
         for replaced_id in replaced:
             self.runner.notify_ended(replaced_id)
         self.runner.wake()
         return id
 
-    async def find(self, id: str, caller: str, *, or_function: str = "") -> Job:
+    async def find(
+        self, id: str, caller: str, *, or_function: str = "", to_signal: bool = False
+    ) -> Job:
         """Look up a job by ID or idempotency key, among the jobs that the caller may see.
 
-        Jobs of the function `or_function` are visible too. Idempotency keys can be guessed, so
-        anonymous callers must use the ID, and an anonymous job never shadows another job with the
-        same key. Raises `NoSuchJob`, or `SpecError` if the key matches several jobs.
+        Jobs of the function `or_function` are visible too, and with `to_signal`, so are those that
+        the caller has a grant to signal. Idempotency keys can be guessed, so anonymous callers must
+        use the ID, and an anonymous job never shadows another job with the same key. Raises
+        `NoSuchJob`, or `SpecError` if the key matches several jobs.
         """
 
         async def visible(query: Callable[[Store], list[Job]]) -> list[Job]:
@@ -103,18 +116,24 @@ class JobsContext:
             owned = [
                 job for job in candidates if caller == job.caller or job.function == or_function
             ]
-            return (
-                candidates
-                if len(owned) < len(candidates) and await self.can_access_all(caller)
-                else owned
-            )
+            if len(owned) == len(candidates) or await self.can_access_all(caller):
+                return candidates
+            grants = await self.history.grants(caller) if to_signal else ()
+            return [
+                job
+                for job in candidates
+                if job in owned or covers(grants, signal_grant(job.function))
+            ]
 
         matches = await visible(lambda store: [job] if (job := store.get(id)) else [])
         if not matches and caller != ANONYMOUS_OWNER:
             matches = await visible(lambda store: store.with_key(id))
             matches = [job for job in matches if job.caller != ANONYMOUS_OWNER] or matches
         if not matches:
-            raise NoSuchJob(f"there is no job {id}", hint="`funker jobs ls` lists them.")
+            message = f"there is no job {id}"
+            if to_signal and caller not in ("", CONTROL):  # a traceback wouldn't show a hint
+                message += f". For other keys' jobs, {caller} needs {signal_grant('FUNCTION')}"
+            raise NoSuchJob(message, hint="`funker jobs ls` lists them.")
         if len(matches) > 1:
             hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in matches[:3])}."
             raise SpecError("id", f"{len(matches)} jobs have the key {id}", hint=hint)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Callable
 from functools import cached_property
 from typing import Annotated, Any, Literal
 
@@ -23,6 +24,7 @@ from funker.spec.parse.values import MAX_TTL_S, SpecError, parse_duration
 
 Name = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,255}$")]
 Count = Annotated[int, Field(ge=0, le=2**30)]
+_Apply = Callable[[Store, Job, float], dict[str, Any]]
 
 
 def is_handler(job: Job, call: Call) -> bool:
@@ -175,7 +177,8 @@ class Progress(HandlerRequest):
 class Answer(JobsRequest):
     """Store a step's result or deliver a signal. The first value wins.
 
-    Returns the step, and whether this value `is_new`.
+    Returns the step, and whether this value `is_new`. A caller with only a grant to signal can
+    complete only a wait, and doesn't get the step.
     """
 
     do = "answer"
@@ -186,19 +189,23 @@ class Answer(JobsRequest):
     content_type: str = Field(default=JSON, pattern="^[ -~]{1,255}$")
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
-        def work(store: Store, id: str, *, is_allowed: bool) -> tuple[Job, dict[str, Any]] | None:
+        def work(store: Store, id: str, apply: _Apply | None) -> tuple[Job, dict[str, Any]] | None:
             job = store.locked(id)
-            if job is None or not (is_allowed or is_handler(job, call)):
+            if job is None or not (apply or is_handler(job, call)):
                 return None
-            return job, self.apply(store, job, time.time())
+            return job, (apply or self.apply)(store, job, time.time())
 
         # Most of these requests come from the handler. Authorizing others takes a router query.
-        applied = await jobs.store_thread.run(lambda store: work(store, self.id, is_allowed=False))
+        applied = await jobs.store_thread.run(lambda store: work(store, self.id, None))
         if applied is None:
             if media_type(self.content_type) == STEP_VALUE:  # it names classes to instantiate
                 raise SpecError("content_type", f"only the job's handler may send {STEP_VALUE}")
-            id = (await jobs.find(self.id, call.caller, or_function=call.caller)).id
-            applied = await jobs.store_thread.run(lambda store: work(store, id, is_allowed=True))
+            caller = call.caller
+            found = await jobs.find(self.id, caller, or_function=caller, to_signal=True)
+            has_access = caller in (found.caller, found.function)
+            has_access = has_access or await jobs.can_access_all(caller)
+            apply = self.apply if has_access else self._apply_signal
+            applied = await jobs.store_thread.run(lambda store: work(store, found.id, apply))
         if applied is None:
             raise NoSuchJob(f"the job {self.id} has just been removed")
         job, step_fields = applied
@@ -216,6 +223,11 @@ class Answer(JobsRequest):
             store, job, now, name=self.name, content_type=content_type, body=body
         )
         return {**journal.entry(step, now), "is_new": is_new, "job_state": job.state}
+
+    def _apply_signal(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        steps.reserve_for_wait(store, job, now, self.name)
+        fields = self.apply(store, job, now)
+        return {name: fields[name] for name in ("name", "kind", "is_new", "job_state")}
 
 
 class Steps(JobsRequest):

@@ -57,10 +57,10 @@ class BadStore(FunkerError):
 
 
 class Database:
-    """A database with two connections, which reconnect after errors. Thread-safe.
+    """A database with up to three connections, which reconnect after errors. Thread-safe.
 
-    `transaction` uses one connection, and `reading` the other. Because the process has a single
-    writer, SQLite never reports a conflict between two transactions.
+    `transaction`, `reading` and `urgent_transaction` each use their own. With SQLite, only
+    `transaction` writes, so SQLite never reports a conflict between two transactions.
     """
 
     def __init__(self, location: str) -> None:
@@ -77,10 +77,12 @@ class Database:
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
         self._read_lock = threading.Lock()
+        self._urgent_lock = threading.Lock()
         #: Called for each error that indicates an unhealthy store, in the query's thread.
         self.on_error: Callable[[FunkerError], None] = lambda _: None
         self._engine = _create_engine(url)
         self._read_engine = _create_engine(url)
+        self._urgent_engine = _create_engine(url)
         try:
             with self.transaction() as connection:
                 self.lock()
@@ -94,6 +96,8 @@ class Database:
             self._engine.dispose()
         with self._read_lock:
             self._read_engine.dispose()
+        with self._urgent_lock:
+            self._urgent_engine.dispose()
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[sa.Connection]:
@@ -121,6 +125,15 @@ class Database:
         The queries see only committed data. Not reentrant. Raises the same errors as `transaction`.
         """
         with self._read_lock, self._begin(self._read_engine) as connection:
+            yield connection
+
+    @contextlib.contextmanager
+    def urgent_transaction(self) -> Iterator[sa.Connection]:
+        """Run a short transaction that doesn't wait for `transaction`. Only for PostgreSQL.
+
+        Not reentrant. Raises the same errors as `transaction`.
+        """
+        with self._urgent_lock, self._begin(self._urgent_engine) as connection:
             yield connection
 
     @contextlib.contextmanager
@@ -203,6 +216,7 @@ class Database:
             getattr(error.orig, "sqlstate", "") == _READ_ONLY
         ):
             self._engine.dispose()  # a reopened database may be writable
+            self._urgent_engine.dispose()
         code = getattr(error.orig, "sqlite_errorcode", None)
         if code == sqlite3.SQLITE_NOTADB:
             hint = "Move the file elsewhere, or set FUNKER_STORE to another file."

@@ -94,7 +94,9 @@ def _cancel(store: Store, job: Job, now: float, event: Seen) -> None:
 
 def _begin(store: Store, job: Job, now: float, run: str, request: Reached, position: int) -> Step:
     stored = step_rows.find(store, job.id, request.name)
-    step = stored or Step(job.id, request.name, begun_at=now)
+    step = Step(job.id, request.name, begun_at=now)
+    if stored and stored.applies_to(request.kind):
+        step = stored
     if step.may_rerun:
         step = step._replace(may_rerun=False, is_cancelled=False, sequence=0)
         if step.state != State.DONE:

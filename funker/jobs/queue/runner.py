@@ -25,10 +25,11 @@ from funker.client.caller_settings import max_body
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, retries, steps
-from funker.jobs.queue.store import FINAL, LEASE_TTL_S, DueJob, Job, State, Store
+from funker.jobs.queue.lease import Lease
+from funker.jobs.queue.store import FINAL, DueJob, Job, State, Store
 from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, retry_until_available
 from funker.protocol.errors import CallError, FunkerError
-from funker.protocol.messages import Call, Error, Result
+from funker.protocol.messages import Call, Error, Result, Withdraw
 from funker.protocol.retry_policy import CallPolicy
 
 log = logging.getLogger(__name__)
@@ -46,10 +47,8 @@ CALL_RETENTION_S = 600.0
 DEFAULT_CALL_DEADLINE_S = 7 * 86400.0
 #: Maximum interval between polls for due jobs, clock jumps and router changes.
 POLL_INTERVAL_S = 1.0
-#: Interval between renewals of this process's lease.
-LEASE_RENEWAL_INTERVAL_S = LEASE_TTL_S / 4
-#: This process treats its lease as expired after this time, safely before the store does.
-LOCAL_LEASE_TTL_S = LEASE_TTL_S * 0.8
+#: Interval between checks for jobs to take over, and for missed cancellations.
+RECONCILE_INTERVAL_S = 2.5
 
 
 class Runner:
@@ -69,10 +68,10 @@ class Runner:
         # The futures of `watch_completion`, by job ID.
         self._completion_waiters: dict[str, set[asyncio.Future[None]]] = {}
         self._routers: Mapping[str, int] = {}
-        # When to renew the lease, when it expires, and the timer that then abandons all calls.
-        self._renew_at = 0.0
-        self._lease_expires_at = 0.0
-        self._lease_timer: asyncio.TimerHandle | None = None
+        self._lease = Lease(store_thread, on_expiry=lambda: self._abandon(self._running))
+        # The lease's term at the last reconciliation, and the time of the next one.
+        self._term = 0
+        self._reconcile_at = 0.0
 
     def wake(self) -> None:
         self._wake.set()
@@ -93,12 +92,18 @@ class Runner:
 
     async def run(self) -> None:
         """Run jobs until the connection to the router is closed."""
+        async with asyncio.TaskGroup() as tasks:
+            renewals = tasks.create_task(self._lease.keep())
+            await self._run_jobs()
+            renewals.cancel()
+
+    async def _run_jobs(self) -> None:
         # Offset of the wall clock from the monotonic clock. A drop means that it was set back.
         clock_offset = math.inf
         while not self._router.is_closed:
             self._wake.clear()
-            if time.monotonic() >= self._renew_at:
-                await self._renew()
+            if time.monotonic() >= self._reconcile_at or not self._lease.is_current(self._term):
+                await self._reconcile()
             previous_offset = clock_offset
             clock_offset = time.time() - time.monotonic()
             if clock_offset < previous_offset - POLL_INTERVAL_S:  # also true in the first iteration
@@ -152,26 +157,21 @@ class Runner:
                 future.set_result(None)
 
     def cancel(self, id: str) -> None:
-        """Cancel a job that this process is running. `_renew` catches one that is just starting."""
+        """Cancel a job that this process runs. `_reconcile` catches one that is just starting."""
         if (job := self._running.get(id)) is not None:
             self._router.cancel(retries.call_id(job))
 
-    async def _renew(self) -> None:
-        """Renew the lease, and reconcile the calls in flight with the jobs this process owns."""
-        renewed_at, owned = await self._query(lambda store: (time.monotonic(), store.renew_lease()))
-        self._renew_at = renewed_at + LEASE_RENEWAL_INTERVAL_S
-        if self._store_thread.store.is_shared:
-            self._lease_expires_at = renewed_at + LOCAL_LEASE_TTL_S
-            if self._lease_timer is not None:
-                self._lease_timer.cancel()
-            loop = asyncio.get_running_loop()
-            self._lease_timer = loop.call_later(
-                self._lease_expires_at - time.monotonic(), self._abandon, self._running
-            )
-        else:
-            self._lease_expires_at = math.inf
+    def withdraw(self, job: Job) -> None:
+        """Cancel a running job of any process if its call is still queued at the router."""
+        self._router.report(Withdraw(id=retries.call_id(job)))
+
+    async def _reconcile(self) -> None:
+        """Wait for the lease, and match the calls in flight to the jobs that this process owns."""
+        self._term = await self._lease.wait_until_held()
+        owned = await self._query(Store.claim_running)
+        self._reconcile_at = time.monotonic() + RECONCILE_INTERVAL_S
         self._abandon([id for id in self._running if id not in owned])
-        # Query again, because jobs may have finished since the renewal.
+        # Query again, because jobs may have finished since the first query.
         untracked_ids = [id for id in owned if id not in self._running]
         if untracked_ids and (
             inherited_jobs := await self._query(lambda store: store.running(untracked_ids))
@@ -229,19 +229,19 @@ class Runner:
 
     def _start(self, job: Job, *, resend: bool = False) -> None:
         self._running[job.id] = job
-        task = asyncio.create_task(self._run(job, resend=resend))
+        task = asyncio.create_task(self._run(job, self._term, resend=resend))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _run(self, job: Job, *, resend: bool) -> None:
+    async def _run(self, job: Job, term: int, *, resend: bool) -> None:
         if resend:
             # After this delay, no router can still dispatch a call from the previous process.
             await asyncio.sleep(FAILOVER_DELAY_S)
             if not await self._query(lambda store: store.running([job.id])):
                 del self._running[job.id]  # another process has taken over
                 return
-        if time.monotonic() >= self._lease_expires_at:
-            del self._running[job.id]  # the lease has expired; `_renew` decides who runs the job
+        if not self._lease.is_current(term):
+            del self._running[job.id]  # `_reconcile` decides who runs the job
             return
         call = _build_call(job, time.time(), resend=resend)
         outcome: Result | Error

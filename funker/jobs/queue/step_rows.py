@@ -55,6 +55,10 @@ class Step(NamedTuple):
     def option(self, name: str, default: T) -> T:
         return cast("T", json.loads(self.options or "{}").get(name, default))
 
+    def applies_to(self, kind: str) -> bool:
+        """Whether this row counts for a step of this kind. See `steps.reserve_for_wait`."""
+        return self.option("only_for", kind) == kind
+
     def is_idempotent(self, job: Job) -> bool:
         return self.option("idempotent", job.idempotent)
 

@@ -75,7 +75,7 @@ def begin(
     None in a parallel branch. Raises `StepRefused` or `SpecError`.
     """
     stored = step_rows.find(store, job.id, name)
-    step = stored or Step(job.id, name, begun_at=now)
+    step = stored if stored and stored.applies_to(kind) else Step(job.id, name, begun_at=now)
     if not step.kind:
         step = step._replace(kind=kind, position=_position(store, step, passed))
         step = scheduled(step, until, now)
@@ -174,6 +174,15 @@ def _resolve_time(until: float | str, now: float) -> float:
         return Schedule(str(until)).after(now) or now
     hint = 'Write "2d", a time, or "CRON_TZ=Europe/Berlin 0 9 * * 1-5".'
     raise SpecError("until", f"{until!r} is not a duration, time or schedule", hint=hint)
+
+
+def reserve_for_wait(store: Store, job: Job, now: float, name: str) -> None:
+    """Ensure that a value for this name can only complete a wait. Raises `SpecError`."""
+    if (stored := step_rows.find(store, job.id, name)) is None:
+        options = json.dumps({"only_for": "wait"})
+        step_rows.put(store, None, Step(job.id, name, begun_at=now, options=options))
+    elif stored.kind not in ("", "wait"):
+        raise SpecError("name", f"{name!r} is a {stored.kind}, and this key may only send signals")
 
 
 def complete(

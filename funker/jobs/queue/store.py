@@ -199,6 +199,7 @@ _attempt_is_running = (
     _c.attempt == sa.bindparam("run_attempt"),
     _c.state == State.RUNNING,
 )
+_database_clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
 _update_owned = jobs.update().where(*_attempt_is_running, _c.owner == sa.bindparam("me"))
 _locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
 _awaits_child = (
@@ -310,47 +311,50 @@ class Store(Database):
                 jobs.update().where(IS_SCHEDULED, *overlong_backoff).values(due_at=now)
             )
 
-    def renew_lease(self) -> dict[str, bool]:
-        """Renew this process's lease, and take over the jobs of expired leases.
+    def renew_lease(self) -> None:
+        """Create or renew this process's lease. Only for a shared store."""
+        renewal = {"leased_until": _database_clock + LEASE_TTL_S}
+        insert = self.insert(runners).values(name=self._owner_id, **renewal)
+        with self.urgent_transaction() as connection:
+            connection.execute(insert.on_conflict_do_update(index_elements=["name"], set_=renewal))
+
+    def release_lease(self) -> None:
+        """Expire this process's lease, so that others can take over its jobs immediately."""
+        if self.is_shared:
+            with self.urgent_transaction() as connection:
+                update_lease = runners.update().where(runners.c.name == self._owner_id)
+                connection.execute(update_lease.values(leased_until=0.0))
+
+    def claim_running(self) -> dict[str, bool]:
+        """Take over the jobs of expired leases.
 
         Returns a mapping from the IDs of this process's running jobs to whether their cancellation
         was requested.
         """
         with self.transaction() as connection:
             if self.is_shared:
-                self._renew(connection)
+                self._take_over(connection)
             query = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == self._owner_id)
             return {row.id: row.unwanted for row in connection.execute(query)}
 
-    def _renew(self, connection: sa.Connection) -> None:
-        clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
+    def _take_over(self, connection: sa.Connection) -> None:
         name = runners.c.name
         until = runners.c.leased_until
-        expires_at = clock + LEASE_TTL_S
-        insert = self.insert(runners).values(name=self._owner_id, leased_until=expires_at)
-        connection.execute(
-            insert.on_conflict_do_update(index_elements=["name"], set_={"leased_until": expires_at})
-        )
+        latest_end = _database_clock + LEASE_TTL_S
 
         def unlocked(condition: sa.ColumnElement[bool]) -> sa.ColumnElement[bool]:
             # Skip locked rows: their processes are renewing their leases.
             return name.in_(sa.select(name).where(condition).with_for_update(skip_locked=True))
 
-        connection.execute(runners.delete().where(unlocked(until < clock)))
+        connection.execute(runners.delete().where(unlocked(until < _database_clock)))
         # If the database's clock was set back, leases would last too long.
         connection.execute(
-            runners.update().where(unlocked(until > expires_at)).values(leased_until=expires_at)
+            runners.update().where(unlocked(until > latest_end)).values(leased_until=latest_end)
         )
         without_lease = _c.owner.not_in(sa.select(runners.c.name))
         connection.execute(
             jobs.update().where(IS_RUNNING, without_lease).values(owner=self._owner_id)
         )
-
-    def release_lease(self) -> None:
-        """Expire this process's lease, so that others can take over its jobs immediately."""
-        with self.transaction() as connection:
-            update_lease = runners.update().where(runners.c.name == self._owner_id)
-            connection.execute(update_lease.values(leased_until=0.0))
 
     def running(self, ids: Collection[str]) -> list[Job]:
         """Return those of the given jobs that this process is running."""
@@ -572,6 +576,13 @@ class Store(Database):
             self.lock()  # otherwise, two concurrent submissions wouldn't see each other
             query = sa.select(_c.id).where(IS_DEBOUNCED, *same, _c.started_at.is_(None))
             return [*connection.scalars(query.with_for_update())]
+
+    def dispatched_before(self, job: NewJob) -> list[Job]:
+        """Return the jobs with this job's debounce key whose first call is at a router."""
+        if not job.debounce:
+            return []
+        same = (_c.debounce == job.debounce, *_filters(job.function, job.caller))
+        return self._select(sa.select(*_without_bodies).where(IS_RUNNING, _c.attempt == 1, *same))
 
     def awaiting(self) -> dict[str, int]:
         """Return the number of jobs that are waiting for a signal, by function."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
@@ -31,6 +32,12 @@ class StoreThread:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-store")
         self._queue: list[tuple[Callable[[Store], Any], asyncio.Future[Any]]] = []
         self._drain_task: asyncio.Task[None] | None = None
+        self._batch_started_at = 0.0
+
+    @property
+    def transaction_age_s(self) -> float:
+        """How long the current batch of queries has been running. 0 if there is none."""
+        return time.monotonic() - self._batch_started_at if self._drain_task else 0.0
 
     async def run(self, work: Callable[[Store], T]) -> T:
         """Run `work` in a transaction, and return the result after the commit.
@@ -40,6 +47,7 @@ class StoreThread:
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._queue.append((work, future))
         if self._drain_task is None:
+            self._batch_started_at = time.monotonic()
             self._drain_task = asyncio.create_task(self._drain())
         return await future
 
@@ -51,6 +59,7 @@ class StoreThread:
             outcomes = await loop.run_in_executor(
                 self._thread, self._commit, [work for work, _ in batch]
             )
+            self._batch_started_at = time.monotonic()
             for (_, future), outcome in zip(batch, outcomes, strict=True):
                 if future.done():
                     continue  # the caller has been cancelled

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 
 from funker.backends.errors import NameTaken
 from funker.backends.models import DeployedFunction
-from funker.protocol.key_permissions import JOBS
+from funker.protocol.key_permissions import preview_grants
 from funker.reconciler.api.deploy_permissions import with_operator_settings
 from funker.spec import FunctionConfig, SpecError, Triggers, check_name, previews
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel, read
@@ -56,7 +56,7 @@ def authorize_preview(
                 f"{config.name} would take the place of {other.name} of {owner or 'no project'}",
                 hint="Name previews after their pull request numbers, which never collide.",
             )
-    if foreign := {*config.may_call} - {*environment.names, JOBS}:
+    if foreign := {*config.may_call} - {*preview_grants(environment.names)}:
         problem = f"a preview calls only its own functions, not {min(foreign)}"
         raise SpecError("may-call", problem, hint=_PREVIEW_SETTINGS_HINT)
     prefix = f"{environment.project}-preview-"

@@ -256,6 +256,11 @@ class CallStates:
             call.hard_deadline = min(call.hard_deadline, now + OUTCOME_GRACE_S)
             self._deadlines.set(call.id, call.hard_deadline)
 
+    def on_withdraw(self, peer: bytes, id: str, now: float) -> None:
+        call = self._open.get(id)
+        if call is not None and call.phase is Phase.QUEUED and not call.may_have_started:
+            self.on_cancel(peer, id, now)
+
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
         """Finish a call whose outcome the caller has received, possibly by another route."""
         self._on_ack(peer, id, now, lambda replica, _: self.actions.append(Send(replica, frames)))

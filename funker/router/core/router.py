@@ -30,6 +30,7 @@ from funker.protocol.messages import (
     Ready,
     Result,
     Served,
+    Withdraw,
 )
 from funker.protocol.status import FunctionStatus
 from funker.router.core.call_state import CallStates
@@ -263,6 +264,8 @@ class Router:
                 self._on_crashed(peer, message, now)
             case Cancel(id=id):
                 self._calls.on_cancel(peer, id, now)
+            case Withdraw(id=id):
+                self._calls.on_withdraw(peer, id, now)
             case Served(id=id, body=body):
                 served = ProxyStats.from_json(body or b"")
                 self._calls.actions += self._leases.on_served(peer, id, served, now)

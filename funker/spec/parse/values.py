@@ -29,7 +29,9 @@ MAX_TTL_S = 1000 * YEAR_S
 #: Matches a valid function name.
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
 #: A pattern of function names. A colon selects a built-in function's scope: `funker.fleet:deploy`.
-_PATTERN = re.compile(r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?")
+_PATTERN = re.compile(
+    r"[A-Za-z0-9_.*?-]+(?::[a-z_]+(?::[A-Za-z0-9_*?-]+)?)?|funker\.signal:[A-Za-z0-9_.*?-]+"
+)
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(d|h|ms|m|s|us|µs|ns)")
 _SECONDS_PER_UNIT = {
     "d": 86400.0,

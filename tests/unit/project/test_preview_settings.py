@@ -29,6 +29,12 @@ def read(tmp_path: Path, environment: str, text: str = SHOP):
     return read_project(tmp_path / "funker.yaml", {}, environment=environment)
 
 
+def test_a_preview_may_signal_only_its_own_functions(tmp_path):
+    text = SHOP.replace("[api, b]", "[funker.jobs, 'funker.signal:api', 'funker.signal:b']")
+    _, _, pay = (each.config for each in read(tmp_path, "preview/42", text).functions)
+    assert pay.may_call == ("funker.jobs", "funker.signal:api")
+
+
 def test_a_preview_sleeps_and_keeps_to_itself(tmp_path):
     found = read(tmp_path, "preview/42")
     web, api, pay = (each.config for each in found.functions)

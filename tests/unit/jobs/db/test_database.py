@@ -70,7 +70,7 @@ def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
     with gone.transaction() as connection:
         connection.exec_driver_sql("UPDATE runners SET leased_until = leased_until + 3600")
     gone.close()
-    held = until(other.renew_lease, "the takeover of the job")
+    held = until(other.claim_running, "the takeover of the job")
     assert held == dict.fromkeys(ids, False)
     other.close()
 

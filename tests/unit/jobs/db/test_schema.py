@@ -53,7 +53,7 @@ def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> N
     old.close()
     for _ in range(2):
         store = Store(str(file))
-        assert store.renew_lease() == {"r": False}
+        assert store.claim_running() == {"r": False}
         assert [due.id for due in store.due(NOW, limit=9, saturated=())] == ["w"]
         assert store.get_metadata("schedule:report") == '["@hourly", 7]'
         assert store.trim("", 10_000) == 2 * (1024 + 2)

@@ -84,7 +84,7 @@ async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_p
         store.begin(other, 1.0, {"1e" * 16: 1})
         return other
 
-    monkeypatch.setattr(runner_module, "LEASE_RENEWAL_INTERVAL_S", 0.05)
+    monkeypatch.setattr(runner_module, "RECONCILE_INTERVAL_S", 0.05)
     monkeypatch.setattr(runner_module, "FAILOVER_DELAY_S", 0.2)
     store_thread, noted = StoreThread(store), []
     runner = Runner(store_thread, Router(answer))  # type: ignore[arg-type]

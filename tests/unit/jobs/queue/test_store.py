@@ -30,7 +30,7 @@ def test_a_running_job_and_its_routers_survive_a_restart(store: Store, place: st
     store.release_lease()
     store.close()
     after = Store(place)
-    assert after.renew_lease() == {id: False}
+    assert after.claim_running() == {id: False}
     (found,) = after.running([id])
     after.close()
     assert (found.id, found.body, found.caller, found.attempt) == (id, b"[1]", "shop", 1)
@@ -185,7 +185,7 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
         (lambda store: store.due(NOW, limit=1, saturated=()), "jobs_later"),
         (Store.next_due, "jobs_later"),
         (lambda store: store.limit_retry_delays(NOW), "jobs_later"),
-        (Store.renew_lease, "jobs_running"),
+        (Store.claim_running, "jobs_running"),
         (lambda store: store.last_ended(1), "jobs_done"),
         (lambda store: store.done_sizes(NOW), "jobs_done"),
         (lambda store: store.remove_old(NOW), "jobs_done"),

@@ -46,7 +46,7 @@ def allowed(
     "fields",
     [
         {},
-        {"may_call": ("cart", "web", JOBS)},
+        {"may_call": ("cart", "web", JOBS, "funker.signal:cart")},
         {"secrets": ["shop-preview-stripe"]},
         {"http_host": "web-42.localhost"},
         {"http_host": "cart-42.localhost", "http_path": "/web"},
@@ -78,6 +78,7 @@ def test_a_branch_with_slashes_may_live_for_90_days():
         ({"secrets": ["shop-preview-stripe", "stripe"]}, "secrets", "available to previews"),
         ({"may_call": ("*",)}, "may-call", "only its own functions, not [*]"),
         ({"may_call": ("cart", "billing")}, "may-call", "not billing"),
+        ({"may_call": ("funker.signal:billing",)}, "may-call", "not funker.signal:billing"),
         ({"may_call": ("funker.fleet",)}, "may-call", "not funker.fleet"),
         ({"http_host": "shop.example.com"}, "http-host", "the operator chooses"),
         ({"http_host": "web-43.localhost"}, "http-host", "the operator chooses"),

@@ -7,7 +7,17 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.messages import Accept, Ack, Busy, Call, Cancel, Error, Message, Result
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Busy,
+    Call,
+    Cancel,
+    Error,
+    Message,
+    Result,
+    Withdraw,
+)
 from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, backoff_delay
 from funker.router.core import call_state
 from funker.router.core.call_state import MAX_RETAINED_MESSAGE_BYTES, TRANSITIONS, enter
@@ -35,6 +45,7 @@ from tests.unit.router.core.desk import (
     errors,
     failed,
     handed,
+    queued,
 )
 
 CRASHED = Error(id=ID, code="function_crashed", message="exit status 3", replica="add.one")
@@ -184,6 +195,22 @@ def test_no_retry_is_scheduled_after_the_deadline() -> None:
     said = desk.hears(ONE, CRASHED)
     assert errors(said) == [(ANN, "function_crashed", False)]
     assert error(said) == CRASHED
+
+
+def test_a_queued_call_is_withdrawn() -> None:
+    desk = queued()
+    assert errors(desk.hears(ANN, Withdraw(id=ID))) == [(ANN, "cancelled", True)]
+    assert handed(desk.joins()) == []
+
+
+def test_a_call_that_may_have_started_is_not_withdrawn() -> None:
+    desk = sent(retries=1, backoff=0.1, idempotent=True)
+    assert desk.hears(ANN, Withdraw(id=ID)) == []
+    desk.hears(ONE, CRASHED)
+    desk.lives(1, ANN)
+    assert desk.phase() == "queued"
+    assert desk.hears(ANN, Withdraw(id=ID)) == []
+    assert handed(desk.joins(TWO)) == [(TWO, ID)]
 
 
 def test_a_call_that_waits_for_its_next_try_is_cancelled_at_once() -> None:
