@@ -1,78 +1,92 @@
-"""Random concurrent workflows, which `funker.testing.job` suspends and replays after every step."""
+"""Random workflows in Python and JavaScript keep the guarantee of docs/internals/workflows.md.
+
+A seed determines the workflow and the random choices of the harness, but not how processes are
+scheduled. The assertions hold for every schedule, and a failure prints the trace of its job.
+"""
 
 from __future__ import annotations
 
-import asyncio
-import itertools
-import random
-from collections import Counter
+import contextlib
+import json
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-import funker
-import funker.testing
-from funker import aio
-from tests.effort import by_tier
+from funker.jobs.queue.store import State, Store
+from tests.simulation.workflows import model
+from tests.simulation.workflows.harness import Execution, Interpreter, InterruptedExecution
 
-LEAVES = ("step", "step", "failing", "sleep", "wait")
-COMPOSITES = ("sequence", "gather", "race", "race")
+BUNDLED = Path(sys.executable).with_name("node")  # scripts/test installs Node.js
+NODE = str(BUNDLED) if BUNDLED.exists() else shutil.which("node")
+DIRECTORY = Path(model.__file__).parent
+COMMANDS = {
+    "python": [sys.executable, DIRECTORY / "interpreter.py"],
+    "javascript": [NODE, DIRECTORY / "interpreter.mjs"],
+}
+SEEDS = [
+    *range(24),
+    *(pytest.param(seed, marks=pytest.mark.release) for seed in range(24, 400)),
+]
 
 
-def generate(chance: random.Random, numbers, depth: int = 3) -> tuple:
-    """Return a tree of (kind, name, a duration or the subtrees)."""
-    name = f"n{next(numbers)}"
-    if depth == 0 or (depth < 3 and chance.random() < 0.3):
-        return chance.choice(LEAVES), name, chance.randint(1, 9)
-    children = [generate(chance, numbers, depth - 1) for _ in range(chance.randint(2, 3))]
-    return chance.choice(COMPOSITES), name, children
+@pytest.fixture(scope="module", params=COMMANDS)
+def interpreter(request, tmp_path_factory) -> Iterator[Interpreter]:
+    if request.param == "javascript" and NODE is None:
+        pytest.skip("there is no node: scripts/test installs it")
+    log = tmp_path_factory.mktemp(request.param) / "stderr"
+    with contextlib.closing(Interpreter(COMMANDS[request.param], log)) as interpreter:
+        yield interpreter
 
 
-@pytest.mark.parametrize("seed", range(by_tier(12, release=120)))
-def test_no_effect_happens_twice_and_no_decision_is_revised(seed: int) -> None:
-    chance = random.Random(seed)
-    tree = generate(chance, itertools.count())
-    answers = {f"signal n{number}": True for number in range(40) if chance.random() < 0.3}
-    effects: list[tuple[str, int | None]] = []
+@pytest.fixture(scope="module")
+def store(tmp_path_factory) -> Iterator[Store]:
+    with contextlib.closing(Store(str(tmp_path_factory.mktemp("store") / "jobs.db"))) as store:
+        yield store
 
-    async def work(name: str, duration: int, decision: int | None = None) -> int | None:
-        effects.append((name, decision))
-        await asyncio.sleep(duration / 1000)
-        if decision == -1:
-            raise ValueError(name)
-        return decision
 
-    async def run(node: tuple) -> None:
-        kind, name, argument = node
-        if kind == "step":
-            await aio.step(name, work, name, argument)
-        elif kind == "sleep":
-            await aio.sleep(3600 * argument, name=name)
-        elif kind in ("failing", "wait"):
-            try:
-                if kind == "wait":
-                    await aio.wait_for(f"signal {name}", within=3600 * argument)
-                else:
-                    await aio.step(name, work, name, argument, -1)
-            except (funker.StepFailed, TimeoutError):
-                await aio.step(f"undo {name}", work, f"undo {name}", 0)
-        elif kind == "sequence":
-            for child in argument:
-                await run(child)
-        elif kind == "gather":
-            await asyncio.gather(*map(run, argument))
-        else:
-            tasks = [asyncio.create_task(run(child)) for child in argument]
-            done, losers = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            winner = min(map(tasks.index, done))
-            tasks[winner].result()
-            for task in losers if int(name[1:]) % 2 else ():  # the other races leave them running
-                task.cancel()
-            assert await aio.step(name, work, name, 0, winner) == winner, "revised"
+def violations(execution: Execution) -> Iterator[str]:
+    """Yield the ways in which a job that has ended breaks the guarantee."""
+    for revision in execution.revisions:
+        yield f"revised decision: {revision}"
+    reference = model.Reference(execution.decisions)
+    expected = reference.result(execution.workflow)
+    for name, facts in execution.effects:
+        if facts != reference.inputs.get(name):
+            yield f"effect on an impossible path: {name} after {facts}"
+    is_done = execution.job.state == State.DONE
+    result = json.loads(execution.job.answer) if is_done else {}
+    run_counts = execution.run_counts()
+    for name, node in execution.nodes.items():
+        runs = 1 + min(node.get("failures", 0), node.get("retries", 0))
+        if run_counts[name] > runs:
+            yield f"repeated effect: {name} ran {run_counts[name]} times"
+        if node["kind"] in ("step", "loop") and name in result and run_counts[name] < runs:
+            yield f"missing effect: {name} ran {run_counts[name]} times"
+    if not is_done:
+        yield f"unfinished job: it is {execution.job.state}: {execution.job.error}"
+    elif result != expected:
+        yield f"impossible result: {result} instead of {expected}"
 
-    async def handle() -> str:
-        await run(tree)
-        await aio.sleep("30d", name="last")  # so that the last replay sees every loser finished
-        return "done"
 
-    assert funker.testing.job(handle, answers=answers).value == "done"
-    assert max(Counter(name for name, _ in effects).values(), default=0) <= 1
+def run_and_check(execution: Execution, store: Store) -> None:
+    with store.transaction():  # saves a disk flush for each request
+        execution.run()
+    found = [*violations(execution)]
+    assert not found, "\n".join([*found, json.dumps(execution.workflow), *execution.trace])
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_an_interrupted_job_takes_a_path_that_an_uninterrupted_one_could_take(
+    interpreter: Interpreter, store: Store, seed: int
+) -> None:
+    workflow = model.generate(seed)
+    interrupted = InterruptedExecution(interpreter, store, workflow, seed)
+    run_and_check(interrupted, store)
+    if model.Reference({}).result(workflow) is not None:  # it has no race
+        uninterrupted = Execution(interpreter, store, workflow, seed)
+        run_and_check(uninterrupted, store)
+        assert uninterrupted.ends == {"result": 1}, "\n".join(uninterrupted.trace)
+        assert json.loads(interrupted.job.answer) == json.loads(uninterrupted.job.answer)
