@@ -115,7 +115,11 @@ export default async (_, {step, sleep, waitFor}) => {
   const approved = await waitFor('approved', {within: '14d'})
   await sleep(0.1)
   const late = await waitFor('never', {within: 0}).catch((error) => error.name)
-  return {first, parts, approved, late}
+  const failing = step('fails early', () => { throw new Error('declined') })
+  await step('ends later', () => new Promise((resolve) => setTimeout(resolve, 300)))
+  const early = await failing.catch((error) => error.name)
+  await step('map', () => new Map([[1, 2]]))
+  return {first, parts, approved, late, early}
 }
 """
 
@@ -263,7 +267,8 @@ def test_javascript_has_steps(shop: LocalHome) -> None:
     first = ask(shop, do="steps", id=job)[0]["value"]
     ask(shop, do="answer", id=job, name="approved", value=1)
     expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
-    assert result(shop, job) == expected
+    assert result(shop, job) == expected | {"early": "StepFailed"}
+    until(lambda: "returns a Map" in str(shop.funker.ok("logs", "script")), "the warning")
 
 
 @pytest.mark.parametrize(

@@ -247,13 +247,14 @@ def after_call(
         return retries.after_call(job, outcome, now)
     is_cancelled = store.is_cancel_requested(job.id)  # locks the job's row
     job_steps = of_job(store, job.id)
+    defaults = with_defaults(job, policy)
     if not is_cancelled and (unstored := [step for step in job_steps if step.unstored_reason]):
         return _needs_result(job, unstored[0])
     if isinstance(outcome, Result):
         progress = _suspension(job, job_steps, outcome.body or b"", now)
     else:
         running = [step for step in job_steps if step.state == State.RUNNING]
-        unsafe = [step for step in running if not step.is_idempotent(with_defaults(job, policy))]
+        unsafe = [step for step in running if not step.is_idempotent(defaults)]
         if running:
             job = job._replace(idempotent=not unsafe)
         progress = Progress(
@@ -264,7 +265,31 @@ def after_call(
             ),
             open_step=next((step.name for step in unsafe or running), ""),
         )
-    return retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
+    ended = retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
+    if ended.state == State.DEAD and (name := _interrupted_step(defaults, job_steps)):
+        return _with_interrupted_step(ended, job, name)
+    return ended
+
+
+def _interrupted_step(job: Job, job_steps: list[Step]) -> str:
+    """Return a step that was cancelled while it ran, and that a retry of the job would repeat."""
+    last_begun_after = max((step.begun_after or 0 for step in job_steps), default=0)
+    for step in job_steps:
+        was_running = (step.kind, step.state, step.until) == ("step", State.CANCELLED, None)
+        if was_running and step.sequence > last_begun_after and not step.is_idempotent(job):
+            return step.name
+    return ""
+
+
+def _with_interrupted_step(ended: Transition, job: Job, name: str) -> Transition:
+    error = dict(ended.error or {})
+    error["message"] = (
+        f"the step {name!r} may have run: it was cancelled when the job failed with "
+        f"{error.get('message')}\nCheck whether it did. If so, record its result with "
+        f"`funker jobs signal {job.id} {name!r} VALUE`. Then run `funker jobs retry`, which would "
+        "otherwise run the step again."
+    )
+    return ended._replace(state=State.LOST, error=error)
 
 
 def _needs_result(job: Job, step: Step) -> Transition:

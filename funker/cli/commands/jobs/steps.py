@@ -65,7 +65,8 @@ def signal(
     )
     if not result["is_new"]:
         output.warn(f"{name} has already finished, so this signal is ignored")
-    elif not result["kind"]:
+        return
+    if not result["kind"]:
         output.note(f"The job hasn't reached {name} yet, and will get the signal there.")
     if result["job_state"] in ("dead", "lost"):
         output.note(f"`funker jobs retry {id}` resumes the job.")
@@ -82,7 +83,7 @@ def _row(step: Mapping[str, Any]) -> dict[str, Any]:
     text = step["failure"].get("message", "").partition("\n")[0] if "failure" in step else text
     return {
         **step,
-        "took": milliseconds(1000 * (ended - begun)) if ended else None,
+        "took": milliseconds(1000 * max(ended - begun, 0)) if ended else None,
         "due": f"in {age(max(until - time.time(), 0))}" if step["state"] == "waiting" else None,
         "answer": text and text[:_MAX_RESULT_LENGTH],
     }

@@ -13,6 +13,25 @@ const currentStep = new AsyncLocalStorage()
 
 const never = () => new Promise(() => {})
 
+/**
+ * Marks the promises of an async function as handled. A step can fail while the handler awaits
+ * another one, and Node would end the process for that, with all its jobs.
+ */
+const awaitableLater = (operation) => (...parameters) => {
+  const promise = operation(...parameters)
+  promise.catch(() => {})
+  return promise
+}
+
+/** A replacer for JSON.stringify that reports objects such as Map and Response, which become {}. */
+const warnOfLostContent = (name) => (_, value) => {
+  const type = value?.[Symbol.toStringTag]
+  if (type && typeof value === 'object' && !Object.keys(value).length) {
+    console.warn(`funker: the step '${name}' returns a ${type}, which is stored as {}. Return JSON values`)
+  }
+  return value
+}
+
 /** Runs a step's function, and returns its `value` or its `failure`. */
 async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
   const controller = new AbortController()
@@ -33,7 +52,7 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
     clearTimeout(timer)
   }
   try {
-    return {value: JSON.parse(JSON.stringify(value ?? null))}
+    return {value: JSON.parse(JSON.stringify(value ?? null, warnOfLostContent(name)))}
   } catch (error) {
     return {failure: {message: `its result isn't a JSON value (${error.message})`, permanent: true, has_run: true}}
   }
@@ -82,8 +101,9 @@ export function workflowOf(call) {
     },
     async waitFor(name, {within} = {}) {
       requireJob('wait')
+      if (within == null) throw permanentError('TypeError', `waitFor('${name}') needs a time limit, such as {within: '14d'}`)
       previousStep = name
-      const entry = await run.reach({name, kind: 'wait', fields: {until: within ?? ''}})
+      const entry = await run.reach({name, kind: 'wait', fields: {until: within}})
       if (entry.failure) throw permanentError('TimeoutError', entry.failure.message)
       return resultOf(name, entry)
     },
@@ -93,7 +113,7 @@ export function workflowOf(call) {
         sendRequest(call, {do: 'submit', function: functionName, value, idempotency_key: idempotencyKey, ...options}).then(({id}) => id)
       const id = await step(name, submit, {idempotent: true})
       const ended = run.reach({name: `result of ${name}`, kind: 'child', fields: {child: id}})
-      return {id, result: async () => resultOf(`result of ${name}`, await ended)}
+      return {id, result: awaitableLater(async () => resultOf(`result of ${name}`, await ended))}
     },
     async progress(fraction, text = '') {
       if (!run) return
@@ -107,6 +127,10 @@ export function workflowOf(call) {
       if (delayMs > 0 && fraction < 1) delayedProgress = setTimeout(send, delayMs).unref()
       else await send()
     },
+  }
+
+  if (run) {
+    for (const name of ['step', 'waitFor', 'startChild']) steps[name] = awaitableLater(steps[name])
   }
 
   async function runJob(handler, {hasSteps, isStreamed}) {

@@ -109,7 +109,13 @@ async def step_async(
     name: str | Step, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
 ) -> T:
     """Await a coroutine once in a job. See `funker.step`. A cancellation is recorded."""
-    return cast("T", await drive_async(step_flow(name, Call(lambda: function(*args, **kwargs)))))
+    from inspect import iscoroutinefunction  # asyncio has imported it already
+
+    # A timeout can't interrupt an ordinary function that blocks the event loop.
+    has_timeout = isinstance(name, Step) and name.timeout is not None
+    is_blocking = has_timeout and not iscoroutinefunction(function)
+    call = Call(lambda: function(*args, **kwargs), is_blocking=is_blocking)
+    return cast("T", await drive_async(step_flow(name, call)))
 
 
 async def sleep_async(until: float | str | datetime | timedelta, /, *, name: str = "") -> None:

@@ -185,12 +185,11 @@ async def _perform_async(effect: Wait | Call | float) -> Any:
         return await effect.run.wait_async(effect.operations, effect.outcome)
     if not isinstance(effect, Call):
         return await asyncio.sleep(effect)
-    value = asyncio.to_thread(effect.function) if effect.is_blocking else effect.function()
-    if not hasattr(value, "__await__"):  # an ordinary function, which has run already
-        return value
+    function = effect.function
     try:
         async with asyncio.timeout(effect.timeout_s) as timeout:
-            return await value
+            value = await asyncio.to_thread(function) if effect.is_blocking else function()
+            return await value if hasattr(value, "__await__") else value
     except TimeoutError:
         if timeout.expired():
             raise StepTimedOut from None

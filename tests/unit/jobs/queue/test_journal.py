@@ -7,6 +7,7 @@ import pytest
 from funker.jobs.queue import journal, serialize, step_rows, steps
 from funker.jobs.queue.journal import Reached, Seen
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
+from funker.protocol.messages import Error
 from tests.unit.jobs.queue.test_steps import LOST, NOW, answer, end, job, take  # noqa: F401
 from tests.unit.jobs.queue.test_store import begun
 
@@ -47,6 +48,29 @@ def test_only_an_idempotent_step_survives_a_crash(
     reached = Reached("charge", "step", 0, options={"idempotent": idempotent})
     journal.update(store, job, NOW, "a", [], [reached])
     assert end(store, job, LOST).state == state
+
+
+@pytest.mark.parametrize(
+    ("idempotent", "later", "state"),
+    [(False, [], State.LOST), (True, [], State.DEAD), (False, ["refund"], State.DEAD)],
+)
+def test_a_failed_job_names_the_step_that_it_interrupted_and_that_a_retry_would_repeat(
+    store: Store,
+    job: Job,  # noqa: F811
+    idempotent: bool,
+    later: list[str],
+    state: State,
+) -> None:
+    reached = Reached("charge", "step", 0, options={"idempotent": idempotent})
+    journal.update(store, job, NOW, "a", [], [reached])
+    cancelled = Seen("charge", 1, is_cancelled=True)
+    journal.update(store, job, NOW, "a", [cancelled], [Reached(name, "step", 1) for name in later])
+    for name in later:
+        answer(store, job, name, b"7")
+    ended = end(store, job, Error(code="function_error", message="no hotel"))
+    assert ended.state == state
+    assert "no hotel" in ended.error
+    assert ("the step 'charge' may have run" in ended.error) == (state == State.LOST)
 
 
 def test_steps_without_a_journal_get_the_order_of_their_positions(store: Store, job: Job) -> None:  # noqa: F811

@@ -185,6 +185,21 @@ def test_an_ordinary_function_works_as_an_async_step() -> None:
     assert job(handle).value == "paid"
 
 
+def test_an_ordinary_function_in_an_async_step_has_its_timeout() -> None:
+    released = threading.Event()
+
+    async def handle() -> str:
+        try:
+            await funker.aio.step(funker.Step("slow", timeout=0.05), released.wait, 20)
+        except funker.StepFailed as error:
+            return error.exception_type
+        finally:
+            released.set()
+        return "no timeout"
+
+    assert funker.testing.job(handle).value == "TimeoutError"
+
+
 def test_a_coroutine_in_a_synchronous_step_fails_with_a_hint() -> None:
     with pytest.raises(funker.StepFailed, match=r"await funker\.aio\.step"):
         job(lambda: funker.step("charge", asyncio.sleep, 0))
