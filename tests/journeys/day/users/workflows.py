@@ -66,7 +66,7 @@ class Traveller(User):
             words = (f"key={key}", f"deadline={3600 if is_paid else 2}", "--idempotency-key", key)
             promise.jobs.append(self.run("submit", "trip", *words))
             if is_paid:
-                assert self.call("bank", trip=key) is True
+                assert self.call("bank", trip=key).strip() == "true"
             expected = "booked for 3.30" if is_paid else "cancelled"
             assert (result := self.run("jobs", "result", key)) == expected, result
 
