@@ -216,12 +216,14 @@ def _wait_for_handler(
     Returns None if the replicas are one-shot, and one has served a call and exited before a ping
     reached it.
     """
-    started = time.monotonic()
+    started = math.inf
     report_progress(f"{watch.name}: checking whether the handler is loaded")
     has_replied = False
     is_slow = False
     while watch.desired:
         pong = ping()
+        # The first ping also waits for the relay to start, which takes seconds on a busy node.
+        started = min(started, time.monotonic())
         if not is_new(pong) or pong.state == "absent":  # old replicas may reply too
             watch.observe(fetch(), time.monotonic())
             if is_one_shot and watch.has_served:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -82,6 +83,20 @@ def test_a_replica_that_exits_without_an_error_has_not_passed(tried, monkeypatch
     monkeypatch.setattr(replica_readiness, "_FIRST_PONG_TIMEOUT_S", 0.5)
     with pytest.raises(DeployFailed, match="doesn't reply to pings"):
         tried(ABSENT, then=("complete", ""))
+
+
+def test_the_start_of_the_relay_does_not_count_against_the_replica(swarm, monkeypatch):
+    def pongs():
+        time.sleep(0.2)
+        yield ABSENT
+        yield from itertools.repeat(LOADED)
+
+    replies = pongs()
+    relay = SimpleNamespace(ping=lambda _: next(replies), close=lambda: None)
+    monkeypatch.setattr(replica_readiness, "_FIRST_PONG_TIMEOUT_S", 0.19)
+    monkeypatch.setattr(replica_readiness, "open_relay", lambda *_: relay)
+    swarm.troubles["node-1"] = ("running", "")
+    assert preflight.run_preflight(swarm.engine, function(), stable_s=0.0) == LOADED
 
 
 def test_a_slow_pong_is_no_crash(tried):
