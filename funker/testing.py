@@ -60,6 +60,8 @@ _NO_ROUTER = "ipc:///dev/null/funker-testing"
 
 #: Whether the current context is running a callable that replaces a function.
 _in_function = contextvars.ContextVar("funker_testing_in_function", default=False)
+#: Whether the next replaced function that this context calls is a child job, which may take steps.
+_is_child_job = contextvars.ContextVar("funker_testing_is_child_job", default=False)
 
 
 class Calls(list[tuple[str, Any]]):
@@ -159,31 +161,53 @@ def job(
     signal times out.
 
     Nothing reaches a controller: `run.sent` has the `calls`, `jobs`, `events` and `signals`. Use
-    `functions` around `job` if the handler calls functions or starts child jobs.
+    `functions` around `job` if the handler calls functions or starts child jobs. A child job may be
+    a workflow too. It runs whenever its parent is suspended or ends, and gets no signals.
     """
+    with _recording() as sent:
+        result, values = _run_job(handler, JSON, encode_value(arguments)[1], answers or {}, retries)
+    run = JobRun(decode_value(result.content_type, result.body or b""), values)
+    run.sent = sent
+    return run
+
+
+def _run_job(
+    handler: Callable[..., Any],
+    content_type: str,
+    input_body: bytes,
+    answers: Mapping[str, Any],
+    retries: int,
+) -> tuple[Result, dict[str, Any]]:
+    """Run a job to its end, and return its result and the values of its steps."""
     from funker.jobs.api import step_requests
     from funker.jobs.queue import step_rows, steps
     from funker.jobs.queue.store import NewJob, State, Store, Transition
 
     skipped_s = 0.0
     lock = threading.Lock()
+    new_children: list[str] = []
 
     def run_child(id: str) -> None:
         """Run a recorded job, and store its outcome where the workflow looks for it."""
-        outcome = jobs.send_jobs_request(jobs_api.result(id, wait_s=0))
+        token = _is_child_job.set(True)
+        try:
+            outcome = jobs.send_jobs_request(jobs_api.result(id, wait_s=0))
+        finally:
+            _is_child_job.reset(token)
         ended = Transition(State(outcome["state"]), error=outcome.get("failure"))
         if ended.state == State.DONE:
             answer_type, answer = encode_value(jobs.decode_job_result(outcome))
             ended = ended._replace(answer=answer, answer_type=answer_type)
         with lock, store.transaction():
             now = time.time() + skipped_s
-            for child in store.begin(store.add([NewJob("child", id=id)], now), now, {}):
+            for child in store.begin([id], now, {}):
                 store.end(child, ended, now)
 
     def ask(fields: BuiltinRequest[Any], **_: float) -> Any:
         for step in fields.get("begin", ()):
-            if step["kind"] == "child":
-                run_child(step["child"])
+            if step["kind"] == "child" and not store.get(step["child"]):
+                child = NewJob("child", id=step["child"], parent=running.id)
+                new_children.extend(store.add([child], time.time() + skipped_s))
         request_class = getattr(step_requests, fields.operation.title())
         request = request_class(**{name: value for name, value in fields.items() if name != "do"})
         try:
@@ -195,20 +219,23 @@ def job(
     with (
         tempfile.TemporaryDirectory() as directory,
         contextlib.closing(Store(f"{directory}/jobs.db")) as store,
-        _recording() as sent,
         mock.patch.object(workflow_run, "send_request", ask),
         contextlib.ExitStack() as cleanup,
     ):
         cleanup.callback(call_context.begin, {})
         now = time.time()
         (running,) = store.begin(store.add([NewJob("test", retries=retries)], now), now, {})
-        for name, value in (answers or {}).items():
+        for name, value in answers.items():
             ask(jobs_api.complete_step(running.id, name, *encode_value(value)))
         # With an immediate handoff, the handler suspends before its second step.
-        call = {"content_type": JSON, "job": running.id, "handoff_s": 0.0}
+        call = {"content_type": content_type, "job": running.id, "handoff_s": 0.0}
         while True:
-            head, body = invoke(prepare_handler(handler), call, encode_value(arguments)[1])
+            head, body = invoke(prepare_handler(handler), call, input_body)
             result = Result(id=running.id, content_type=head["content_type"], body=body)
+            # Between the parent's calls, because the process serves one job at a time.
+            call_context.begin({})
+            while new_children:
+                run_child(new_children.pop(0))
             now = time.time() + skipped_s
             ended = steps.after_call(store, running, result, now)
             if ended.error:
@@ -223,9 +250,7 @@ def job(
         for step in sorted(begun_steps, key=lambda step: step.position)
         if step.answer
     }
-    run = JobRun(decode_value(result.content_type, body), values)
-    run.sent = sent
-    return run
+    return result, values
 
 
 class Functions:
@@ -273,8 +298,13 @@ class Functions:
         handler = self._handlers[name]
         if isinstance(handler, CallError):
             raise handler
-        token = _in_function.set(True)
+        is_child_job = _is_child_job.get()
+        _is_child_job.set(False)
+        token = _in_function.set(not is_child_job)
         try:
+            if is_child_job:
+                result, _ = _run_job(handler, call.content_type, call.body or b"", {}, 0)
+                return {"content_type": result.content_type}, result.body or b""
             call_fields = {"content_type": call.content_type}
             return invoke(prepare_handler(_synchronous(handler)), call_fields, call.body or b"")
         except Exception as error:

@@ -236,6 +236,31 @@ def test_a_synchronous_handler_waits_for_one_or_all_of_its_children() -> None:
     ]
 
 
+def test_a_child_job_may_be_a_workflow_with_children_of_its_own() -> None:
+    effects = []
+
+    async def grandchild(number: int) -> int:
+        await funker.aio.sleep("1d")
+        return 1 // number
+
+    def child(number: int) -> int:
+        funker.step("note", effects.append, number)
+        funker.step("publish", funker.publish, "part.begun", number)
+        return funker.start_child("inner", "grandchild", number=number).result()
+
+    def handle() -> list[object]:
+        good, bad = (funker.start_child(f"part {n}", "child", number=n) for n in (1, 0))
+        try:
+            return [bad.result()]
+        except funker.StepFailed as error:
+            return [good.result(), "ZeroDivisionError" in str(error)]
+
+    with funker.testing.functions(child=child, grandchild=grandchild):
+        run = funker.testing.job(handle)
+    assert run.value == [1, True]
+    assert effects == [event.data for event in run.sent.events] == [1, 0]
+
+
 def test_a_step_that_is_renamed_in_a_branch_does_not_run_again() -> None:
     charges: list[int] = []
 
