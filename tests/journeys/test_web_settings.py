@@ -152,7 +152,7 @@ def test_keep_repeats_the_command_and_validates_new_options_with_the_old_ones(ho
 def test_traffic_moves_only_when_the_health_path_succeeds(app):
     app.deploy("--public")
     checked = ("--public", "--health-path", "/ready", "-e", "VERSION=2")
-    failed = app.try_deploy(*checked, "-e", "FUNKER_LOAD_TIMEOUT=8s")
+    failed = app.try_deploy(*checked, "-e", "FUNKER_LOAD_TIMEOUT=20s")
     assert (failed.code, "/ready returns status 404" in failed.stderr) == (1, True), failed
     assert app.seen()["version"] == "1"
     (app.data / "ready").touch()

@@ -52,6 +52,8 @@ UPSTREAM_VARIABLES = ("http_upstream_url", "upstream_url")
 PROBE_INTERVAL_S = 0.01
 #: The interval once the server responds. Each probe may then query a database and write a log line.
 RESPONDING_PROBE_INTERVAL_S = 0.25
+#: The interval once the server has been failing its probes for `DIAGNOSE_INTERVAL_S`.
+FAILING_PROBE_INTERVAL_S = 1.0
 #: After a connection error, how long to wait to see whether the server has died.
 EXIT_WAIT_S = 0.5
 #: Interval between checks of why the server isn't ready. Each new reason is logged.
@@ -135,6 +137,7 @@ class Server(SubprocessHandler):
         """Raises `HandlerError` if the server doesn't speak HTTP/1."""
         diagnose_at = time.monotonic() + DIAGNOSE_INTERVAL_S
         diagnosis = ""
+        diagnosed_status = 0
         while True:
             result = self._probe.send(self._port)
             is_final = self._probe.passes(result) or result.is_other_protocol
@@ -142,14 +145,17 @@ class Server(SubprocessHandler):
             if is_final and port_owner.may_be_ours(self._port):
                 break
             is_responding = result.status > 0
-            self._wait_between_probes(
-                RESPONDING_PROBE_INTERVAL_S if is_responding else PROBE_INTERVAL_S
-            )
-            if time.monotonic() >= diagnose_at:
-                diagnose_at += DIAGNOSE_INTERVAL_S
+            interval_s = FAILING_PROBE_INTERVAL_S if diagnosis else RESPONDING_PROBE_INTERVAL_S
+            self._wait_between_probes(interval_s if is_responding else PROBE_INTERVAL_S)
+            # Correct a logged reason at once: the load timeout may end before the next check.
+            is_outdated = diagnosis and result.status != diagnosed_status
+            if is_outdated or time.monotonic() >= diagnose_at:
+                diagnose_at = time.monotonic() + DIAGNOSE_INTERVAL_S
+                diagnosed_status = result.status
                 previous = diagnosis
                 diagnosis = self._probe.explain(result, self._port, port_owner.our_addresses())
-                if diagnosis != previous:
+                # A server that logs each probe would push the reason out of a deploy's log excerpt.
+                if diagnosis != previous or is_responding:
                     print(f"funker: {diagnosis}", file=sys.stderr)
         if result.is_other_protocol:
             raise HandlerError(
