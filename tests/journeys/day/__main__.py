@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import importlib
 import logging
+import os
 import pkgutil
 import sys
 import tempfile
@@ -16,6 +17,9 @@ from tests.journeys.day.place import place
 from tests.journeys.day.user import User
 from tests.journeys.day.watch import Watcher
 
+#: Cores that each engine of a swarm needs at `--load 1`.
+CORES_PER_NODE = 2
+
 
 def main() -> int:
     for module in pkgutil.iter_modules(users.__path__):
@@ -25,7 +29,11 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=40, help="default 40")
     parser.add_argument("--backend", choices=("local", "swarm"), default="local")
     parser.add_argument("--nodes", type=int, default=3, help="engines of the swarm (default 3)")
-    parser.add_argument("--load", type=float, default=1, help="3: three times as many turns")
+    parser.add_argument(
+        "--load",
+        type=float,
+        help="3: three times as many turns (default: 1, or less if engines have under two cores)",
+    )
     parser.add_argument(
         "--calm", type=float, metavar="MINUTES", help="until the first fault (default: a quarter)"
     )
@@ -39,8 +47,10 @@ def main() -> int:
     logging.disable()  # errors are in the ledger
     wanted = [everybody[name] for name in {*(chosen.users or everybody), Watcher.name}]
     calm = chosen.minutes / 4 if chosen.calm is None else chosen.calm
+    load = chosen.load or _default_load(chosen.backend, chosen.nodes)
+    print(f"--load {load:.2g}", flush=True)
     with place(chosen.backend, chosen.nodes) as there:
-        day = Day(there, wanted, seconds=60 * chosen.minutes, calm=60 * calm, load=chosen.load)
+        day = Day(there, wanted, seconds=60 * chosen.minutes, calm=60 * calm, load=load)
         try:
             day.run()
         except BaseException:
@@ -54,6 +64,13 @@ def main() -> int:
         print(report.table(day.promises, there.ground.ledger().started, day.faults))
         print(report.unmeasured(day.usage), flush=True)
     return int(bool(day.faults))
+
+
+def _default_load(backend: str, nodes: int) -> float:
+    """Return the load that this machine can carry. All engines of the swarm share its cores."""
+    if backend == "local":
+        return 1.0
+    return min(1.0, (os.cpu_count() or 1) / (CORES_PER_NODE * nodes))
 
 
 def _save(day: Day, directory: Path | None) -> Path:

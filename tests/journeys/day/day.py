@@ -58,8 +58,8 @@ class Day:
         print(f"{len(users)} users have arrived", flush=True)
         began = time.monotonic()
         with ThreadPoolExecutor(len(users)) as threads:
-            for user in users:
-                threads.submit(self._live, user, began + self.seconds)
+            for position, user in enumerate(users):
+                threads.submit(self._live, user, position / len(users), began + self.seconds)
             try:
                 while (left := began + self.seconds - time.monotonic()) > 0:
                     self.over.wait(min(60.0, left))
@@ -75,11 +75,14 @@ class Day:
         self._list_jobs(JOB_STATES)
         self._judge_all()
 
-    def _live(self, user: User, ends_at: float) -> None:
-        if user.injects_faults:
-            self.over.wait(self._calm)
+    def _live(self, user: User, phase: float, ends_at: float) -> None:
+        """Take the user's turns. `phase`, from 0 to 1, staggers the first turns of all users."""
+        interval = user.every if user.has_fixed_rate else user.every / self._load
+        # Within the first half of the day, so that even a rare user has a turn.
+        stagger = phase * min(interval, self.seconds / 2)
+        self.over.wait(self._calm if user.injects_faults else stagger)
         while not self.over.is_set() and time.monotonic() < ends_at:
-            next_at = time.monotonic() + user.every / self._load
+            next_at = time.monotonic() + interval
             self._try(user, user.turn)
             self.over.wait(max(0.0, next_at - time.monotonic()))
 

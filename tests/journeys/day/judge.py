@@ -37,7 +37,7 @@ COSTS = {
     "router": Cost(),
     "reconciler": Cost(),
     "jobs": Cost(),
-    "agent": Cost(15.0, (DISCONNECTED, UNAVAILABLE)),
+    "agent": Cost(15.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     "gateway": Cost(10.0, (DISCONNECTED,)),
     "drain": Cost(45.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     "gateways": Cost(45.0, (DISCONNECTED,)),

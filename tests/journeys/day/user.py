@@ -39,6 +39,8 @@ class User:
     backends: tuple[str, ...] = ("local", "swarm")
     #: Whether the user makes processes or nodes fail. Such users wait until the calm period ends.
     injects_faults = False
+    #: Whether `every` is independent of `--load`. A lower load must not mean fewer faults.
+    has_fixed_rate = False
     #: In the ledger, and for `scripts/day NAME`.
     name = ""
 

@@ -22,6 +22,7 @@ class Watcher(User):
     """Takes part in every day."""
 
     every = 10.0
+    has_fixed_rate = True
 
     def turn(self) -> None:
         self._measure()

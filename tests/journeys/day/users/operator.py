@@ -27,6 +27,7 @@ class Killer(User):
     every = 50.0
     backends = ("local",)
     injects_faults = True
+    has_fixed_rate = True
 
     def arrive(self) -> None:
         self._turns = 0
@@ -51,6 +52,7 @@ class Weather(User):
 
     backends = ("swarm",)
     injects_faults = True
+    has_fixed_rate = True
 
     @property
     def every(self) -> float:  # type: ignore[override]
