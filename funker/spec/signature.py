@@ -46,6 +46,11 @@ class Signature(NamedTuple):
     takes_more: bool = False
     #: `on`, `reads` or `off`.
     tool: str = "on"
+    #: Whether the handler has `@funker.typed`, and so validates and converts its own arguments.
+    is_typed: bool = False
+    #: The JSON schema of a typed handler's arguments, as pydantic generates it in a replica: an
+    #: object schema, with `$defs` for models. Empty if unknown; `parameters` then has to do.
+    schema: Mapping[str, Any] = {}
 
     @property
     def is_tool(self) -> bool:
@@ -58,7 +63,7 @@ class Signature(NamedTuple):
             return {}
         full = self._replace(doc=self.doc[:MAX_DOC_CHARS])
         short = self._replace(doc=self.doc[:_SHORT_DOC_CHARS])
-        untyped = short._replace(types={})
+        untyped = short._replace(types={}, schema={})
         for candidate in (full, short, untyped, untyped._replace(parameters=None)):
             if (
                 len(text := json.dumps(candidate.to_json(), separators=(",", ":")))
@@ -73,7 +78,8 @@ class Signature(NamedTuple):
             None if parameters is None else [parameter._asdict() for parameter in parameters]
         )
         # Omit newer fields at their defaults, so a label from an earlier release is unchanged.
-        defaults = {name: self._field_defaults[name] for name in ("types", "takes_more", "tool")}
+        newer_fields = ("types", "takes_more", "tool", "is_typed", "schema")
+        defaults = {name: self._field_defaults[name] for name in newer_fields}
         fields = {
             name: value
             for name, value in self._asdict().items()
@@ -95,6 +101,8 @@ def read(labels: Mapping[str, str]) -> Signature:
             {name: dict(schema) for name, schema in fields.get("types", {}).items()},
             bool(fields.get("takes_more")),
             str(fields.get("tool", "on")),
+            bool(fields.get("is_typed")),
+            dict(fields.get("schema", {})),
         )
     except (ValueError, TypeError, AttributeError):  # edited by hand, or from a later release
         return Signature()
