@@ -18,6 +18,7 @@
 
 In a function's code:
 
+    @funker.typed                                        # converts arguments by their annotations
     @funker.subscriber("orders.*")                       # handles these events
     @funker.after_fork                                   # runs in each new process, before its call
     return funker.Response("made", status=201)           # responds with an HTTP status
@@ -70,6 +71,7 @@ if TYPE_CHECKING:
         wait_for,
     )
     from funker_runtime.sdk.subscribers import subscriber
+    from funker_runtime.sdk.typed import typed
 
 __version__ = "0.2.0"
 
@@ -113,6 +115,7 @@ __all__ = [
     "stream",
     "submit",
     "subscriber",
+    "typed",
     "wait_all",
     "wait_any",
     "wait_for",
@@ -149,6 +152,7 @@ _MODULES = {
     "submit": "funker.client.functions",
     "publish": "funker.client.events",
     "subscriber": "funker_runtime.sdk.subscribers",
+    "typed": "funker_runtime.sdk.typed",
 }
 
 
@@ -156,7 +160,7 @@ def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'funker' has no attribute {name!r}")
     module = importlib.import_module(_MODULES.get(name, "funker.protocol.errors"))
-    value = module if module.__name__.endswith(f".{name}") else getattr(module, name)
+    value = module if name == "aio" else getattr(module, name)
     globals()[name] = value
     return value
 

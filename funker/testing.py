@@ -39,13 +39,14 @@ from unittest import mock
 from funker import aio
 from funker.client import call_context, jobs, jobs_api
 from funker.client.builtin_request import BuiltinRequest
-from funker.client.call_encoding import decode_value, encode_value
+from funker.client.call_encoding import decode_value, encode_arguments, encode_value
 from funker.client.transport import event_loop, pool
 from funker.names.lookup import resolve_name
-from funker.protocol.errors import CallError, FunctionError, FunkerError
+from funker.protocol.errors import BadRequest, CallError, FunctionError, FunkerError
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
+from funker_runtime.codec.errors import InvalidArguments
 from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk import step_values
 from funker_runtime.sdk.wrapping import prepare_handler
@@ -165,7 +166,9 @@ def job(
     a workflow too. It runs whenever its parent is suspended or ends, and gets no signals.
     """
     with _recording() as sent:
-        result, values = _run_job(handler, JSON, encode_value(arguments)[1], answers or {}, retries)
+        result, values = _run_job(
+            handler, JSON, encode_arguments(arguments)[1], answers or {}, retries
+        )
     run = JobRun(decode_value(result.content_type, result.body or b""), values)
     run.sent = sent
     return run
@@ -307,6 +310,9 @@ class Functions:
                 return {"content_type": result.content_type}, result.body or b""
             call_fields = {"content_type": call.content_type}
             return invoke(prepare_handler(_synchronous(handler)), call_fields, call.body or b"")
+        except InvalidArguments as error:
+            exception_type = type(error).__name__
+            raise BadRequest(error.message, function=name, exception_type=exception_type) from None
         except Exception as error:
             exception_type = type(error).__name__
             raise FunctionError(

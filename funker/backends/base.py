@@ -75,6 +75,20 @@ class ImageBuilder(Protocol):
         to an OpenFaaS image. Raises `ImageMissing`, `Unsupported`, or another `FunkerError`.
         """
 
+    def run_python(
+        self,
+        image: PreparedImage,
+        arguments: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        timeout_s: float,
+    ) -> str:
+        """Run the image's Python in the function's directory, and return its standard output.
+
+        The process has no secrets and no volumes. Raises `BackendError` if it can't be started,
+        or doesn't finish in time.
+        """
+
     def push(self, reference: str, registry: str) -> str:
         """Push a function's image, given by name or ID, and return its digest reference.
 

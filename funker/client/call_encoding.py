@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from typing import Any
@@ -82,8 +83,20 @@ def decode_result(outcome: Result | Error) -> Any:
     return decode_value(result.content_type, result.body or b"")
 
 
+def encode_arguments(value: Any) -> tuple[str, bytes]:
+    """Like `encode_value`, but dates, enums, models and similar values become JSON, too."""
+    try:
+        return encode_value(value)
+    except TypeError:
+        from funker.util.json_values import to_json_value
+
+        with contextlib.suppress(TypeError, ValueError, RecursionError):
+            return encode_value(to_json_value(value))
+        raise
+
+
 def encode_value(value: Any) -> tuple[str, bytes]:
-    """Encode an argument, and return its content type and bytes. Raises `TypeError`."""
+    """Encode a JSON value or bytes, and return its content type and bytes. Raises `TypeError`."""
     if isinstance(value, bytes | bytearray | memoryview):
         return BYTES, bytes(value)
     try:

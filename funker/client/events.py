@@ -9,6 +9,7 @@ from typing import Any
 from funker.client import jobs_api
 from funker.client.call_encoding import NOTHING
 from funker.client.jobs import send_jobs_request
+from funker.util.json_values import to_json_value
 
 #: Timeout for storing an event.
 PUBLISH_TIMEOUT_S = 60.0
@@ -24,7 +25,7 @@ def publish(
     Returns the event's ID as soon as the event is stored, without waiting for the subscribers.
     Raises a `CallError` if the event can't be stored.
 
-    - `data`: a JSON value, or `bytes`.
+    - `data`: `bytes`, or any value that a call can have as an argument.
     - `attributes`: CloudEvents attributes: `id`, `source`, `subject`, `time`, `datacontenttype`,
       and extension attributes with lower-case names.
     - `in_environment`: deliver the event in this environment instead of the caller's.
@@ -42,5 +43,5 @@ def build_event(type: str, data: Any, attributes: dict[str, str]) -> dict[str, A
     if isinstance(data, bytes | bytearray | memoryview):
         event["data_base64"] = b64encode(data).decode()
     elif data is not NOTHING:
-        event["data"] = data
+        event["data"] = to_json_value(data)
     return event

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from funker.client.call_encoding import NOTHING, decode_result, encode_value, request
+from funker.client.call_encoding import NOTHING, decode_result, encode_arguments, request
 from funker.client.caller_settings import max_body, name_in_environment, own_service
 from funker.client.transport import pool
 from funker.protocol.messages import Call, Error, Result
@@ -273,7 +273,7 @@ class Function(NamedTuple):
         """Return a new call, ready to be sent. Raises `TypeError` for values that can't be sent."""
         if kwargs and value is not NOTHING:
             raise TypeError(f"{self.name} takes keyword arguments or one value, not both")
-        content_type, body = encode_value(kwargs if value is NOTHING else value)
+        content_type, body = encode_arguments(kwargs if value is NOTHING else value)
         return request(
             self.name if self.address else name_in_environment(self.name),
             body,

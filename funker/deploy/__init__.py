@@ -3,6 +3,8 @@
 pipeline              from a source to a running function
 deployer              plans and applies deploys, with canaries and smoke tests
 remote                deploys through the controller with a key, without engine access
+typed_schema          gets the JSON schema of a typed handler's arguments
+source_warnings       warnings about source that won't work as it suggests
 smoke_tests           calls that a new version must pass before it gets traffic
 ownership             decides whether a deploy may replace an existing function
 pending_deploys       tracks incomplete project deploys

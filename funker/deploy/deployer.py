@@ -16,8 +16,9 @@ from funker.backends.models import DeployedFunction, Deployment, ExpectedState, 
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy import pending_deploys
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
-from funker.deploy.pipeline import build_spec, open_source, warnings_of
+from funker.deploy.pipeline import build_spec, open_source
 from funker.deploy.smoke_tests import validate_checks
+from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
 from funker.progress_log import progress_prefix, report_progress
@@ -130,9 +131,8 @@ class Deployer:
             spec = self.spec_for(function, source)
             about = about_of(source, self.about)
             deployment = self.deploy_spec(spec, function.config.checks, about)
-            return replace(
-                deployment, warnings=(*deployment.warnings, *warnings_of(function.config, source))
-            )
+            warnings = warnings_of(function.config, source, spec)
+            return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
     def plan(self, function: DesiredFunction) -> Plan:
         """Build the image and validate the function, without changing any function or secret.
@@ -142,7 +142,7 @@ class Deployer:
         with self._open(function.config) as source:
             spec, new_contents = self._spec(function, source, create=False)
             about = about_of(source, self.about)
-            warnings = warnings_of(function.config, source)
+            warnings = warnings_of(function.config, source, spec)
             with with_error_location(function):
                 is_change = self.validate(spec, function.config.checks, new_contents)
         return Plan(function, spec, about, warnings, is_change)

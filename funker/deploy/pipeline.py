@@ -10,9 +10,10 @@ from dataclasses import replace
 from funker.backends.base import Backend
 from funker.backends.deployment import needs_release
 from funker.backends.models import Deployment, PreparedImage
+from funker.deploy import typed_schema
 from funker.images.errors import SourceError
 from funker.images.source import git
-from funker.images.source.handler_arguments import missing_without_a_body, signature_of
+from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
@@ -65,26 +66,18 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
     name = config.name or (source.name if source else "")
     if source is not None:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
-    config = config.changed(labels=config.labels | signature_of(source, config).label())
+    signature = signature_of(source, config)
     image = _prepare_image(config, source, backend)
+    if source is not None and signature.is_typed and not config.parameters:
+        schema = typed_schema.schema_of(source, image, backend, env=config.env)
+        signature = signature._replace(schema=schema, types={} if schema else signature.types)
+    config = config.changed(labels=config.labels | signature.label())
     untried_hints = [
         hint for hint in image.startup_hints if not (config.user and hint.startswith("--user"))
     ]
     return config.changed(labels=config.labels | startup_hints.label(untried_hints)).with_image(
         image.image, name=name, image_name=image.image_name, platform=image.platform
     )
-
-
-def warnings_of(config: FunctionConfig, source: Source | None) -> tuple[str, ...]:
-    """Return warnings about a function that can be deployed, but won't work."""
-    if source is None or not config.triggers.schedule:
-        return ()
-    if not (missing := missing_without_a_body(source)):
-        return ()
-    name = config.name or source.name
-    arguments = " and ".join(missing)
-    problem = f"{name} needs {arguments}, and its schedule calls it without arguments"
-    return (f"{problem}: each run will fail. Give {arguments} a default",)
 
 
 def _prepare_image(

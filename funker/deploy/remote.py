@@ -15,7 +15,8 @@ from funker.backends.models import Deployment
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.fallback import open_transport
 from funker.deploy.deployer import TakenBack, about_of, config_from_image
-from funker.deploy.pipeline import build_spec, open_source, warnings_of
+from funker.deploy.pipeline import build_spec, open_source
+from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_progress
 from funker.project.reader import DesiredFunction
@@ -88,7 +89,7 @@ class KeyDeployer:
                 else None
             )
             config, image_name = self._build_image(function.config, source)
-        warnings = warnings_of(function.config, source)
+        warnings = warnings_of(function.config, source, config)
         fields: fleet_api.DeployFields = {
             "config": config.model_dump(mode="json", exclude_defaults=True),
             "image_name": image_name,

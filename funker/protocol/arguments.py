@@ -23,12 +23,16 @@ def value(text: str, largest: int | None = None) -> Any:
 
 def from_form(form: str, largest: int | None = None) -> dict[str, Any]:
     """Parse `x=1&y=2` into keyword arguments. Raises `ValueError` if the form isn't UTF-8."""
+    return group_by_name((name, value(text, largest)) for name, text in form_fields(form))
+
+
+def form_fields(form: str) -> list[tuple[str, str]]:
+    """Return the names and texts in `x=1&y=2`. Raises `ValueError` if the form isn't UTF-8."""
     try:
-        fields = parse_qsl(form, keep_blank_values=True, errors="strict")
+        return parse_qsl(form, keep_blank_values=True, errors="strict")
     except UnicodeDecodeError as error:
         escaped = "".join(f"%{byte:02X}" for byte in error.object[error.start : error.end])
         raise ValueError(f"{escaped} in a form or query isn't UTF-8") from None
-    return group_by_name((name, value(text, largest)) for name, text in fields)
 
 
 def group_by_name(fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:

@@ -112,7 +112,7 @@ class FunctionError(CallError):
 
 
 class BadRequest(FunctionError):
-    """Raised when an HTTP request's body doesn't match its content type, such as invalid JSON.
+    """Raised when a typed handler's arguments are invalid, or an HTTP body, such as broken JSON.
 
     Fix the request. The handler didn't run.
     """
@@ -279,6 +279,7 @@ def call_error(code: str, message: str, **details: Any) -> CallError:
     An unknown code, which a newer peer may send, results in a plain `CallError` with that code.
     """
     details.pop("process", None)  # used only for call records
+    details.pop("invalid_arguments", None)  # used only for call records and HTTP statuses
     cls = CODES.get(code)
     if cls is None:
         cls = type("CallError", (CallError,), {"code": code})

@@ -340,6 +340,9 @@ class Error(Message, kind="ERROR"):
     retry_safe: bool = False
     #: A retry would fail in the same way.
     permanent: bool = False
+    #: The handler didn't run, because the arguments don't match its parameters. The caller is at
+    #: fault, even if the code is `function_error`.
+    invalid_arguments: bool = False
 
     def exception(self) -> CallError:
         return call_error(**self.__dict__)

@@ -120,6 +120,19 @@ class Local(StoreBackend):
             _raise_unsupported("image")
         return PreparedImage(image=f"sha256:{digest}", image_name=f"{name}:{digest[:12]}")
 
+    def run_python(
+        self,
+        image: PreparedImage,
+        arguments: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        timeout_s: float,
+    ) -> str:
+        from funker.backends.local.builder.python_run import run_python
+
+        digest = image.image.rpartition("sha256:")[2]
+        return run_python(self._state, digest, arguments, env=env, timeout_s=timeout_s)
+
     def push(self, reference: str, registry: str) -> str:  # noqa: ARG002
         _raise_unsupported("push")
 

@@ -103,6 +103,18 @@ class Swarm(StoreBackend):
 
         return images.adopt(self._engine, reference, name, port=port, base=base, registry=registry)
 
+    def run_python(
+        self,
+        image: PreparedImage,
+        arguments: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        timeout_s: float,
+    ) -> str:
+        from funker.backends.swarm import images
+
+        return images.run_python(self._engine, image.image, arguments, env=env, timeout_s=timeout_s)
+
     def push(self, reference: str, registry: str) -> str:
         from funker.backends.swarm import images
 

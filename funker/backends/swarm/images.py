@@ -8,6 +8,8 @@ from dataclasses import replace
 from typing import Any
 
 import docker.errors
+from docker.types import LogConfig
+from requests.exceptions import RequestException
 
 from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
 from funker.backends.models import PreparedImage
@@ -224,6 +226,48 @@ def _image(id: str, tag: str, labels: Mapping[str, str]) -> Image:
         name=repository_of(tag).rpartition("/")[2],
         platform=labels.get("funker.platform", ""),
     )
+
+
+def run_python(
+    engine: Engine,
+    reference: str,
+    arguments: Sequence[str],
+    *,
+    env: Mapping[str, str],
+    timeout_s: float,
+) -> str:
+    """Run the image's Python in a container without a network, and return its standard output."""
+    api = engine.api
+    with engine.errors():
+        if builder.inspect_image(engine.client, reference) is None:  # only the registry has it
+            _pull(engine, reference)
+        container = api.create_container(
+            reference,
+            entrypoint=["python3", "-P", "-B"],
+            command=[*arguments],
+            environment=dict(env),
+            host_config=api.create_host_config(
+                network_mode="none",
+                # The engine's default log driver may not be readable.
+                log_config=LogConfig(type=LogConfig.types.JSON),
+                read_only=True,
+                tmpfs={"/tmp": "size=64m"},  # noqa: S108 - in the container
+                cap_drop=["ALL"],
+                security_opt=["no-new-privileges"],
+                pids_limit=1024,
+            ),
+        )
+        try:
+            api.start(container)
+            try:
+                api.wait(container, timeout=timeout_s)
+            except docker.errors.APIError:
+                raise
+            except RequestException:
+                raise BackendError(f"Python didn't finish within {timeout_s:g} s") from None
+            return str(api.logs(container, stderr=False, tail=100).decode(errors="replace"))
+        finally:
+            api.remove_container(container, force=True, v=True)
 
 
 def _pull(engine: Engine, reference: str) -> Image:

@@ -16,12 +16,15 @@ from funker.cli.exit_codes import UsageError
 _HANDLER_TEMPLATE = '''\
 """The function `{name}`. Each call runs in a fresh container and returns one result."""
 
+import funker
 
+
+@funker.typed
 def handle(name: str = "world") -> str:
     """`funker call {name} name=Ada` returns: Hello, Ada!
 
-    Arguments are passed by keyword. Return a JSON-serializable value, `str` or `bytes`. Raise an
-    exception to fail the call.
+    Arguments are passed by keyword, and converted to the types in their annotations. Return a JSON
+    value, a model, `str` or `bytes`. Raise an exception to fail the call.
     """
     return f"Hello, {{name}}!"
 

@@ -14,7 +14,7 @@ from funker.gateway.request.function_request import HeadersTooLarge, Request
 from funker.gateway.request.headers import HOP_BY_HOP
 from funker.gateway.response import cors, html_pages, service_worker
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
-from funker.protocol.errors import CODES, ProtocolError
+from funker.protocol.errors import CODES, BadRequest, ProtocolError
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.messages import Error, Part, Result
 from funker.telemetry.proxy_stats import ASLEEP
@@ -33,6 +33,7 @@ _HINTS = {
     "deadline_exceeded": "`funker ls` shows whether its replicas are busy or failing.",
     "function_timeout": "`funker deploy --timeout` sets a longer timeout.",
 }
+_INVALID_ARGUMENTS_HINT = "Correct the arguments. The function didn't run."
 _NO_TOKEN_HINT = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
 )
@@ -96,6 +97,8 @@ def finalize_headers(headers: list[Header], request: Request, now: int) -> list[
 
 def hint_for(error: Error, function: str) -> str:
     """Return the error's hint, or else the default hint for its code."""
+    if error.invalid_arguments:
+        return error.hint or _INVALID_ARGUMENTS_HINT
     return error.hint or _HINTS.get(error.code, "").format(function=error.function or function)
 
 
@@ -104,7 +107,7 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         return _asleep_response(request)
     if error.code == "unauthorized" and service_worker.is_script_request(request):
         return service_worker.unregistering_script()
-    status = STATUS.get(error.code, 500)
+    status = 400 if error.invalid_arguments else STATUS.get(error.code, 500)
     name = request.target.function
     hint = hint_for(error, name)
     headers: list[Header] = []
@@ -126,7 +129,10 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     if status in (429, 503):
         headers.append((b"retry-after", b"1"))
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:
-        page = html_pages.page_head(name) + html_pages.error_section(name, error.code, hint)
+        code, advice = error.code, hint
+        if error.invalid_arguments:  # the visitor can correct these, so the page names them
+            code, advice = BadRequest.code, error.message
+        page = html_pages.page_head(name) + html_pages.error_section(name, code, advice)
         return text_response(
             status, page, headers + html_pages.HEADERS, content_type=html_pages.HTML
         )

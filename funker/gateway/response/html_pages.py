@@ -35,7 +35,11 @@ def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
 #: Response headers that disable caching and allow no script except `_RELOAD`.
 HEADERS = _headers(_RELOAD)
 #: User-facing text by error code.
-_ERROR_MESSAGES = {"init_failed": "This app can't start.", "queue_full": "This app is busy."}
+_ERROR_MESSAGES = {
+    "bad_request": "This request has missing or invalid fields.",
+    "init_failed": "This app can't start.",
+    "queue_full": "This app is busy.",
+}
 #: Without a previous cold start to compare with, the page reports a delay after this long.
 _DEFAULT_NOTICE_DELAY_S = 30.0
 #: With a previous cold start, the page waits at least this long before it reports a delay.

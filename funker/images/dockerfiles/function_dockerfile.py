@@ -132,7 +132,9 @@ def _dockerfile(source: Source, runtime_tag: str) -> str:
         ]
         python = None
     if python is not None and python.inputs is not None:
-        lines += [f"COPY {_PYTHON_STAGE}/ {source_dir}/", *_install_python(source, python)]
+        if python.inputs:
+            lines.append(f"COPY {_PYTHON_STAGE}/ {source_dir}/")
+        lines += _install_python(source, python)
     if build is not None:
         lines.append(f"COPY --from={_TOOLS_STAGE} {source_dir}/ {source_dir}/")
     lines.append(f"COPY app/ {source_dir}/")

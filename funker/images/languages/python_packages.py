@@ -20,6 +20,7 @@ import re
 import shlex
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -77,6 +78,8 @@ _LOCKS: Mapping[str, str] = {
     "pylock.toml": "uv pip install --requirements pylock.toml",
 }
 _UNSUPPORTED_LOCK = "pdm.lock"
+#: Has no lower bound, so that pip never replaces the version that the function has chosen.
+_INSTALL_PYDANTIC = "python3 -m pip install 'pydantic<3'"
 #: Unsupported manifests, each with a pattern that matches if the file declares dependencies.
 _UNSUPPORTED = {
     "Pipfile": r"\[packages\]\s+\w",
@@ -127,6 +130,13 @@ def packages(tree: Tree, local: Sequence[str], *, requirements_only: bool = Fals
         step = _step(command, tree.function_dir, manifests, _credentials(tree))
         return Packages(step, _ignored(locks, _PROJECT))
     return Packages(None, tuple(_not_installed(tree, project)))
+
+
+def with_pydantic(step: Step | None) -> Step:
+    """Return a step that also installs pydantic, unless the function's own packages include it."""
+    if step is None:
+        return _step(_INSTALL_PYDANTIC, "", frozenset(), ())
+    return replace(step, command=f"{step.command} && {_INSTALL_PYDANTIC}")
 
 
 def _step(

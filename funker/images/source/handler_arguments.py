@@ -6,6 +6,7 @@ import ast
 import json
 from typing import TYPE_CHECKING, Any
 
+from funker.images.source.typed_usage import is_typed
 from funker.spec.parse.python_syntax import parse_module
 from funker.spec.parse.values import SpecError
 from funker.spec.signature import BODY_ANNOTATIONS, FILE_ANNOTATIONS, Parameter, Signature
@@ -30,7 +31,10 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
             signature._replace(doc=ast.get_docstring(function) or ""), function.args
         )
         annotation_texts = [parameter.type for parameter in signature.parameters or ()]
-        signature = signature._replace(types=module_types(_module(source), annotation_texts))
+        module = _module(source)
+        signature = signature._replace(
+            types=module_types(module, annotation_texts), is_typed=is_typed(function, module)
+        )
     if config.parameters:
         try:
             (stub,) = parse_module(f"def handle(*, {', '.join(config.parameters)}): ...").body
@@ -111,9 +115,12 @@ def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
 
 
 def _module(source: Source) -> ast.Module:
-    file = next(
-        (candidate for candidate in source.files if candidate.path == source.handler_file), None
-    )
+    return parse_file(source, source.handler_file)
+
+
+def parse_file(source: Source, path: str | None) -> ast.Module:
+    """Parse one of the source's files. A missing or invalid file gives an empty module."""
+    file = next((candidate for candidate in source.files if candidate.path == path), None)
     try:
         return parse_module(file.location.read_bytes() if file else "")
     except (SyntaxError, ValueError):  # may be newer syntax; the build reports real errors

@@ -24,6 +24,7 @@ from funker.images.source.entrypoint import (
     parse_command,
     subscriptions,
 )
+from funker.images.source.typed_usage import uses_typed
 from funker.images.source.workspaces import find_external_files
 from funker.spec.parse.values import check_name
 
@@ -129,6 +130,7 @@ def _source(
     files = (
         file for file in tree.files.values() if build is None or not _is_build_output(file, build)
     )
+    needs_pydantic = entry.runtime == "python" and _uses_typed(tree)
     packages_file = tree.function_path("packages.txt")
     return Source(
         location=location,
@@ -138,12 +140,19 @@ def _source(
         files=tuple(files),
         function_dir=tree.function_dir,
         packages=parse_packages(tree.text(packages_file), where=str(location / "packages.txt")),
-        python=python.step,
+        python=python_packages.with_pydantic(python.step) if needs_pydantic else python.step,
         build=build,
         warnings=notices,
         check=check,
         runtime=entry.runtime,
         command=command,
+    )
+
+
+def _uses_typed(tree: Tree) -> bool:
+    return any(
+        path.endswith(".py") and file.kind == "file" and uses_typed(file.read())
+        for path, file in tree.files.items()
     )
 
 

@@ -82,7 +82,8 @@ def after_call(
             answer_http=json.dumps(outcome.http) if outcome.http else "",
         )
     error = {name: value for name, value in outcome.__dict__.items() if value}
-    error.pop("permanent", None)  # earlier releases can't read a job's error with unknown fields
+    for newer_field in ("permanent", "invalid_arguments"):
+        error.pop(newer_field, None)  # earlier releases can't read an error with unknown fields
     failures = job.failures
     if outcome.code == "cancelled":
         return Transition(State.CANCELLED, failures=failures, error=error)

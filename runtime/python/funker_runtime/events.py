@@ -106,6 +106,7 @@ class Raised(Event):
     process: ProcessStats = {}  # noqa: RUF012
     code: str = "function_error"
     permanent: bool = False
+    invalid_arguments: bool = False
 
 
 class Died(Event):

@@ -218,6 +218,7 @@ class Replica:
                         traceback=traceback,
                         process=process,
                         permanent=permanent,
+                        invalid_arguments=event.invalid_arguments,
                     )
                     self._fail_call(run, error, now)
             case RouterConnected():

@@ -53,7 +53,9 @@ def test_a_handler_gets_a_file_and_the_other_arguments_unchanged():
     others = {"x": 1, "zip": "12345", "tags": ["a\r\n"], "größe": None}
     content_type, body = body_for({"photo": PNG_URL, **others}, NAMED)
     assert content_type.startswith("multipart/form-data; ")
-    received = multipart.read(content_type, body, Parameters(lambda photo, **_: photo))
+    received = multipart.read(
+        {"content_type": content_type}, body, Parameters(lambda photo, **_: photo)
+    )
     assert received == {"photo": PNG, **others}
     assert (received["photo"].name, received["photo"].content_type) == ("photo", "image/png")
 

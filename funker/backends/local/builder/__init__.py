@@ -4,6 +4,7 @@ snapshot            read-only copies of functions' files
 runtime_files       the runtime directory that replicas import from
 dependencies        runs build tools, and caches their output
 python_environment  virtual environments with functions' requirements
+python_run          runs Python once with a snapshot's files and packages
 node_environment    Node.js and npm
 dockerfile_reader   extracts the command from a function's Dockerfile
 """

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any
 
 from funker.protocol.call_record import MAX_PATH_CHARS, SERVER_ERROR, CallRecord
-from funker.protocol.errors import CODES, CallError, Cancelled
+from funker.protocol.errors import CODES, BadRequest, CallError, Cancelled
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.status import FunctionStatus
@@ -72,6 +72,8 @@ def build_record(
         run_ms = read_stats("times", frames[1]).get("run", run_ms)
     process = _NO_STATS if error is None else error.process
     outcome, message = ("ok", "") if error is None else (error.code, error.message)
+    if error is not None and error.invalid_arguments:
+        outcome = BadRequest.code
     status = http_status(frames[1]) if frames and error is None else None
     if status is not None:
         outcome, message = outcome_of_status(status)

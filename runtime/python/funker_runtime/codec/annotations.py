@@ -15,16 +15,19 @@ _UNION_TYPES = (typing.Union, types.UnionType)
 
 def parameter_types(function: Any) -> dict[str, Any]:
     """Return the types of the function's parameters. An annotation that can't resolve is None."""
+    names = _Names(function.__globals__)
+    annotations = raw_annotations(function)
+    return {name: _evaluated(annotation, names) for name, annotation in annotations.items()}
+
+
+def raw_annotations(function: Any) -> dict[str, Any]:
+    """Return the function's annotations, each as a type or as its source text."""
     try:
-        raw_annotations = function.__annotations__
-    except (
-        NameError
-    ):  # Python 3.14 evaluates annotations here, and some names are type-only imports
+        return function.__annotations__  # type: ignore[no-any-return]
+    except NameError:  # Python 3.14 evaluates them here, and some names are type-only imports
         from annotationlib import Format, get_annotations  # type: ignore[import-not-found]
 
-        raw_annotations = get_annotations(function, format=Format.STRING)
-    names = _Names(function.__globals__)
-    return {name: _evaluated(annotation, names) for name, annotation in raw_annotations.items()}
+        return get_annotations(function, format=Format.STRING)  # type: ignore[no-any-return]
 
 
 def is_file(annotation: Any) -> bool:
@@ -35,6 +38,11 @@ def is_file(annotation: Any) -> bool:
 def is_text(annotation: Any) -> bool:
     """Return whether an annotation means `str`."""
     return _all_match(annotation, lambda member: member is str)
+
+
+def is_text_list(annotation: Any) -> bool:
+    """Return whether an annotation means a collection of `str`, such as `list[str]`."""
+    return _all_match(annotation, lambda member: typing.get_args(member) in ((str,), (str, ...)))
 
 
 class _Names(dict[str, Any]):

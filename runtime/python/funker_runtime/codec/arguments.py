@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from funker.protocol.messages import BYTES, JSON, media_type
-from funker_runtime.codec.errors import BadBody
+from funker_runtime.codec.errors import BadBody, mark_invalid_arguments
 from funker_runtime.codec.json_body import from_json, is_json
 from funker_runtime.codec.parameters import Parameters
 
@@ -32,6 +32,7 @@ def decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Parameter
     except ValueError as error:
         if call.get("http"):
             raise BadBody(str(error)) from None
+        mark_invalid_arguments(error)
         raise
 
 
@@ -41,9 +42,9 @@ def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Paramete
         return _as_file(call, body, body_type, parameters)
     http = call.get("http")
     if not body and http and http["query"]:
-        from funker.protocol.arguments import from_form
+        from funker.protocol.arguments import form_fields
 
-        return from_form(http["query"], parameters.max_safe_integer)
+        return parameters.from_query(form_fields(http["query"]))
     if not body and not _is_empty_argument(body_type, http, parameters):
         return {}
     decoded = None
@@ -58,7 +59,7 @@ def _decode_arguments(call: Mapping[str, Any], body: bytes, parameters: Paramete
     elif body_type == MULTIPART:
         from funker_runtime.codec import multipart
 
-        decoded = multipart.read(call["content_type"], body, parameters)
+        decoded = multipart.read(call, body, parameters)
     if decoded is not None:
         return decoded
     # A caller that sends bytes without HTTP has chosen that type deliberately.
@@ -89,7 +90,7 @@ def _as_file(call: Mapping[str, Any], body: bytes, body_type: str, parameters: P
 
     fields: Any = None
     if body_type == MULTIPART:
-        fields = multipart.read(call["content_type"], body, parameters)
+        fields = multipart.read(call, body, parameters)
         if fields is None:
             raise ValueError(f"the form has no field {parameters.file!r}, which the handler takes")
     elif is_json(body_type) and f'"{parameters.file}"'.encode() in body:

@@ -9,7 +9,14 @@ from typing import Any
 
 from funker.protocol.errors import CallError
 from funker.protocol.messages import clip
-from funker_runtime.codec.errors import BadBody, ForeignError, TooLarge, is_permanent
+from funker_runtime.codec.errors import (
+    BadBody,
+    ForeignError,
+    InvalidArguments,
+    TooLarge,
+    has_invalid_arguments,
+    is_permanent,
+)
 
 #: Maximum length of an exception's text, which could otherwise be a whole document.
 MAX_MESSAGE_CHARS = 2000
@@ -27,9 +34,15 @@ _MISSING_PACKAGE_PATTERNS = (
 def describe(error: BaseException) -> dict[str, Any]:
     """Return an exception's message and type, and the handler's part of its traceback.
 
-    `permanent` means that a retry would fail in the same way. The runtime's own errors have
-    self-explanatory messages, and get no traceback.
+    `permanent` means that a retry would fail in the same way, and `invalid_arguments` that the
+    caller is at fault. The runtime's own errors have self-explanatory messages, and get no
+    traceback.
     """
+    report = _describe(error)
+    return {**report, "invalid_arguments": True} if has_invalid_arguments(error) else report
+
+
+def _describe(error: BaseException) -> dict[str, Any]:
     if isinstance(error, ForeignError):
         report = error.description
         trace = clip(report["traceback"], MAX_TRACEBACK_BYTES)
@@ -41,9 +54,11 @@ def describe(error: BaseException) -> dict[str, Any]:
         text = "(its text raised an exception in turn)"
     if type(error).__module__.partition(".")[0] == "funker_runtime":
         report = {"message": text, "exception_type": name, "traceback": ""}
+        if isinstance(error, TooLarge | BadBody | InvalidArguments):
+            return {**report, "code": error.code}
         if isinstance(error, CallError):  # a failed step
             return {**report, "traceback": error.traceback, "permanent": True}
-        return {**report, "code": error.code} if isinstance(error, TooLarge | BadBody) else report
+        return report
     if isinstance(error, CallError) and not _mentions(text, error.function):
         text = f"{error.function}: {text}"  # name the function that the handler called
     message = _truncate(f"{name}: {text}" if text else name)
@@ -79,7 +94,10 @@ def missing_package(text: str, directory: str) -> str:
             if {module, f"{module}.py"} & present:
                 return ""
             file = next((file for file in files if file in present), files[0])
-            return f"List its package in {file}, and deploy the function again."
+            return (
+                f"List its package in {file}, and deploy the function again. If it is your own "
+                "code beside the function, deploy the parent directory with `--handler`."
+            )
     return ""
 
 

@@ -1,14 +1,16 @@
-"""Encoding and decoding errors, and the marker for errors that a retry can't fix."""
+"""Encoding and decoding errors, and the markers for permanent errors and invalid arguments."""
 
 from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from funker.protocol.errors import CallError
+from funker.protocol.errors import BadRequest, CallError
 
 E = TypeVar("E", bound=Exception)
 #: The attribute that marks an exception as permanent, so that the call isn't retried.
 _MARK = "_funker_permanent"
+#: The attribute that marks an exception as the caller's fault.
+_ARGUMENTS_MARK = "_funker_invalid_arguments"
 
 
 def permanent(error: E) -> E:
@@ -20,6 +22,23 @@ def permanent(error: E) -> E:
 def is_permanent(error: BaseException) -> bool:
     """Return whether an error is non-retryable, including one from a call that the handler made."""
     return error.permanent if isinstance(error, CallError) else hasattr(error, _MARK)
+
+
+def mark_invalid_arguments(error: BaseException) -> None:
+    """Record that the handler didn't run because of the call's arguments."""
+    error.__dict__[_ARGUMENTS_MARK] = True
+
+
+def has_invalid_arguments(error: BaseException) -> bool:
+    return isinstance(error, InvalidArguments) or hasattr(error, _ARGUMENTS_MARK)
+
+
+class InvalidArguments(BadRequest):
+    """Raised if the arguments don't match the annotations of a typed handler."""
+
+
+class UnsupportedSignature(TypeError):
+    """Raised if a typed handler can't be prepared. The message says what to change."""
 
 
 class TooLarge(Exception):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 from urllib.parse import unquote_plus
 
-from funker.protocol.arguments import from_form
+from funker.protocol.arguments import form_fields, from_form
 from funker_runtime.codec.json_body import from_json
 from funker_runtime.codec.parameters import Parameters
 
@@ -42,7 +42,7 @@ def read(body: bytes, parameters: Parameters) -> Any:
         is_form = bool(names) and (not sole_required or sole_required in names)
     else:  # a single word may be a flag or plain text
         is_form = bool(names) and names <= {*parameters.names}
-    return from_form(text, parameters.max_safe_integer) if is_form else None
+    return parameters.from_fields(form_fields(text)) if is_form else None
 
 
 def flags(body: bytes) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from email.parser import HeaderParser
 from typing import Any
 
@@ -43,24 +43,29 @@ def as_file(value: Any) -> io.BytesIO | None:
     return io.BytesIO(value.encode() if isinstance(value, str) else fast_json.dumps(value))
 
 
-def read(content_type: str, body: bytes, parameters: Parameters) -> dict[str, Any] | None:
+def read(call: Mapping[str, Any], body: bytes, parameters: Parameters) -> dict[str, Any] | None:
     """Return a form's fields as keyword arguments, or None if the handler takes the whole body.
 
     Raises `ValueError` for a truncated form, and for names or fields that aren't UTF-8.
     """
-    boundary = HeaderParser().parsestr(f"content-type: {content_type}").get_boundary()
+    boundary = HeaderParser().parsestr(f"content-type: {call['content_type']}").get_boundary()
     delimiter = f"--{boundary}".encode()
     if not boundary or delimiter not in body:
         return None
-    fields = [*_fields(body, delimiter, parameters.max_safe_integer)]
+    fields = [*_fields(body, delimiter)]
     if not parameters.accepts_fields({name for name, _ in fields}):
         return None
-    return group_by_name((name, value) for name, value in fields if value is not _NO_FILE_SELECTED)
+    fields = [field for field in fields if field[1] is not _NO_FILE_SELECTED]
+    if call.get("http"):
+        return parameters.from_fields(fields)
+    # The form of a tool call, in which the gateway has encoded all other arguments as JSON.
+    return group_by_name(
+        (name, data if isinstance(data, File) else value(data, parameters.max_safe_integer))
+        for name, data in fields
+    )
 
 
-def _fields(
-    body: bytes, delimiter: bytes, max_safe_integer: int | None
-) -> Iterator[tuple[str, Any]]:
+def _fields(body: bytes, delimiter: bytes) -> Iterator[tuple[str, Any]]:
     offset = body.index(delimiter) + len(delimiter)
     while not body.startswith(b"--", offset):
         start = body.find(b"\r\n\r\n", offset) + 4
@@ -72,7 +77,7 @@ def _fields(
             name = str(headers.get_param("name", "", "content-disposition"))
             file_name = headers.get_filename()
             if file_name is None:
-                yield name, value(body[start:end].decode(), max_safe_integer)
+                yield name, body[start:end].decode()
             elif not file_name and end == start:
                 yield name, _NO_FILE_SELECTED
             else:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Any
 
 #: `CO_VARARGS`: the function takes `*args`.
 VARARGS = 0x04
 #: `CO_VARKEYWORDS`: the function takes `**kwargs`.
 VARKEYWORDS = 0x08
+#: Prefixes of the query fields that newsletters, search engines and social networks add to links.
+_TRACKING_PREFIXES = ("utm_", "mc_", "_ga", "_gl", "fbclid", "gclid", "igshid", "msclkid")
 
 
 class Parameters:
@@ -31,12 +33,18 @@ class Parameters:
     first = ""
     #: Whether the first parameter is annotated as text.
     takes_text = False
+    #: The parameters that are annotated as `str`, and as collections of `str`.
+    texts: Collection[str] = ()
+    text_lists: Collection[str] = ()
+    #: Whether the handler has a decorator, which may take arguments of its own.
+    is_decorated = False
     #: The parameters that are annotated as files. The first one receives a raw body.
     files: tuple[str, ...] = ()
     #: The largest integer that the handler's language represents exactly, or None if unlimited.
     max_safe_integer: int | None = None
 
     def __init__(self, function: Any, *, injected: str = "") -> None:
+        self.is_decorated = "__wrapped__" in getattr(function, "__dict__", ())
         function, is_bound = unwrapped(function)
         if (code := getattr(function, "__code__", None)) is None:
             return
@@ -56,6 +64,10 @@ class Parameters:
 
             types = annotations.parameter_types(function)
             self.takes_text = annotations.is_text(types.get(self.first))
+            self.texts = {name for name in body_names if annotations.is_text(types.get(name))}
+            self.text_lists = {
+                name for name in body_names if annotations.is_text_list(types.get(name))
+            }
             self.files = tuple(name for name in body_names if annotations.is_file(types.get(name)))
 
     @property
@@ -75,6 +87,27 @@ class Parameters:
         if self.sole_required:
             return self.sole_required in fields
         return self.takes_kwargs or any(name in fields for name in self.names)
+
+    def from_fields(self, fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+        """Return the arguments in a form. Each field's value is text, or an uploaded file."""
+        from funker.protocol.arguments import group_by_name, value
+
+        def parse(name: str, text: Any) -> Any:
+            if name in self.texts or not isinstance(text, str):
+                return text
+            parsed = value(text, self.max_safe_integer)
+            return text if name in self.text_lists and not isinstance(parsed, list) else parsed
+
+        return group_by_name((name, parse(name, text)) for name, text in fields)
+
+    def from_query(self, fields: Iterable[tuple[str, str]]) -> dict[str, Any]:
+        """Return the arguments in a query, without the fields that the handler can't take."""
+        return self.from_fields(field for field in fields if self._may_take(field[0]))
+
+    def _may_take(self, name: str) -> bool:
+        if self.required is None or self.takes_kwargs or name in self.names:
+            return True
+        return self.is_decorated and not name.startswith(_TRACKING_PREFIXES)
 
 
 def unwrapped(function: Any) -> tuple[Any, bool]:

@@ -15,7 +15,7 @@ from typing import Any
 
 from funker.protocol.framing import framed
 from funker.protocol.messages import BYTES, JSON, TEXT, media_type
-from funker.util import fast_json
+from funker.util import fast_json, json_values
 from funker_runtime.codec.errors import TooLarge, permanent
 from funker_runtime.codec.json_body import is_json
 from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, check, text_type
@@ -154,7 +154,7 @@ class _ChunkEncoder:
                     if not is_json(declared_type):
                         raise TypeError(f"chunks of type {declared_type} must be str or bytes")
         if self._kind == JSON:
-            encoded = fast_json.dumps(value)
+            encoded = json_values.dumps(value)
             return encoded + b"\n" if self._is_json_lines else encoded
         if kind != self._kind:
             raise TypeError(

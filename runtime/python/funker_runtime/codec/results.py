@@ -54,10 +54,19 @@ def encode(result: object) -> tuple[dict[str, Any], Any]:
 
         if (chunks := iterators.as_chunks(result)) is not None:
             return {}, chunks
-        message = (
-            f"the result can't be sent ({error}): return JSON values, str or bytes, or yield them"
-        )
-        raise permanent(TypeError(message)) from None
+        if isinstance(result, str):
+            raise _unsendable(error) from None
+    from funker.util.json_values import to_json_value
+
+    try:
+        return {"content_type": JSON}, fast_json.dumps(to_json_value(result))
+    except (TypeError, ValueError, RecursionError) as error:
+        raise _unsendable(error) from None
+
+
+def _unsendable(cause: Exception) -> TypeError:
+    advice = "return JSON values, str or bytes, or yield them"
+    return permanent(TypeError(f"the result can't be sent ({cause}): {advice}"))
 
 
 def text_type(text: str) -> str:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any
 from funker.client import call_context
 from funker.protocol.messages import JSON, PAUSE
 from funker_runtime.codec.arguments import decode_arguments, is_multipart
+from funker_runtime.codec.errors import mark_invalid_arguments
 from funker_runtime.codec.json_body import from_json
-from funker_runtime.codec.parameters import Parameters, parameters_of
+from funker_runtime.codec.parameters import Parameters, parameters_of, unwrapped
 from funker_runtime.codec.results import EncodedResult, encode
 
 if TYPE_CHECKING:
@@ -71,6 +72,8 @@ class RawHandler:
 class CallableHandler(RawHandler):
     """Base class for Python functions that take more than plain arguments."""
 
+    function: Callable[..., Any]
+
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         return to_result(self.run(call, body), call)
 
@@ -86,7 +89,7 @@ class FileHandler(CallableHandler):
     """A function with a file parameter, from which it can read the body as it arrives."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
-        self._function = function
+        self.function = function
         self._parameters = Parameters(function)
         self.is_async = is_async(function)
 
@@ -95,7 +98,7 @@ class FileHandler(CallableHandler):
 
     def run(self, call: Mapping[str, Any], body: bytes) -> Any:
         value = decode_arguments(call, body, self._parameters)
-        return self._function(**value) if isinstance(value, dict) else self._function(value)
+        return self.function(**value) if isinstance(value, dict) else self.function(value)
 
 
 Handler = Callable[..., Any] | RawHandler
@@ -125,6 +128,7 @@ def invoke(handler: Handler, call: Mapping[str, Any], body: bytes) -> EncodedRes
         else:
             result = to_result(_call_function(handler, call, body), call)
     except BaseException as error:
+        _mark_rejected_arguments(error, handler)
         if job and job.run and isinstance(error, Exception):
             job.run.drain()
         if isinstance(error, KeyboardInterrupt) or (paused := _end_job(job)) is None:
@@ -147,11 +151,30 @@ async def invoke_async(handler: Handler, call: Mapping[str, Any], body: bytes) -
             result = await handler.handle_async(call, body)
         else:
             result = await to_result_async(_call_function(handler, call, body), call)
-    except BaseException:
+    except BaseException as error:
+        _mark_rejected_arguments(error, handler)
         if (paused := _end_job(job)) is None:
             raise
         return paused
     return _end_job(job) or result
+
+
+def _mark_rejected_arguments(error: BaseException, handler: Handler) -> None:
+    """Mark the `TypeError` with which Python refuses to call the handler with these arguments.
+
+    The same error from within the handler, as in a recursive call, is the handler's own fault.
+    """
+    if type(error) is not TypeError:
+        return
+    function, _ = unwrapped(handler.function if isinstance(handler, CallableHandler) else handler)
+    if not str(error).startswith(f"{function.__qualname__}() "):
+        return
+    entry = error.__traceback__
+    while entry is not None:
+        if entry.tb_frame.f_code is getattr(function, "__code__", None):
+            return
+        entry = entry.tb_next
+    mark_invalid_arguments(error)
 
 
 def _end_job(job: call_context.RunningJob | None) -> EncodedResult | None:

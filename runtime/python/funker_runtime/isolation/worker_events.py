@@ -59,9 +59,8 @@ def event_from(
         if type(text) is str and type(exception_type) is str and type(traceback) is str:
             log(traceback)
             code = error["code"] if error.get("code") in WORKER_ERROR_CODES else "function_error"
-            return Raised(
-                text, exception_type, traceback, slot, process, code, error.get("permanent") is True
-            )
+            flags = (error.get("permanent") is True, error.get("invalid_arguments") is True)
+            return Raised(text, exception_type, traceback, slot, process, code, *flags)
     raise ValueError(f"invalid message from a worker: {message!r:.200}")
 
 

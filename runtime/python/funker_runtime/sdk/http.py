@@ -108,7 +108,7 @@ class RequestHandler(CallableHandler):
     """
 
     def __init__(self, function: Callable[..., Any], code: CodeType, *, is_bound: bool) -> None:
-        self._function = function
+        self.function = function
         self.is_async = is_async(function)
         self._parameters = Parameters(function, injected="request")
         first = 1 if is_bound else 0  # skip `self`
@@ -147,7 +147,7 @@ class RequestHandler(CallableHandler):
             args = (kwargs.pop("request"), *args)
         if not self._takes_varargs:
             args = args[: len(self._positional)]
-        return self._function(*args, **kwargs)
+        return self.function(*args, **kwargs)
 
 
 def request_of(call: Mapping[str, Any]) -> dict[str, Any]:

@@ -11,8 +11,8 @@ from funker_runtime.sdk.wrapping import prepare_handler
 
 Subscriber = TypeVar("Subscriber", bound=Callable[..., Any])
 
-#: Patterns of event types, with their handlers.
-registered: list[tuple[str, Handler]] = []
+#: Patterns of event types, with their functions.
+registered: list[tuple[str, Callable[..., Any]]] = []
 
 
 def subscriber(pattern: str) -> Callable[[Subscriber], Subscriber]:
@@ -27,7 +27,7 @@ def subscriber(pattern: str) -> Callable[[Subscriber], Subscriber]:
     """
 
     def add(function: Subscriber) -> Subscriber:
-        registered.append((pattern, prepare_handler(function)))
+        registered.append((pattern, function))
         return function
 
     return add
@@ -38,7 +38,9 @@ class EventHandler(RawHandler):
 
     def __init__(self, handler: Handler | None) -> None:
         self._handler = handler
-        subscribers = [subscriber for _, subscriber in registered]
+        # Prepared only now, because `@funker.typed` may be above `@funker.subscriber`.
+        self._subscribers = [(pattern, prepare_handler(each)) for pattern, each in registered]
+        subscribers = [subscriber for _, subscriber in self._subscribers]
         self.is_async = all(
             is_async(function) for function in (handler, *subscribers) if function is not None
         )
@@ -60,7 +62,7 @@ class EventHandler(RawHandler):
             from funker_runtime.sdk.http import as_text
 
             event = as_text("ce-type", event)
-            for pattern, handler in registered:
+            for pattern, handler in self._subscribers:
                 if fnmatchcase(event, pattern):
                     return handler
         if self._handler is None:

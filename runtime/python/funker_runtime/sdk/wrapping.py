@@ -1,24 +1,29 @@
-"""Wraps a handler that takes a request or a file."""
+"""Wraps a handler that is typed, or takes a request or a file."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from funker_runtime.codec.errors import UnsupportedSignature
 from funker_runtime.codec.parameters import parameters_of, unwrapped
 from funker_runtime.invocation.handler import FileHandler, Handler
 
 #: `CO_GENERATOR | CO_ASYNC_GENERATOR`.
 _GENERATOR_FLAGS = 0x20 | 0x200
+#: The attribute that marks a typed handler. `functools.wraps` copies it to wrappers.
+TYPED_MARK = "__funker_typed__"
 
 
 def prepare_handler(handler: Any) -> Handler:
-    """Return the handler for `invoke`, wrapped if a parameter is a request or a file."""
+    """Return the handler for `invoke`, wrapped if it is typed, or takes a request or a file."""
     function, is_bound = unwrapped(handler)
     code = getattr(function, "__code__", None)
     if code and code.co_flags & _GENERATOR_FLAGS:
         from funker_runtime.codec import result_stream  # noqa: F401 - preload before the call
     if code and {"funker", "step"} <= {*code.co_names}:
         from funker_runtime.sdk import steps  # noqa: F401 - preload before the call
+    if code and (hasattr(handler, TYPED_MARK) or hasattr(function, TYPED_MARK)):
+        return _typed_handler(handler)
     if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
         from funker_runtime.sdk.http import RequestHandler
 
@@ -26,3 +31,13 @@ def prepare_handler(handler: Any) -> Handler:
     if parameters_of(handler).file:
         return FileHandler(handler)
     return handler  # type: ignore[no-any-return]
+
+
+def _typed_handler(handler: Any) -> Handler:
+    try:
+        from funker_runtime.sdk.validation.handler import TypedHandler
+    except ImportError as error:
+        raise UnsupportedSignature(
+            f"@funker.typed needs pydantic 2 ({error}). Add it to the function's packages"
+        ) from None
+    return TypedHandler(handler)

@@ -223,9 +223,9 @@ def circular() -> list[Any]:
 @pytest.mark.parametrize(
     "answer",
     [
-        pytest.param({1, 2}, id="a set"),
+        pytest.param({object()}, id="an object in a set"),
         pytest.param(object(), id="an object"),
-        pytest.param({"at": Path("/")}, id="an object inside"),
+        pytest.param({"at": object()}, id="an object inside"),
         pytest.param({(1, 2): 3}, id="a key that is a tuple"),
         pytest.param(float("nan"), id="NaN"),
         pytest.param([float("inf")], id="infinity"),

@@ -1,0 +1,53 @@
+"""Warnings about a function that can be deployed, but won't work as its source suggests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from funker.images.source.handler_arguments import missing_without_a_body
+from funker.images.source.reader import Source
+from funker.images.source.unconverted_parameters import unconverted_parameters
+from funker.spec import FunctionConfig, FunctionSpec
+from funker.spec.signature import Signature
+from funker.spec.signature import read as read_signature
+
+
+def warnings_of(
+    config: FunctionConfig, source: Source | None, built: FunctionConfig | FunctionSpec
+) -> tuple[str, ...]:
+    """Return the warnings. `built` is the function with its image, and the labels of the build."""
+    if source is None:
+        return ()
+    name = config.name or source.name
+    signature = read_signature(built.labels)
+    warnings = [*_annotation_warnings(name, source)]
+    if config.triggers.schedule:
+        warnings += _schedule_warnings(name, source, signature)
+    if signature.is_typed and not signature.schema and not config.parameters:
+        warnings.append(
+            f"{name} validates its arguments, but its tool has only an approximate schema: "
+            "pydantic's is too large, or needs a module that can't be imported without the "
+            "function's secrets and network. Keep the models in a module of their own"
+        )
+    return tuple(warnings)
+
+
+def _schedule_warnings(name: str, source: Source, signature: Signature) -> Iterator[str]:
+    missing = missing_without_a_body(source)
+    if signature.schema and not signature.takes_body:  # a `Field(…)` may be required
+        missing = signature.schema.get("required", [])
+    if arguments := " and ".join(missing):
+        problem = f"{name} needs {arguments}, and its schedule calls it without arguments"
+        yield f"{problem}: each run will fail. Give {arguments} a default"
+
+
+def _annotation_warnings(name: str, source: Source) -> Iterator[str]:
+    by_function: dict[str, list[str]] = {}
+    for parameter in unconverted_parameters(source):
+        described = f"`{parameter.name}: {parameter.declared}`"
+        by_function.setdefault(parameter.function, []).append(described)
+    for function, parameters in by_function.items():
+        yield (
+            f"{name}: {function} declares {', '.join(parameters)}, but gets plain JSON values. "
+            "Add `@funker.typed` to validate and convert its arguments"
+        )

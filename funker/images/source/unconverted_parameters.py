@@ -1,0 +1,135 @@
+"""Finds parameters whose annotations only hold with `@funker.typed`, without running any code.
+
+An undecorated handler gets plain JSON values. So a parameter that is annotated as an enum, a date
+or a model gets a string or a dict instead.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, NamedTuple
+
+from funker.images.source.handler_arguments import parse_file
+from funker.images.source.typed_usage import is_typed
+from funker.spec.parse.python_syntax import parse_expression
+
+if TYPE_CHECKING:
+    from funker.images.source.reader import Source
+
+#: Types from the standard library and pydantic that no JSON value has.
+_NON_JSON_TYPES = frozenset(
+    {
+        *("date", "datetime", "time", "timedelta", "Decimal", "UUID", "Path"),
+        *("set", "Set", "frozenset", "FrozenSet", "AnyUrl", "HttpUrl", "SecretStr"),
+    }
+)
+#: Base classes whose instances aren't plain JSON values.
+_NON_JSON_BASES = frozenset(
+    {"BaseModel", "RootModel", "SQLModel", "NamedTuple", "Enum", "IntEnum", "StrEnum", "Flag"}
+)
+#: Limits how many aliases, base classes and imports are followed, which may form a cycle.
+_MAX_DEPTH = 8
+
+
+class UnconvertedParameter(NamedTuple):
+    function: str
+    name: str
+    #: The annotation, or the default that has no effect.
+    declared: str
+
+
+def unconverted_parameters(source: Source) -> Iterator[UnconvertedParameter]:
+    """Yield the affected parameters of the handler and of the subscribers in its module."""
+    if source.runtime != "python" or source.handler_file is None:
+        return
+    module = parse_file(source, source.handler_file)
+    types = _Types(source, source.handler_file, module)
+    for function in module.body:
+        if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            continue
+        decorators = " ".join(map(ast.unparse, function.decorator_list))
+        is_called = function.name == source.handler.partition(":")[2] or "subscriber(" in decorators
+        if not is_called or is_typed(function, module) or "validate_call" in decorators:
+            continue
+        arguments = function.args
+        positional = [*arguments.posonlyargs, *arguments.args]
+        defaults = [*[None] * (len(positional) - len(arguments.defaults)), *arguments.defaults]
+        for parameter, default in zip(
+            [*positional, *arguments.kwonlyargs], [*defaults, *arguments.kw_defaults], strict=True
+        ):
+            if parameter.annotation and types.needs_conversion(parameter.annotation):
+                declared = ast.unparse(parameter.annotation).strip("'")
+                yield UnconvertedParameter(function.name, parameter.arg, declared)
+            elif isinstance(default, ast.Call) and _last_name(default.func) == "Field":
+                yield UnconvertedParameter(function.name, parameter.arg, "Field(…)")
+
+
+class _Types:
+    """Resolves the names in one module's annotations, also through imports within the source."""
+
+    def __init__(self, source: Source, path: str, module: ast.Module, depth: int = 0) -> None:
+        self._source = source
+        self._path = path
+        self._module = module
+        self._depth = depth
+
+    def needs_conversion(self, annotation: ast.expr) -> bool:
+        if self._depth > _MAX_DEPTH:
+            return False
+        match annotation:
+            case ast.Constant(str(text)):
+                with contextlib.suppress(SyntaxError, ValueError):
+                    return self.needs_conversion(parse_expression(text))
+            case ast.BinOp(left, _, right):
+                return self.needs_conversion(left) or self.needs_conversion(right)
+            case ast.Subscript(generic, inner) if _last_name(generic) != "Literal":
+                items = inner.elts if isinstance(inner, ast.Tuple) else [inner]
+                items = items[:1] if _last_name(generic) == "Annotated" else items
+                return any(map(self.needs_conversion, (generic, *items)))
+            case ast.Name(name):
+                return self._name_needs_conversion(name)
+            case ast.Attribute(owner, name):
+                if (imported := self._imported(ast.unparse(owner), level=0)) is not None:
+                    return imported.needs_conversion(ast.Name(name))
+                return name in _NON_JSON_TYPES | _NON_JSON_BASES
+        return False
+
+    def _name_needs_conversion(self, name: str) -> bool:
+        deeper = _Types(self._source, self._path, self._module, self._depth + 1)
+        for statement in reversed(self._module.body):
+            match statement:
+                case ast.ClassDef(defined, bases) if defined == name:
+                    decorators = map(ast.unparse, statement.decorator_list)
+                    is_dataclass = any("dataclass" in decorator for decorator in decorators)
+                    return is_dataclass or any(map(deeper.needs_conversion, bases))
+                case ast.Assign([ast.Name(defined)], value) if defined == name:
+                    return deeper.needs_conversion(value)
+                case ast.ImportFrom(module_name, aliases, level):
+                    for alias in aliases:
+                        if (alias.asname or alias.name) != name:
+                            continue
+                        if (imported := self._imported(module_name or "", level)) is not None:
+                            return imported.needs_conversion(ast.Name(alias.name))
+                        return alias.name in _NON_JSON_TYPES | _NON_JSON_BASES
+        return name in _NON_JSON_TYPES
+
+    def _imported(self, module_name: str, level: int) -> _Types | None:
+        """Return the types of a module, or None if it isn't part of the source."""
+        parents = PurePosixPath(self._path).parents
+        root = PurePosixPath(self._source.function_dir)
+        roots = parents[level - 1 : level] if level else (root, root / "src")
+        paths = {file.path for file in self._source.files}
+        for directory in roots:
+            stem = directory.joinpath(*module_name.split("."))
+            for path in (f"{stem}.py", f"{stem}/__init__.py"):
+                if path in paths:
+                    module = parse_file(self._source, path)
+                    return _Types(self._source, path, module, self._depth + 1)
+        return None
+
+
+def _last_name(node: ast.expr) -> str:
+    return ast.unparse(node).rpartition(".")[2]

@@ -1,0 +1,101 @@
+"""Converts dates, enums, dataclasses, pydantic models and similar values to JSON values.
+
+Each value gets the form from which a `funker.typed` handler restores it. Types are looked up in
+`sys.modules` instead of being imported: a value can only exist if its module is loaded.
+"""
+
+from __future__ import annotations
+
+import binascii
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from funker.util import fast_json
+
+_JSON_SCALARS = (str, int, float, bool, type(None))
+
+
+def dumps(value: object) -> bytes:
+    """Serialize to compact JSON. Raises `TypeError`, `ValueError` (NaN) or `RecursionError`."""
+    try:
+        return fast_json.dumps(value)
+    except TypeError:
+        return fast_json.dumps(to_json_value(value))
+
+
+def to_json_value(value: Any) -> Any:
+    """Return a value that consists of JSON values only. Raises `TypeError` or `ValueError`."""
+    if type(value) in _JSON_SCALARS:
+        return value
+    for module_name, class_name, convert in _CONVERSIONS:
+        cls = getattr(sys.modules.get(module_name), class_name, None)
+        if isinstance(cls, type) and isinstance(value, cls):
+            return to_json_value(convert(value))
+    if isinstance(value, _JSON_SCALARS):
+        return value
+    if isinstance(value, Mapping):
+        return {_to_key(key): to_json_value(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [to_json_value(item) for item in value]
+    if hasattr(type(value), "__dataclass_fields__"):
+        fields = sys.modules["dataclasses"].fields(value)
+        return {field.name: to_json_value(getattr(value, field.name)) for field in fields}
+    raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+
+
+def _to_key(key: object) -> object:
+    if not isinstance(converted := to_json_value(key), _JSON_SCALARS):
+        raise TypeError(f"a {type(key).__name__} can't be the key of a JSON object")
+    return converted
+
+
+def _data_url(data: bytes) -> str:
+    # An uploaded file has the content type that its sender gave it.
+    media_type = getattr(data, "content_type", "application/octet-stream").partition(";")[0]
+    return f"data:{media_type};base64,{binascii.b2a_base64(data, newline=False).decode()}"
+
+
+def _iso_duration(duration: Any) -> str:
+    sign = "-" if duration.days < 0 else ""
+    duration = abs(duration)
+    seconds = f"{duration.seconds}.{duration.microseconds:06}".rstrip("0").rstrip(".")
+    days = f"{duration.days}D" if duration.days else ""
+    return f"{sign}P{days}T{seconds}S"
+
+
+def _sorted_items(items: Any) -> list[Any]:
+    """Return a set's items in a reproducible order, so that equal sets give equal JSON."""
+    try:
+        return sorted(items)
+    except TypeError:
+        return sorted(items, key=repr)
+
+
+def _model_fields(model: Any) -> Any:
+    if not hasattr(model, "model_dump"):  # pydantic 1
+        return model.dict(by_alias=True)
+    try:
+        return model.model_dump(mode="json", by_alias=True)
+    except ValueError:  # pydantic's JSON mode refuses `bytes` that aren't UTF-8
+        return model.model_dump(by_alias=True)
+
+
+#: Module, class, and the conversion of its instances. The first matching row applies.
+_CONVERSIONS: tuple[tuple[str, str, Callable[[Any], Any]], ...] = (
+    ("enum", "Enum", lambda member: member.value),
+    ("datetime", "date", lambda day: day.isoformat()),  # includes `datetime`
+    ("datetime", "time", lambda time: time.isoformat()),
+    ("datetime", "timedelta", _iso_duration),
+    ("decimal", "Decimal", str),  # a JSON number would lose digits
+    ("uuid", "UUID", str),
+    ("pathlib", "PurePath", str),
+    ("builtins", "bytes", _data_url),
+    ("builtins", "bytearray", _data_url),
+    ("builtins", "set", _sorted_items),
+    ("builtins", "frozenset", _sorted_items),
+    ("pydantic.main", "BaseModel", _model_fields),
+    ("pydantic.networks", "AnyUrl", str),
+    ("numpy", "generic", lambda scalar: scalar.item()),
+    ("numpy", "ndarray", lambda array: array.tolist()),
+)

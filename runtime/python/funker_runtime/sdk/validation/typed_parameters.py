@@ -1,0 +1,100 @@
+"""Assigns the fields of a body, query or form to a typed handler's parameters."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from funker_runtime.codec.parameters import Parameters
+from funker_runtime.sdk.validation.by_schema import Schema, Schemas, field_schema
+from funker_runtime.sdk.validation.validator import ArgumentValidator
+
+
+class TypedParameters(Parameters):
+    """The parameters as callers see them: by their aliases, and with the types of the schema."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        super().__init__(function, injected="request")
+        self.validator = ArgumentValidator(function, files=self.files)
+        self.schema = self.validator.schema
+        self.schemas = Schemas(self.schema)
+        self.names = tuple(self.schema["properties"])  # in the order of the signature
+        self.required = [*self.schema.get("required", ())]
+        self.first = self.names[0] if self.names else ""
+        #: The only required parameter if it is a model or a dict, or else "". A call may have its
+        #: fields at the top level.
+        self.model = ""
+        self._model_schema: Schema = {}
+        if len(self.required) == 1 and not self.takes_kwargs:
+            options = self.schemas.options(field_schema(self.schema, self.required[0]))
+            if options and all(option.get("type") == "object" for option in options):
+                self.model = self.required[0]
+                self._model_schema = _merged(options)
+        takes_one = bool(self.first) and {*self.required} <= {self.first}
+        self.takes_positional = takes_one and not self.model
+
+    @property
+    def sole_required(self) -> str:
+        return "" if self.model else super().sole_required  # a body needn't name the model
+
+    def from_object(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Return the arguments in a JSON object."""
+        if not self._is_flat(fields, is_object=isinstance(fields.get(self.model), dict)):
+            return fields
+        others, model_fields = self._split(fields)
+        return others | {self.model: model_fields}
+
+    def from_fields(self, fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+        """Return the arguments in a query or form, without unknown fields and blank inputs."""
+        grouped: dict[str, list[Any]] = {}
+        for name, value in fields:
+            grouped.setdefault(name, []).append(value)
+        if not self._is_flat(grouped, is_object=grouped.get(self.model, [""])[0][:1] == "{"):
+            return self._from_text(grouped, self.schema)
+        others, model_fields = self._split(grouped)
+        model = self._from_text(model_fields, self._model_schema)
+        return self._from_text(others, self.schema) | {self.model: model}
+
+    def from_query(self, fields: Iterable[tuple[str, str]]) -> dict[str, Any]:
+        return self.from_fields(fields)
+
+    def _is_flat(self, fields: Mapping[str, Any], *, is_object: bool) -> bool:
+        """Whether the model's fields are at the top level.
+
+        `is_object` tells whether the field with the name of the model's parameter is an object.
+        """
+        if not self.model:
+            return False
+        if self.model in fields:
+            return not is_object and self.model in self._model_schema["properties"]
+        return bool(self._split(fields)[1])
+
+    def _split(self, fields: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Return the fields of the other parameters, and those of the model."""
+        other_names = {*self.names} - {self.model, *self._model_schema["properties"]}
+        return (
+            {name: value for name, value in fields.items() if name in other_names},
+            {name: value for name, value in fields.items() if name not in other_names},
+        )
+
+    def _from_text(self, grouped: Mapping[str, list[Any]], schema: Schema) -> dict[str, Any]:
+        arguments = {}
+        for name, values in grouped.items():
+            field = field_schema(schema, name)
+            is_known = name in schema["properties"] or schema.get("additionalProperties")
+            # A browser sends an empty text for each input that the user has left blank.
+            if is_known and (values != [""] or self.schemas.takes_any_text(field)):
+                arguments[name] = self.schemas.from_text(values, field)
+        return arguments
+
+
+def _merged(objects: list[Schema]) -> Schema:
+    """Return a schema with the fields of all members of a union of objects."""
+    fields: dict[str, list[Schema]] = {}
+    for schema in objects:
+        for name, field in schema.get("properties", {}).items():
+            fields.setdefault(name, []).append(field)
+    return {
+        "properties": {name: {"anyOf": options} for name, options in fields.items()},
+        "additionalProperties": objects[0].get("additionalProperties", False),
+    }
