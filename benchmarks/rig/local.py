@@ -105,9 +105,9 @@ class LocalRig:
             if replicas or not function["replicas"]:
                 return
 
-    def answer(self, name: str, body: bytes) -> bytes:
+    def answer(self, name: str, body: bytes, content_type: str = BYTES) -> bytes:
         """Call the function with these bytes, and return its answer."""
-        return invoke(self._transport, name, body, BYTES, deadline=PATIENCE).body or b""
+        return invoke(self._transport, name, body, content_type, deadline=PATIENCE).body or b""
 
     def ask_jobs(self, **fields: Any) -> Any:
         content_type, body = encode_value(fields)

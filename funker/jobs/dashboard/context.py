@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from funker.client.builtin_request import BuiltinRequest
@@ -48,6 +49,8 @@ class DashboardContext:
         self._router = router
         #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
         self.function_lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
+        #: The last list of functions for tools, which is used while the reconciler is unavailable.
+        self.last_functions: Sequence[Mapping[str, Any]] | None = None
         #: Results of `funker.fleet` with their fetch times, by operation, function and version.
         self._fleet_cache: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
 

@@ -20,7 +20,9 @@ class Tools(DashboardRequest):
     new: bool = False
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        if (functions := await context.fleet(fleet_api.ls(), bypass_cache=self.new)) is None:
+        if (listed := await context.fleet(fleet_api.ls(), bypass_cache=self.new)) is not None:
+            context.last_functions = listed
+        if (functions := context.last_functions) is None:
             raise RouterUnavailable(
                 "the reconciler is not responding", hint="`funker up` starts it."
             )

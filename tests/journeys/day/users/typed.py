@@ -1,0 +1,40 @@
+"""A caller of a typed function, who sometimes sends invalid arguments."""
+
+from __future__ import annotations
+
+import json
+
+from tests.journeys.day.user import User
+
+PLANNER = """
+import dataclasses, datetime, funker
+from notes import begin
+
+@dataclasses.dataclass
+class Visit:
+    day: datetime.date
+    nights: int = 1
+
+@funker.typed
+def handle(key: str, visit: Visit):
+    begin(key)
+    return Visit(visit.day + datetime.timedelta(visit.nights), 0)
+"""
+
+
+class Planner(User):
+    """Half of the calls are invalid. They never run, and `funker ls` doesn't report them."""
+
+    every = 10.0
+
+    def arrive(self) -> None:
+        self.deploy("planner", PLANNER, "--isolation", "process")
+
+    def turn(self) -> None:
+        with self.promise() as promise:
+            result = self.call("planner", key=promise.key, visit={"day": "2030-12-31"})
+            assert json.loads(result) == {"day": "2031-01-01", "nights": 0}, result
+        with self.promise(runs=None) as promise:
+            invalid = {"key": promise.key, "visit": {"day": "soon"}}
+            error = self.ask("/function/planner", invalid, statuses=(400,))
+            assert "visit.day" in error, error

@@ -1,0 +1,139 @@
+"""A deployed typed function gets the same values from every kind of caller."""
+
+import json
+
+import pytest
+
+from tests.waiting import until
+
+MODELS = """
+import enum
+from pydantic import BaseModel, Field
+
+class Level(enum.Enum):
+    LOW = "low"
+    HIGH = "high"
+
+class Mail(BaseModel, extra="forbid"):
+    sender: str = Field(alias="from")
+"""
+TYPED = '''
+    import datetime
+    import os
+
+    import funker
+    from models import Level, Mail
+
+    NAME = os.environ["FUNKER_FUNCTION"]  # only replicas have this variable
+
+    @funker.typed
+    def handle(due: datetime.date, level: Level = Level.LOW, mail: Mail | None = None):
+        """Plan a reminder."""
+        return {"on": due - datetime.timedelta(1), "urgent": level is Level.HIGH, "mail": mail}
+
+    @funker.typed
+    @funker.subscriber("reminder.due")
+    def on_due(due: datetime.date, level: Level):
+        print("subscriber got", repr(due), level)
+'''
+ARGUMENTS = {"due": "2030-01-02", "level": "high"}
+WORDS = [f"{name}={value}" for name, value in ARGUMENTS.items()]
+RESULT = {"on": "2030-01-01", "urgent": True, "mail": None}
+
+
+@pytest.fixture(scope="module")
+def remind(home):
+    source = home.write(TYPED, "remind", models_py=MODELS)
+    deployed = home.funker.ok("deploy", source, "--public", "--isolation=process")
+    assert "warning" not in deployed.stderr
+    yield "remind"
+    home.funker.ok("rm", "-y", "remind")
+
+
+@pytest.fixture(scope="module")
+def tools(home, remind):
+    access = home.funker.ok("mcp", remind, "--json").json
+
+    def ask(method, **params):
+        message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
+        status, text = home.ask("/mcp", message, "application/json", token=access["token"])
+        return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
+
+    until(lambda: ask("tools/list"))
+    yield ask
+    home.funker.ok("keys", "rm", access["name"])
+
+
+def failures_of(home, name):
+    (function,) = (each for each in home.funker.ok("ls", "--json").json if each["name"] == name)
+    return [problem for problem in function["troubles"] if problem["kind"] == "errors"]
+
+
+def test_calls_requests_and_jobs_get_the_same_values(home, remind):
+    assert home.funker.ok("call", remind, *WORDS).json == RESULT
+    assert json.loads(home.ask(f"/function/remind?{'&'.join(WORDS)}&utm_source=a")[1]) == RESULT
+    assert json.loads(home.ask("/function/remind", "&".join(WORDS))[1]) == RESULT
+    job = home.funker.ok("submit", remind, *WORDS).stdout.strip()
+    assert home.funker.ok("jobs", "result", job).json == RESULT
+
+
+def test_a_subscriber_gets_the_same_values(home, remind):
+    expected = "subscriber got datetime.date(2030, 1, 2) Level.HIGH"
+    home.funker.ok("publish", "reminder.due", *WORDS)
+    until(lambda: expected in str(home.funker.ok("logs", remind)))
+
+
+def test_a_tool_has_the_schema_of_an_imported_model(tools):
+    (tool,) = tools("tools/list")["tools"]
+    fields = tool["inputSchema"]["properties"]
+    assert fields["level"]["enum"] == ["low", "high"]
+    assert '"required": ["from"]' in json.dumps(fields["mail"])
+    result = tools("tools/call", name="remind", arguments={**ARGUMENTS, "mail": {"from": "a"}})
+    assert result["structuredContent"] == {**RESULT, "mail": {"from": "a"}}
+    refused = tools("tools/call", name="remind", arguments={"due": "soon"})
+    assert refused["isError"]
+    assert "due: Input should be a valid date" in refused["content"][0]["text"]
+
+
+def test_invalid_arguments_are_no_failure_of_a_typed_function(home, remind):
+    for _ in range(4):
+        status, text = home.ask("/function/remind?level=medium")
+        assert (status, json.loads(text)["error"]) == (400, "bad_request")
+        assert "due is missing; level: " in json.loads(text)["message"]
+    job = home.funker.ok("submit", remind, "level=medium", "--retries", "5").stdout.strip()
+    assert "due is missing" in home.funker("jobs", "result", job).stderr
+    assert home.funker.ok("jobs", "inspect", job, "--json").json["attempt"] == 1
+    assert not failures_of(home, remind)
+
+
+@pytest.mark.parametrize(
+    "isolation",
+    [
+        pytest.param("process", marks=pytest.mark.smoke),
+        pytest.param("none", marks=pytest.mark.release(on="swarm")),
+        pytest.param("container", marks=pytest.mark.release(on="swarm")),
+    ],
+)
+def test_an_undecorated_handler_keeps_its_error_but_the_caller_is_at_fault(home, isolation):
+    code = (
+        "import datetime as dt\ndef handle(code: str, due: dt.date = 0): return [code, dt.date.min]"
+    )
+    deployed = home.funker.ok(
+        "deploy", home.write(code, "plain"), "--public", "--isolation", isolation
+    )
+    try:
+        assert "declares `due: dt.date`" in deployed.stderr
+        assert "@funker.typed" in deployed.stderr
+        assert home.ask("/function/plain?code=1.10&utm_source=a") == (200, '["1.10","0001-01-01"]')
+        for _ in range(3):
+            status, text = home.ask("/function/plain")
+            assert (status, json.loads(text)["error"]) == (400, "function_error")
+            assert "'code'" in json.loads(text)["message"]
+        called = home.funker("call", "plain")
+        assert called.code == 1
+        assert "function_error: TypeError: handle() missing 1 required" in called.stderr
+        outcomes = [call["outcome"] for call in home.funker.ok("calls", "plain", "--json").json]
+        assert "function_error" not in outcomes
+        assert not failures_of(home, "plain")
+    finally:
+        home.funker.ok("rm", "-y", "plain")
