@@ -99,7 +99,7 @@ def _adapter(parameters: list[inspect.Parameter]) -> TypeAdapter[Any]:
 
     collect.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     collect.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
-    adapter: TypeAdapter[Any] = TypeAdapter(collect)
+    adapter: TypeAdapter[Any] = TypeAdapter(collect)  # type: ignore[arg-type]
     adapter.json_schema(schema_generator=_SchemaGenerator)  # raises for undefined references
     return adapter
 
