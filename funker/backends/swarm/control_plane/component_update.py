@@ -60,7 +60,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
     services = Services(engine)
     name = spec["Name"]
     initial_tasks = services.tasks(service)
-    initial_task_ids = {task["ID"] for task in initial_tasks}
+    keeps_ports = specs_equal(spec.get("EndpointSpec"), service["Spec"].get("EndpointSpec"))
     step = 0
     write(engine, service, _with_delay(spec, step) if is_gated else spec)
     service = services.existing(name)
@@ -78,7 +78,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
                 report_progress(
                     f"{name}: {state.count_ready(probed)} of {state.expected} replicas up"
                 )
-        ended = [task for task in state.ended if task["ID"] not in initial_task_ids]
+        ended = state.failures(initial_tasks, keeps_ports=keeps_ports)
         if len(ended) >= readiness.MAX_FAILED_TASKS:
             problem = next(filter(None, map(error_of, ended)), "")
             raise readiness.component_error(engine, service, "keeps exiting", problem)

@@ -13,14 +13,18 @@ from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import Service, stack_of
 from funker.backends.swarm.services.service_spec import specs_equal
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
+from funker.backends.swarm.services.tasks import (
+    TERMINAL_STATES,
+    Task,
+    error_of,
+    is_port_in_use,
+    state_of,
+)
 from funker.backends.swarm.services.temporary_service import global_job_spec, poll_tasks, running
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that checks a port by publishing it.
 _PORT_CHECK_SERVICE = "funker-port"
-#: Substrings of the engine's and the swarm's errors for a port that is in use.
-_PORT_IN_USE_ERRORS = ("already in use", "already allocated")
 #: Hints for a port conflict, by component. Other components have a CLI option for their port.
 _PORT_HINTS = {
     "caddy": "Stop the program that uses the port, or choose others: FUNKER_HTTPS_PORT=8443 "
@@ -100,11 +104,7 @@ def check_port(
     names = {node["ID"]: hostname(node) for node in engine.api.nodes()}
     hostnames = ", ".join(sorted(names.get(task.get("NodeID", ""), "a node") for task in taken))
     problem = error_of(taken[0])
-    status = (
-        "is taken"
-        if any(fragment in problem for fragment in _PORT_IN_USE_ERRORS)
-        else f"({problem}) isn't free"
-    )
+    status = "is taken" if is_port_in_use(taken[0]) else f"({problem}) isn't free"
     hint = _PORT_HINTS.get(components.component_of({"Spec": desired_spec}), "Choose another.")
     raise ControllerFailed(
         f"the port {port} {status} on {hostnames}", hint=f"{hint} Nothing was changed."

@@ -13,6 +13,7 @@ from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
     Task,
     error_of,
+    is_port_in_use,
     state_of,
     stopping_tasks,
     version_fields,
@@ -45,6 +46,25 @@ class Progress:
         if not stuck or self.stopping or len(tasks) - len(stuck) >= self.expected:
             return ""
         return error_of(stuck[0])
+
+    def failures(self, initial_tasks: Sequence[Task], *, keeps_ports: bool) -> list[Task]:
+        """Return the new tasks that have failed since the update began with `initial_tasks`.
+
+        The swarm treats a port as free once it has told the task to stop, but a gateway keeps its
+        port until its requests are finished. Tasks that fail for that reason don't count.
+        """
+        initial_ids = {task["ID"] for task in initial_tasks}
+        port_nodes = {
+            task.get("NodeID")
+            for task in initial_tasks
+            if keeps_ports and state_of(task) == "running"
+        }
+        return [
+            task
+            for task in self.ended
+            if task["ID"] not in initial_ids
+            and not (task.get("NodeID") in port_nodes and is_port_in_use(task))
+        ]
 
     def count_ready(self, probed: Collection[str]) -> int:
         """Count the running new tasks in `probed`, the IDs that have passed their health check."""

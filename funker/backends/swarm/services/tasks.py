@@ -147,6 +147,11 @@ def error_of(task: Task) -> str:
     return str((task.get("Status") or {}).get("Err") or "")
 
 
+def is_port_in_use(task: Task) -> bool:
+    """Whether the task's error is the engine's or the swarm's for a port that is in use."""
+    return any(fragment in error_of(task) for fragment in ("already in use", "already allocated"))
+
+
 def has_no_image(task: Task) -> bool:
     return state_of(task) == "rejected" and "No such image" in error_of(task)
 

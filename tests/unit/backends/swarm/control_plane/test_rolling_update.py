@@ -126,3 +126,20 @@ def test_a_replica_on_a_node_that_a_new_placement_excludes_is_waited_for() -> No
     spec = specs(FUNKER_PLACEMENT="node.id==b")["gateway"]
     assert not progress(spec, tasks("new:a:running"), nodes()).is_complete({"a"})
     assert progress(spec, tasks("new:b:running"), nodes()).is_complete({"b"})
+
+
+@pytest.mark.parametrize(
+    ("node", "error", "keeps_ports", "counts"),
+    [
+        ("b", "Bind for 0.0.0.0:8080 failed: port is already allocated", True, False),
+        ("b", "Bind for 0.0.0.0:9090 failed: port is already allocated", False, True),
+        ("c", "Bind for 0.0.0.0:8080 failed: port is already allocated", True, True),
+        ("b", "task: non-zero exit (1)", True, True),
+    ],
+)
+def test_a_port_that_a_stopping_gateway_still_holds_is_no_failure(node, error, keeps_ports, counts):
+    initial = tasks("old:a:running old:b:running")
+    (failed,) = tasks(f"new:{node}:failed")
+    failed |= {"ID": "replacement", "Status": {"State": "failed", "Err": error}}
+    state = progress(specs()["gateway"], [failed], nodes())
+    assert state.failures(initial, keeps_ports=keeps_ports) == [failed] * counts
