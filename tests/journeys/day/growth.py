@@ -31,6 +31,7 @@ PER_REPLICA = {
     (ROUTER, "descriptors"): 1,
     (AGENT, "descriptors"): 3,
     ("dockerd", "descriptors"): 10,
+    ("containerd", "descriptors"): 4,
 }
 #: Seconds at the beginning of a process that don't count. Memory grows until the caches of SQLite
 #: and SQLAlchemy, and the statistics of the last six minutes, are full.

@@ -48,6 +48,8 @@ COSTS = {
 }
 #: Seconds until the loss of a node has been noticed. Later calls don't go there.
 NOTICED_S = 30.0
+#: Seconds after a lost manager's return in which it may force an election.
+ELECTION_S = 60.0
 #: The kind of trouble in which a user runs a version that fails on purpose.
 BAD_VERSION = "bad version"
 #: Seconds until `funker ls` has to report that calls fail, and that they don't fail any more.
@@ -126,6 +128,9 @@ def is_excused(
     """
     for trouble in troubles:
         seconds, symptoms = COSTS.get(trouble.kind, Cost())
+        is_after_return = since - ELECTION_S <= trouble.ended <= until
+        if trouble.kind == "node" and symptom == UNAVAILABLE and is_after_return:
+            return True
         if trouble.kind == "node" and symptom in (REPLICA_LOST, CALLEE_LOST, TIMEOUT, UNAVAILABLE):
             seconds = min(seconds, NOTICED_S)
         ran_elsewhere = symptom == REPLICA_LOST and any(node != trouble.target for node in nodes)
