@@ -95,8 +95,8 @@ def missing_package(text: str, directory: str) -> str:
                 return ""
             file = next((file for file in files if file in present), files[0])
             return (
-                f"List its package in {file}, and deploy the function again. If it is your own "
-                "code beside the function, deploy the parent directory with `--handler`."
+                f"List its package in {file}, and deploy the function again.\n"
+                "For your own code beside the function, deploy the parent directory with `--handler`."
             )
     return ""
 
