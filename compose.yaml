@@ -159,6 +159,8 @@ services:
       FUNKER_JOBS_KEEP: ${FUNKER_JOBS_KEEP:-}
       FUNKER_JOBS_KEEP_SIZE: ${FUNKER_JOBS_KEEP_SIZE:-}
       FUNKER_JOBS_KEEP_DEAD: ${FUNKER_JOBS_KEEP_DEAD:-}
+      # 1: accept jobs, but run no jobs and no schedules.
+      FUNKER_PAUSED: ${FUNKER_PAUSED:-}
     labels:
       funker.control: jobs
     networks: [funker]

@@ -140,6 +140,7 @@ _ROWS = (
         replaces="FUNKER_STORE_FILE"),
     ControllerSetting("FUNKER_STORE_FILE", only="local", process="jobs",
         replaces="FUNKER_STORE"),
+    ControllerSetting("FUNKER_PAUSED", default="0"),
     ControllerSetting("FUNKER_JOBS_KEEP", unit="duration", default="7d", process="jobs"),
     ControllerSetting("FUNKER_JOBS_KEEP_SIZE", unit="size", default="4g", process="jobs"),
     ControllerSetting("FUNKER_JOBS_KEEP_DEAD", unit="duration", default="90d", process="jobs"),
@@ -176,6 +177,11 @@ def without_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     return {
         name: value for name, value in settings.items() if value not in ("", defaults.get(name))
     }
+
+
+def kept_on_reset(saved: Mapping[str, str]) -> dict[str, str]:
+    """Return the saved settings that `up --reset` keeps. Only `up --resume` ends a pause."""
+    return {name: value for name, value in saved.items() if name == "FUNKER_PAUSED"}
 
 
 def effective_settings(

@@ -8,6 +8,8 @@ FUNKER_ROUTER_KEY_FILE  the file with the router's keys (/run/secrets/funker-rou
 FUNKER_MAX_BODY         the maximum size of a job's body or result, in bytes (16 MiB)
 FUNKER_CALLBACK_HOSTS   a comma-separated allowlist of hosts for callbacks
                         (public addresses; with a token, private ones, too)
+FUNKER_PAUSED           1: accept jobs, but run no jobs and no schedules, and delete nothing, until
+                        `funker up --resume`
 
 The retention settings are in `funker.jobs.retention`.
 """
@@ -84,7 +86,8 @@ async def serve(environ: Mapping[str, str]) -> None:
         keys = router_keys(environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE).as_client
     retention_policy = retention.Retention.read(environ)
     router = LoopTransport(address, keys=keys)
-    watchdog = Watchdog(router)
+    is_paused = environ.get("FUNKER_PAUSED", "") not in ("", "0")
+    watchdog = Watchdog(router, is_paused=is_paused)
     reporting = asyncio.create_task(watchdog.report())
     try:
         store = await _open_store(_store_location(environ), stopping, watchdog.store_errors)
@@ -99,13 +102,16 @@ async def serve(environ: Mapping[str, str]) -> None:
     triggers = TriggeredJobs(store_thread, runner, router)
     rollup_store = RollupStore(store)
     history = CallHistory(CallHistoryStore(store), rollup_store, ReplicaStore(store), router)
-    coroutines = [
-        runner.run(),
-        triggers.run(),
-        history.run(),
-        retention.run(store_thread, history, retention_policy),
-    ]
-    coroutines.append(watchdog.run_checks(store_thread, runner, triggers))
+    coroutines = [history.run(), watchdog.run_checks(store_thread, runner, triggers)]
+    if is_paused:
+        log.warning("paused: no jobs or schedules run until `funker up --resume`")
+        coroutines.append(triggers.watch_router())
+    else:
+        coroutines += [
+            runner.run(),
+            triggers.run(),
+            retention.run(store_thread, history, retention_policy),
+        ]
     if store.is_shared:
         coroutines.append(runner.listen())
     tasks = [reporting, *(asyncio.create_task(coroutine) for coroutine in coroutines)]

@@ -86,8 +86,9 @@ class DueJobs:
 class Watchdog:
     """Checks the job service's health and reports it to the router. Bound to one event loop."""
 
-    def __init__(self, router: LoopTransport) -> None:
+    def __init__(self, router: LoopTransport, *, is_paused: bool = False) -> None:
         self.store_errors = StoreErrors()
+        self._is_paused = is_paused
         self._router = router
         self._due = DueJobs()
         #: The time and the findings of the last check.
@@ -117,6 +118,8 @@ class Watchdog:
         elapsed_s = time.monotonic() - (self._check_started_at or time.monotonic())
         if elapsed_s > CHECK_INTERVAL_S:
             return [HealthReport("store", why="the job store is not responding", age_s=elapsed_s)]
+        if self._is_paused:  # overdue jobs and runs are expected
+            return [HealthReport("paused")]
         checked_at, reports = self._last_check
         return [report.aged_by(time.monotonic() - checked_at) for report in reports]
 

@@ -239,7 +239,8 @@ class HealthReport(NamedTuple):
     """A failure that a controller component reports."""
 
     #: `store` (the job store is failing), `due` (due jobs aren't starting), `schedule` (a schedule
-    #: missed a run), `start` (the job service can't start) or `node` (a node is down).
+    #: missed a run), `start` (the job service can't start), `paused` (the job service is paused)
+    #: or `node` (a node is down).
     kind: str
     #: The affected function. Empty if the report concerns the entire controller.
     function: str = ""

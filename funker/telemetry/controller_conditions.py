@@ -17,7 +17,7 @@ from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, one_line
 class ControllerCondition(NamedTuple):
     """A failure of a controller component. The field names are JSON keys."""
 
-    #: `router`, `reconciler`, `gateway`, `jobs`, `store` or `node`.
+    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `paused` or `node`.
     kind: str
     #: The status message.
     says: str
@@ -86,6 +86,9 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
     reason = one_line(report.why)
     if report.kind == "start":
         return ControllerCondition("jobs", f"the job service can't start: {reason}", "see its log")
+    if report.kind == "paused":
+        remedy = "check `funker jobs ls`, then run `funker up --resume`"
+        return ControllerCondition("paused", "jobs and schedules are paused", remedy)
     if report.kind == "store" and report.age_s >= DOWN_THRESHOLD_S:
         remedy = "check the disk or the database that stores the jobs"
         return ControllerCondition(

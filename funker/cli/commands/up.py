@@ -74,6 +74,10 @@ def up(
         bool,
         typer.Option("--reset", help="Discard the options saved by earlier `up` commands."),
     ] = False,
+    resume: Annotated[
+        bool,
+        typer.Option("--resume", help="Run jobs and schedules again, after a restore or a pause."),
+    ] = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -84,6 +88,8 @@ def up(
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     variables = settings.values
     _check(variables)
+    if resume:
+        variables["FUNKER_PAUSED"] = ""
     has_certificate = _load_certificate(variables)
     if has_certificate or "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
         variables.setdefault("FUNKER_HTTPS", "1")

@@ -64,7 +64,7 @@ class TriggeredJobs:
 
     async def run(self) -> None:
         """Start scheduled runs until the connection to the router is closed."""
-        watch_task = asyncio.create_task(self._watch_router())
+        watch_task = asyncio.create_task(self.watch_router())
         while not watch_task.done():
             self._changed.clear()
             try:
@@ -195,7 +195,8 @@ class TriggeredJobs:
         """Return a health report for each schedule that is late or blocked."""
         return [*missed_runs(store, self._functions, self._runner.stopped, now)]
 
-    async def _watch_router(self) -> None:
+    async def watch_router(self) -> None:
+        """Track the functions' schedules and subscriptions, without starting any run."""
         async for status in self._router.statuses():
             await self._update(status)
 

@@ -201,7 +201,7 @@ class SwarmController(Controller):
 
     def down(self) -> None:
         saved_settings.save(
-            self.engine, {"settings": stack._previous_settings(self.engine, self.services)}
+            self.engine, {"settings": stack.previous_settings(self.engine, self.services)}
         )
         self.services = self._registry()
 

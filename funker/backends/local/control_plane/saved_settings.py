@@ -13,7 +13,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from funker import __version__
-from funker.backends.controller_settings import CONTROLLER_SETTINGS, effective_settings
+from funker.backends.controller_settings import (
+    CONTROLLER_SETTINGS,
+    effective_settings,
+    kept_on_reset,
+)
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.spec.parse.values import parse_address
 
@@ -61,7 +65,9 @@ class UpOptions:
         self, overrides: Mapping[str, str], environ: Mapping[str, str], *, reset: bool = False
     ) -> UpOptions:
         """Return the options after another `up`. Raises `SpecError` for an invalid address."""
-        saved = {} if reset else {**self.settings, "FUNKER_HTTP": self.http}
+        saved = (
+            kept_on_reset(self.settings) if reset else {**self.settings, "FUNKER_HTTP": self.http}
+        )
         settings = effective_settings("local", saved=saved, environ=environ, overrides=overrides)
         http = _normalize_address(settings.pop("FUNKER_HTTP", ""))
         return UpOptions(http=http, settings=settings, unknown=self.unknown)

@@ -19,6 +19,7 @@ from funker import packaged
 from funker.backends.controller_settings import (
     CONTROLLER_SETTINGS,
     effective_settings,
+    kept_on_reset,
     without_defaults,
 )
 from funker.backends.errors import NetworkUnusable
@@ -87,7 +88,9 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     info = engine.require_manager()
     before = components.services(engine)
     check_owners(before)
-    previous = {} if reset else _previous_settings(engine, before)
+    previous = previous_settings(engine, before)
+    if reset:
+        previous = kept_on_reset(previous)
     settings = effective_settings("swarm", saved=previous, environ=os.environ, overrides=overrides)
     inherited = settings.keys() - overrides.keys() - os.environ.keys()
     rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in inherited]
@@ -177,7 +180,7 @@ def down(engine: Engine) -> list[str]:
     names = [service["Spec"]["Name"] for service in to_remove]
     if names:
         saved_settings.save(
-            engine, {"settings": without_defaults(_previous_settings(engine, all_services))}
+            engine, {"settings": without_defaults(previous_settings(engine, all_services))}
         )
         report_progress(f"removing the services {', '.join(names)}")
     # In parallel, because each removal waits 2 s between the DNS update and stopping the container.
@@ -293,7 +296,7 @@ def _stack(variables: Mapping[str, str], *, has_store: bool) -> dict[str, Any]:
     return compose.load([packaged.text(name) for name in files], variables)
 
 
-def _previous_settings(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
+def previous_settings(engine: Engine, services: Iterable[Service]) -> dict[str, str]:
     """Return the saved settings, overridden by those of the running services."""
     stored = saved_settings.load(engine).get("settings", {})
     return {**stored, **current_settings.read_settings(services)}

@@ -22,10 +22,11 @@ class JobServiceHealth:
             reports = [HealthReport.from_json(fields) for fields in json.loads(text)]
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"QUERY: not a list of health reports: {error!r}") from None
+        # A pause applies to all processes, so only the latest report says whether it has ended.
         recent = {
-            sender: entry
-            for sender, entry in self._reports.items()
-            if now < entry[0] + REPORT_TTL_S
+            sender: (at, [report for report in earlier if report.kind != "paused"])
+            for sender, (at, earlier) in self._reports.items()
+            if now < at + REPORT_TTL_S
         }
         self._reports = {**recent, peer: (now, reports)}
 
