@@ -96,7 +96,7 @@ def missing_package(text: str, directory: str) -> str:
             file = next((file for file in files if file in present), files[0])
             return (
                 f"List its package in {file}, and deploy the function again.\n"
-                "For your own code beside the function, deploy the parent directory with `--handler`."
+                "If it is your own code, deploy a directory that contains both, with `--handler`."
             )
     return ""
 
