@@ -33,6 +33,9 @@ from funker.spec.content import Kind
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
 
 if TYPE_CHECKING:
+    from funker.backup.archive_format import Summary
+    from funker.backup.reader import Archive
+    from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
 
 #: Returns a context manager that a deploy holds while it writes the function. Entering it raises
@@ -331,6 +334,29 @@ class KeyStore(Protocol):
         """
 
 
+class BackupManager(Protocol):
+    """Exports and imports the backend's whole state. Methods may also raise `BackupError`."""
+
+    def backup_key(self) -> str:
+        """Return the public key that backups are encrypted with, or an empty string."""
+
+    def set_backup_key(self, public_key: str) -> None:
+        """Store the public key for later backups."""
+
+    def export_archive(self, archive: ArchiveWriter, *, images: bool = True) -> Summary:
+        """Add the state to an archive, while functions and jobs keep running.
+
+        A backend without images ignores `images`.
+        """
+
+    def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
+        """Recreate the state, so that the next `up` starts a paused controller. Return warnings.
+
+        `overrides` are those of that `up`. Can be repeated until `up` has succeeded. Raises
+        `TargetInUse` before any change.
+        """
+
+
 class Backend(
     ImageBuilder,
     FunctionManager,
@@ -340,6 +366,7 @@ class Backend(
     Endpoints,
     ControllerManager,
     KeyStore,
+    BackupManager,
     Protocol,
 ):
     """All of the interfaces above. Code that needs only one of them can depend on that one."""

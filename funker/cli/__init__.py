@@ -12,6 +12,7 @@ options           options shared by several commands
 function_options  options generated from the table of function settings
 grouped_help      `--help` with option groups and examples
 output            output formats, messages, prompts and progress
+progress_bar      progress of long transfers
 exit_codes        exit codes and error formatting
 call_body         request bodies from arguments, and formatting of response bodies
 call_history      queries for call records

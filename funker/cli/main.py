@@ -19,6 +19,7 @@ import typer
 from funker import __version__
 from funker.cli import exit_codes, output
 from funker.cli.commands import (
+    backup,
     build,
     call,
     calls,
@@ -82,6 +83,8 @@ COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "mcp": mcp.mcp,
     "up": up.up,
     "down": up.down,
+    "backup": backup.backup,
+    "restore": backup.restore,
     "secret": secret.app,
     "jobs": jobs.app,
     "keys": keys.app,

@@ -244,7 +244,7 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
 
     display = (
         _spinner()
-        if _supports_animation()
+        if supports_animation()
         else contextlib.nullcontext(note if print_without_tty else lambda _: None)
     )
     with display as show, progress_handler(show):
@@ -277,7 +277,7 @@ def _spinner() -> Iterator[Callable[[str], None]]:
         yield show
 
 
-def _supports_animation() -> bool:
+def supports_animation() -> bool:
     return sys.stderr.isatty() and os.environ.get("TERM", "dumb") != "dumb" and not _no_colour()
 
 

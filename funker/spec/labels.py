@@ -42,6 +42,8 @@ FUNCTION_LABEL = "funker.function"
 KEY_LABEL = "funker.key"
 #: The human-readable name of an image deployed by digest or ID.
 IMAGE_LABEL = "funker.image"
+#: When a function was first deployed, if `funker restore` has created its service since.
+CREATED_LABEL = "funker.created"
 #: Set by `funker scale`, which pins the number of replicas and suspends autoscaling.
 PINNED_LABEL = "funker.scale.pinned"
 #: The port of a web server. In a stack file, the server's image must set the same port.

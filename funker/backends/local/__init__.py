@@ -21,6 +21,7 @@ secret_replacement  rolls out a new value of a secret
 orphans             cleans up the processes and files of a killed agent
 builder             builds snapshots, which take the place of images
 restore             reinstalls a snapshot's missing interpreter and packages
+backup              backups and restores of the state directory
 logs                functions' log files
 
 Commands write the desired state to files, and the agent reads it. Nothing else outlives the agent:

@@ -21,6 +21,7 @@ from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_def
 from funker.backends.errors import BackendError, NoController, NoPolicy, Unsupported
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, logs, secret_replacement
+from funker.backends.local.backup import files as backup_files
 from funker.backends.local.builder import snapshot
 from funker.backends.local.control_plane import certificate, lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
@@ -48,6 +49,7 @@ from funker.backends.models import (
     PreparedImage,
 )
 from funker.backends.route_conflicts import with_owners
+from funker.backup.restore_state import require_complete
 from funker.names.lookup import resolve_name
 from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import Key
@@ -56,6 +58,9 @@ from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
+    from funker.backup.archive_format import Summary
+    from funker.backup.reader import Archive
+    from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
 
 _NO_IMAGES_HINT = "Images require a swarm. A local function is deployed from its source."
@@ -334,6 +339,7 @@ class Local(StoreBackend):
 
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
+        require_complete(backup_files.read_marker(self._state))
         for name in without_defaults(overrides):
             row = CONTROLLER_SETTINGS[name]
             # `base` and `registry` are also function settings, so their variables may be set.
@@ -348,6 +354,7 @@ class Local(StoreBackend):
             _require_caddy(options, self._environ)
         changes = lifecycle.up(self._state, environ=self._environ, options=options)
         certificate.remove_unused(self._state, options.settings)
+        backup_files.remove_marker(self._state)
         return changes
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
@@ -390,6 +397,25 @@ class Local(StoreBackend):
 
     def rotate_key(self, name: str) -> str:
         return rotate_key(self._state, self._record(name).spec.name)
+
+    # Backups
+
+    def backup_key(self) -> str:
+        return backup_files.read_public_key(self._state)
+
+    def set_backup_key(self, public_key: str) -> None:
+        backup_files.write_public_key(self._state, public_key)
+
+    def export_archive(self, archive: ArchiveWriter, *, images: bool = True) -> Summary:  # noqa: ARG002
+        from funker.backends.local.backup import exporter
+
+        return exporter.export(self._state, archive)
+
+    def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:  # noqa: ARG002
+        from funker.backends.local.backup import importer
+
+        importer.import_archive(self._state, archive)
+        return []
 
     def _running(self, name: str) -> deployment.RunningVersion | None:
         record = self._state.stored().get(name)

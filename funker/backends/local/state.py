@@ -10,6 +10,8 @@
     router-key, gateway-key  the keys of the router and the gateway
     jobs.db                  jobs and results; see `funker.jobs.queue.store`
     options.json             the saved options of `funker up`
+    backup-key.json          the public key that backups are encrypted with
+    restore.json             marks an unfinished restore; see `funker.backup.restore_state`
     controller.json          the agent's PID and addresses, for users to read
     lock                     locked by the agent, and contains its PID
     run/                     a scratch directory and a lock file for each replica

@@ -7,6 +7,7 @@ services          translates between function specs and Docker services
 rollout           rolling updates of functions: preflight, update, readiness, rollback
 control_plane     runs the router, gateway, reconciler and job service as a stack
 relay             tunnels calls from the CLI into the overlay network
+backup            backups and restores
 images            builds, finds and pushes images
 image_pull_check  checks that nodes can pull an image
 pruning_job       removes unused images on all nodes

@@ -47,6 +47,9 @@ from funker.spec import FunctionSpec, SpecError
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
+    from funker.backup.archive_format import Summary
+    from funker.backup.reader import Archive
+    from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
 
 
@@ -301,9 +304,11 @@ class Swarm(StoreBackend):
         return components.https_port(self._engine)
 
     def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
+        from funker.backends.swarm.backup import records
         from funker.backends.swarm.control_plane import stack
 
-        return stack.up(self._engine, overrides, reset=reset)
+        with records.restore_finished(self._engine):
+            return stack.up(self._engine, overrides, reset=reset)
 
     def down(self) -> list[str]:
         from funker.backends.swarm.control_plane import stack
@@ -338,3 +343,26 @@ class Swarm(StoreBackend):
         service = self._services.function(name)
         with self._engine.errors():
             return key_rotation.rotate(self._engine, service)
+
+    # -- backups -------------------------------------------------------------------------------
+
+    def backup_key(self) -> str:
+        from funker.backends.swarm.backup import records
+
+        return records.read_public_key(self._engine)
+
+    def set_backup_key(self, public_key: str) -> None:
+        from funker.backends.swarm.backup import records
+
+        records.write_public_key(self._engine, public_key)
+
+    def export_archive(self, archive: ArchiveWriter, *, images: bool = True) -> Summary:
+        """Raises `NoController`, because the controller's image reads secrets and volumes."""
+        from funker.backends.swarm.backup import exporter
+
+        return exporter.export(self._engine, archive, with_images=images)
+
+    def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
+        from funker.backends.swarm.backup import importer
+
+        return importer.import_archive(self._engine, archive, overrides)

@@ -22,4 +22,5 @@ mcp             mcp: a key and client configuration for a language model
 secret          secret: secrets for functions
 keys            keys: API keys and their permissions
 up              up, down: start and stop the controller
+backup          backup, restore: encrypted archives of the whole state
 """

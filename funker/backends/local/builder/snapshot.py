@@ -259,10 +259,7 @@ def _missing(path: Path) -> ImageMissing:
 
 
 def prune(state: StateDirectory, used: set[str]) -> None:
-    """Remove old snapshots, except those in use and those that function files reference.
-
-    References are found by a text search, which also covers files in a newer release's format.
-    """
+    """Remove old snapshots, except those in use and those that function files reference."""
     expired = [
         manifest
         for manifest in state.code.glob("*.json")
@@ -271,16 +268,24 @@ def prune(state: StateDirectory, used: set[str]) -> None:
     ]
     if not expired:
         return
-    referenced = {
+    referenced = referenced_snapshots(state)
+    for manifest in expired:
+        if manifest.stem not in referenced:
+            manifest.unlink(missing_ok=True)
+            remove_tree(state.code / manifest.stem)
+
+
+def referenced_snapshots(state: StateDirectory) -> set[str]:
+    """Return the hashes of the snapshots that functions and their versions reference.
+
+    References are found by a text search, which also covers files in a newer release's format.
+    """
+    return {
         digest.decode()
         for file in state.functions.iterdir()
         if file.is_file()
         for digest in _SNAPSHOT_REFERENCE.findall(file.read_bytes())
     }
-    for manifest in expired:
-        if manifest.stem not in referenced:
-            manifest.unlink(missing_ok=True)
-            remove_tree(state.code / manifest.stem)
 
 
 def _arguments(source: Source) -> list[str]:

@@ -128,6 +128,12 @@ def label_node_unattended(engine: Engine) -> None:
             log.error(error)
 
 
+def assign(engine: Engine, node: Node) -> None:
+    """Make the next `up` use the store on this node, which a restore has put there."""
+    _save_node(engine, node)
+    _set_labels(engine, engine.api.nodes(), [node])
+
+
 def choose(state: ClusterState, choice: StoreChoice) -> Node:
     """Choose the node with the store to use, or a node for a new store. Pure."""
     if choice.node:

@@ -34,6 +34,7 @@ from funker.backends.swarm.services.service_reader import (
     Service,
     desired_replicas,
     is_function,
+    labels_of,
     policies_of,
     spec_of,
     stack_of,
@@ -45,6 +46,7 @@ from funker.backends.swarm.services.tasks import TaskWatch
 from funker.backends.swarm.services.update_config import UPDATE_AT_ONCE
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec, SpecError
+from funker.spec.labels import CREATED_LABEL
 
 
 class ServiceRollout:
@@ -230,7 +232,10 @@ class ServiceRollout:
             subnet=self._subnet,
             removed_networks=removed_networks,
         )
-        return service_spec(resolved.spec, resolved.swarm), resolved.warnings
+        desired_spec = service_spec(resolved.spec, resolved.swarm)
+        if self._before and (created := labels_of(self._before).get(CREATED_LABEL)):
+            desired_spec["Labels"][CREATED_LABEL] = created
+        return desired_spec, resolved.warnings
 
 
 class Rollback(ServiceRollout):

@@ -26,6 +26,7 @@ from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Network, SpecError, parse_duration
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
+    CREATED_LABEL,
     FUNCTION_LABEL,
     IMAGE_LABEL,
     Policies,
@@ -87,6 +88,16 @@ def policies_of(service: Service) -> Policies:
 
 def is_updating(service: Service) -> bool:
     return (service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started")
+
+
+def created_at(service: Service) -> str:
+    """Return when the function was first deployed, possibly on another swarm, in RFC 3339."""
+    restored = labels_of(service).get(CREATED_LABEL, "")
+    try:
+        unix_time(restored)
+    except ValueError:
+        return str(service["CreatedAt"])
+    return restored
 
 
 def unix_time(text: str) -> float:

@@ -1,0 +1,227 @@
+"""Writes a swarm's functions, configs, secrets, volumes and images to a backup archive.
+
+Specs are read before volumes and images, so these have everything that the specs refer to.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from funker.backends.controller_settings import without_defaults
+from funker.backends.errors import NoController
+from funker.backends.labelled_store import KeyStore
+from funker.backends.swarm.backup import helper, image_files, records, swarm_state
+from funker.backends.swarm.backup.extraction import Extractor
+from funker.backends.swarm.backup.swarm_state import SwarmState
+from funker.backends.swarm.control_plane import jobs_node, saved_settings, secrets, stack
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.network import NETWORK, STACK
+from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    container_of,
+    created_at,
+    is_function,
+    networks_of,
+    stack_of,
+    unix_time,
+)
+from funker.backends.swarm.services.store import SwarmStore
+from funker.backup.archive_format import Summary
+from funker.backup.errors import BackupError
+from funker.backup.restore_state import require_complete
+from funker.backup.writer import ArchiveWriter
+from funker.progress_log import report_progress
+from funker.spec.labels import CREATED_LABEL, KEY_LABEL
+
+#: The fields of a network that a restore needs.
+_NETWORK_FIELDS = ("Name", "Driver", "Attachable", "Internal", "Labels", "Options", "IPAM")
+#: The labels of configs that describe only this swarm.
+_TRANSIENT_LABELS = {saved_settings.LABEL, records.MARKER_LABEL}
+
+
+def export(engine: Engine, archive: ArchiveWriter, *, with_images: bool) -> Summary:
+    """Raises `NoController`, `BackupError` or another `BackendError`."""
+    local_node_id = str(engine.require_manager()["Swarm"]["NodeID"])
+    require_complete(records.read_marker(engine))
+    with engine.errors():
+        services: list[Service] = engine.api.services()
+        controller = components.services_by_component(engine)
+        if not controller.keys() >= {"anchor", "jobs"}:
+            raise NoController(
+                "a backup needs the controller, and none is up",
+                hint="Start it with `funker up`, or paused with `FUNKER_PAUSED=1 funker up`.",
+            )
+        functions = sorted(filter(is_function, services), key=lambda f: unix_time(created_at(f)))
+        configs = _configs(engine, functions)
+        versions = list(swarm_state.version_specs(configs))
+        secret_objects = _secrets(engine, [*functions, *controller.values()], versions)
+        settings = without_defaults(stack.previous_settings(engine, controller.values()))
+        references = _images(functions, versions)
+        needed = {*references, settings.get("FUNKER_CADDY_IMAGE", "@")}
+        unpushed = {reference for reference in needed if "@" not in reference}
+        images = image_files.find(engine, unpushed if with_images else ())
+        owners = _volume_owners(controller, with_images=with_images)
+        state = SwarmState(
+            settings=settings,
+            nodes={node["ID"]: hostname(node) for node in engine.api.nodes()},
+            networks=_networks(engine, [*functions, controller["anchor"]], versions),
+            secrets=[secret["Spec"] for secret in secret_objects],
+            configs=configs,
+            services=[_with_creation_time(function) for function in functions],
+            images=images.names,
+            volumes=list(owners),
+        )
+        archive.expect(images.size)
+        archive.add_bytes(swarm_state.STATE_MEMBER, state.model_dump_json(indent=1).encode())
+        extractor = Extractor(engine, controller["anchor"], local_node_id)
+        _add_secrets(archive, extractor, secret_objects)
+        job_count = _add_volumes(archive, extractor, owners)
+        if images.names:
+            report_progress("saving the images")
+            with image_files.saved(engine, images.names.values()) as file:
+                archive.add_parts(swarm_state.IMAGES, file)
+    included = {reference for reference in references if _has_image(state, reference)}
+    contents = {
+        "functions": len(functions),
+        "versions": len(versions),
+        "keys": sum(not key.for_others for key in KeyStore(SwarmStore(engine)).all()),
+        "secrets": sum(not _is_generated(spec) for spec in state.secrets),
+        "jobs": job_count,
+        "images": len(included),
+    }
+    missing = {name for image in references.keys() - included for name in references[image]}
+    return Summary(contents=contents, omitted=list(_omitted(services, state, missing)))
+
+
+def _oldest_first(objects: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Sort secrets or configs. Among those with the same label, the newest one is in effect."""
+    return sorted(objects, key=lambda entry: int(entry["Version"]["Index"]))
+
+
+def _configs(engine: Engine, functions: Sequence[Service]) -> list[dict[str, Any]]:
+    specs = [config["Spec"] for config in _oldest_first(engine.api.configs())]
+    used = swarm_state.mounted_names("Config", functions)
+    used |= swarm_state.names_in_versions(swarm_state.version_specs(specs), "configs", "source")
+    return [
+        spec
+        for spec in specs
+        if (swarm_state.is_funkers(spec) or spec["Name"] in used)
+        and not _TRANSIENT_LABELS & set(spec.get("Labels") or {})
+    ]
+
+
+def _secrets(
+    engine: Engine, services: Sequence[Service], versions: Sequence[Mapping[str, Any]]
+) -> list[dict[str, Any]]:
+    used = {secrets.CADDY_SECRET, *swarm_state.mounted_names("Secret", services)}
+    used |= swarm_state.names_in_versions(versions, "secrets", "source")
+    return [
+        secret
+        for secret in _oldest_first(engine.api.secrets())
+        if swarm_state.is_funkers(secret["Spec"]) or secret["Spec"]["Name"] in used
+    ]
+
+
+def _is_generated(secret: Mapping[str, Any]) -> bool:
+    """Whether a secret is a key of the controller or of a function, which users don't count."""
+    return KEY_LABEL in (secret.get("Labels") or {}) or secret["Name"].startswith("funker-")
+
+
+def _networks(
+    engine: Engine, services: Sequence[Service], versions: Sequence[Mapping[str, Any]]
+) -> dict[str, dict[str, Any]]:
+    names = swarm_state.names_in_versions(versions, "networks", "name")
+    ids = {id for service in services for id in networks_of(service["Spec"])}
+    ids |= {net["Id"] for net in engine.api.networks() if net["Name"] in names - {NETWORK}}
+    networks = {id: engine.api.inspect_network(id) for id in sorted(ids)}
+    return {
+        id: {field: net.get(field) for field in _NETWORK_FIELDS} for id, net in networks.items()
+    }
+
+
+def _images(
+    functions: Sequence[Service], versions: Sequence[Mapping[str, Any]]
+) -> dict[str, set[str]]:
+    """Return the names of the functions that use each image, now or in a stored version."""
+    users: dict[str, set[str]] = {}
+    for function in functions:
+        users.setdefault(container_of(function)["Image"], set()).add(function["Spec"]["Name"])
+    for version in versions:
+        users.setdefault(version["image"], set()).add(version["name"])
+    return users
+
+
+def _has_image(state: SwarmState, reference: str) -> bool:
+    is_in_registry = reference.startswith(f"{components.BUILTIN_REGISTRY}/")
+    return reference in state.images or (is_in_registry and "registry" in state.volumes)
+
+
+def _volume_owners(controller: Mapping[str, Service], *, with_images: bool) -> dict[str, Service]:
+    skipped = set() if with_images else {"registry"}
+    if jobs_node.in_database(controller["jobs"]["Spec"]):
+        skipped.add("jobs")
+    return {
+        component: controller[component]
+        for component in swarm_state.VOLUME_COMPONENTS
+        if component in controller and component not in skipped
+    }
+
+
+def _with_creation_time(function: Service) -> dict[str, Any]:
+    spec = function["Spec"]
+    return {**spec, "Labels": {**spec["Labels"], CREATED_LABEL: created_at(function)}}
+
+
+def _add_secrets(
+    archive: ArchiveWriter, extractor: Extractor, objects: Sequence[Mapping[str, Any]]
+) -> None:
+    """Add the secrets' contents, except those that a secrets driver provides."""
+    report_progress("saving the secrets")
+    ids = {item["Spec"]["Name"]: item["ID"] for item in objects if not item["Spec"].get("Driver")}
+    unread = set(ids)
+    with contextlib.closing(extractor.secrets(ids)) as files:
+        for header, content in files:
+            if header.name in unread:  # some engines mount secrets of their own
+                archive.add_file(f"{swarm_state.SECRETS}/{header.name}", content, header.size)
+                unread.remove(header.name)
+    if unread:
+        raise BackupError(f"can't read the secret {min(unread)}", hint="Back up again.")
+
+
+def _add_volumes(
+    archive: ArchiveWriter, extractor: Extractor, owners: Mapping[str, Service]
+) -> int:
+    """Add the files of the components' volumes, and return the number of jobs."""
+    if owners:
+        report_progress(f"saving the volumes of {', '.join(owners)}")
+    job_count = 0
+    with contextlib.closing(extractor.volumes(owners)) as files:
+        for component, (header, content) in files:
+            job_count += int(header.pax_headers.get(helper.JOBS_HEADER, 0))
+            archive.expect(int(header.pax_headers.get(helper.SIZE_HEADER, 0)))
+            archive.add(f"{swarm_state.VOLUMES}/{component}/{header.name}", header, content)
+    return job_count
+
+
+def _omitted(
+    services: Sequence[Service], state: SwarmState, without_images: set[str]
+) -> Iterator[str]:
+    yield from swarm_state.omitted_mounts([{"Spec": spec} for spec in state.services])
+    if "jobs" not in state.volumes:
+        yield "the jobs in PostgreSQL"
+    if without_images:
+        names = ", ".join(sorted(without_images))
+        yield f"images of {names}: a restore needs them in their registry, or a new deploy"
+    others = [
+        service["Spec"]["Name"]
+        for service in services
+        if not (is_function(service) or components.component_of(service))
+        and stack_of(service) != STACK
+        and not swarm_state.is_funkers(service["Spec"])
+    ]
+    if others:
+        yield f"services that aren't functions: {', '.join(sorted(others))}"

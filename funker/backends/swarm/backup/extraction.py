@@ -1,0 +1,203 @@
+"""Reads secrets and volumes, which a manager's API doesn't return, through temporary services.
+
+Content passes only through the output of `exec`, never through a container's log or a file. `exec`
+reaches only this node, so a volume's node sends its files to a service here (see `helper`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import tarfile
+import time
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from typing import IO, Any
+
+import zmq
+
+from funker.backends.swarm.backup import helper
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import temporary_service
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
+from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.services.tasks import (
+    POLL_INTERVAL_S,
+    TERMINAL_STATES,
+    Task,
+    error_of,
+    state_of,
+)
+from funker.backup import job_snapshot
+from funker.backup.errors import BackupError
+from funker.backup.streams import chunks_of, file_of
+
+#: A file in a tar stream, and its content.
+File = tuple[tarfile.TarInfo, IO[bytes]]
+
+#: How long a temporary service may take to start, including a pull of the controller's image.
+_START_TIMEOUT_S = 300.0
+#: How long the engine may take to record the exit code of an `exec` whose output has ended.
+_EXIT_TIMEOUT_S = 10.0
+_SLEEP = ["sleep", "infinity"]
+
+
+class Extractor:
+    """Runs the temporary services, with the image and the network of the controller's anchor."""
+
+    def __init__(self, engine: Engine, anchor: Service, local_node_id: str) -> None:
+        self._engine = engine
+        self._anchor = anchor
+        self._local_node_id = local_node_id
+
+    def secrets(self, ids_by_name: Mapping[str, str]) -> Generator[File]:
+        """Yield a file for each secret, named after it. Raises `BackupError`."""
+        references = [
+            {
+                "SecretID": id,
+                "SecretName": name,
+                "File": {"Name": name, "UID": "0", "GID": "0", "Mode": 0o444},
+            }
+            for name, id in ids_by_name.items()
+        ]
+        container = {"Command": _SLEEP, "Secrets": references}
+        with self._started("funker-backup-secrets", self._local_node_id, container) as (_, task):
+            yield from self._files(task, "secrets", {}, subject="the secrets")
+
+    def volumes(self, owners: Mapping[str, Service]) -> Generator[tuple[str, File]]:
+        """Yield the files in the volumes of these components, each with the component's name."""
+        if not owners:
+            return
+        networks = [{"Target": net["Target"]} for net in _template(self._anchor)["Networks"]]
+        receiver = self._started(
+            "funker-backup", self._local_node_id, {"Command": _SLEEP}, networks
+        )
+        with receiver as (host, task):
+            for component, owner in owners.items():
+                public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
+                container = _sender(owner, component, host, public_key)
+                node_id = self._node_of(owner)
+                with self._started(f"funker-backup-{component}", node_id, container, networks):
+                    variables = {helper.KEY_VARIABLE: secret_key}
+                    subject = f"the volume of {owner['Spec']['Name']}"
+                    for file in self._files(task, "receive", variables, subject=subject):
+                        yield component, file
+
+    def _node_of(self, owner: Service) -> str:
+        """Return the ID of the node on which a component has last run. Raises `BackupError`."""
+        name = owner["Spec"]["Name"]
+        tasks = [
+            task
+            for task in Services(self._engine).tasks(owner)
+            if (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
+        ]
+        if not tasks:
+            hint = "`funker up` starts it, or reports what is wrong."
+            raise BackupError(f"can't find the volume of {name}, which hasn't started", hint=hint)
+        latest = max(tasks, key=lambda task: (state_of(task) == "running", str(task["CreatedAt"])))
+        node = self._engine.api.inspect_node(latest["NodeID"])
+        if not eligible_nodes({}, [node]):
+            raise BackupError(
+                f"can't read the volume of {name}: its node {hostname(node)} is {node_state(node)}",
+                hint="Back up again when the node is available.",
+            )
+        return str(node["ID"])
+
+    @contextlib.contextmanager
+    def _started(
+        self,
+        name: str,
+        node_id: str,
+        container: Mapping[str, Any],
+        networks: Sequence[Mapping[str, str]] = (),
+    ) -> Iterator[tuple[str, Task]]:
+        """Run a container on a node during the block. Yield its service's name, and its task."""
+        anchor = container_of(self._anchor)
+        inherited = {field: anchor[field] for field in ("Image", "User", "CapabilityDrop")}
+        spec = {
+            "Name": name,
+            "Labels": {STACK_LABEL: STACK},
+            "TaskTemplate": {
+                "ContainerSpec": {**inherited, "Init": True, "ReadOnly": True, **container},
+                "Placement": {"Constraints": [f"node.id=={node_id}"]},
+                "Networks": list(networks),
+                "Resources": temporary_service.ONE_OFF_RESOURCES,
+                "RestartPolicy": {"Condition": "none"},
+            },
+            "Mode": {"Replicated": {"Replicas": 1}},
+            "EndpointSpec": {"Mode": "dnsrr"},
+        }
+
+        def has_started(tasks: Sequence[Task]) -> bool:
+            return any(state_of(task) in ("running", *TERMINAL_STATES) for task in tasks)
+
+        with temporary_service.running(self._engine, spec) as service:
+            tasks = temporary_service.poll_tasks(
+                self._engine, service, has_started, _START_TIMEOUT_S
+            )
+            if not tasks or state_of(tasks[0]) != "running":
+                reason = (error_of(tasks[0]) or state_of(tasks[0])) if tasks else "it has no task"
+                raise BackupError(
+                    f"the temporary service {name} doesn't start: {reason}",
+                    hint="Check `funker nodes`, and back up again.",
+                )
+            yield service["Spec"]["Name"], tasks[0]
+
+    def _files(
+        self, task: Task, command: str, variables: Mapping[str, str], *, subject: str
+    ) -> Iterator[File]:
+        """Run the helper in a task's container, and yield the files in its output."""
+        with contextlib.closing(self._output(task, command, variables, subject)) as chunks:
+            output = file_of(chunks)
+            with tarfile.open(fileobj=output, mode="r|") as tar:
+                while (header := tar.next()) is not None:
+                    tar.members.clear()  # type: ignore[attr-defined]  # tarfile keeps every header
+                    if header.isreg() and (content := tar.extractfile(header)):
+                        yield header, content
+            for _ in chunks_of(output):  # only the exit code proves that no file is missing
+                pass
+
+    def _output(
+        self, task: Task, command: str, variables: Mapping[str, str], subject: str
+    ) -> Generator[bytes]:
+        api = self._engine.api
+        container_id = task["Status"]["ContainerStatus"]["ContainerID"]
+        process = api.exec_create(container_id, _helper(command), environment=dict(variables))
+        errors = b""
+        with contextlib.closing(api.exec_start(process["Id"], stream=True, demux=True)) as frames:
+            for stdout, stderr in frames:
+                errors += stderr or b""
+                yield stdout or b""
+        deadline = time.monotonic() + _EXIT_TIMEOUT_S
+        while (status := api.exec_inspect(process["Id"]))[
+            "Running"
+        ] and time.monotonic() < deadline:
+            time.sleep(POLL_INTERVAL_S)
+        if status["Running"] or status["ExitCode"] != 0:
+            reason = errors.decode(errors="replace").strip().rpartition("\n")[2]
+            raise BackupError(
+                f"can't read {subject}: {reason or 'the transfer was interrupted'}",
+                hint="Run one backup at a time. The job store's disk needs room for a copy of it.",
+            )
+
+
+def _template(service: Service) -> dict[str, Any]:
+    template: dict[str, Any] = service["Spec"]["TaskTemplate"]
+    return template
+
+
+def _helper(*arguments: str) -> list[str]:
+    source = inspect.getsource(job_snapshot) + inspect.getsource(helper)
+    return ["python3", "-c", source, *arguments]
+
+
+def _sender(owner: Service, component: str, host: str, public_key: str) -> dict[str, Any]:
+    """Return the container spec that sends a component's volume, as the component's own user."""
+    container = container_of(owner)
+    volume = next(mount for mount in container["Mounts"] if mount["Type"] == "volume")
+    # The copy of the job store is made in its volume.
+    mount = {**volume, "Target": helper.VOLUME, "ReadOnly": component != "jobs"}
+    # A key may contain `{{`, which the swarm would expand in a variable, but not in a command.
+    command = ["env", f"{helper.KEY_VARIABLE}={public_key}", *_helper("send", host, component)]
+    return {"Command": command, "User": container["User"], "Mounts": [mount]}

@@ -1,0 +1,241 @@
+"""Recreates an archived swarm on an unused one, up to the point where `up` starts the controller.
+
+Every step skips or overwrites what an interrupted attempt has created, so the import can be
+repeated. Volumes and images go to this node.
+"""
+
+from __future__ import annotations
+
+import base64
+import itertools
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import docker.auth
+
+from funker.backends.labelled_store import KeyStore
+from funker.backends.swarm.backup import image_files, records, swarm_state, volumes
+from funker.backends.swarm.backup.relocation import Relocation
+from funker.backends.swarm.backup.swarm_state import SwarmState
+from funker.backends.swarm.control_plane import builtin_registry, jobs_node, saved_settings
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.network import NETWORK, ensure_network, parse_subnet
+from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
+from funker.backends.swarm.services.service_reader import container_of, is_function
+from funker.backends.swarm.services.store import SwarmStore
+from funker.backup.archive_format import parse
+from funker.backup.errors import BackupError, BadArchive
+from funker.backup.reader import Archive, Member
+from funker.backup.restore_state import RestoreMarker, needs_import
+from funker.progress_log import report_progress
+
+_CLEANUP_HINT = (
+    "Restore onto a new swarm. To reuse this one, remove its functions and keys, and run "
+    "`funker down`. Then remove Funker's remaining secrets, configs and volumes with `docker`."
+)
+#: The option in which an overlay network has the VXLAN ID that its swarm has allocated.
+_VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+
+
+def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
+    """Return warnings. Raises `TargetInUse`, `BackupError` or `BackendError`."""
+    local_node_id = str(engine.require_manager()["Swarm"]["NodeID"])
+    digest = archive.info.sha256
+    with engine.errors(), archive.members() as members:
+        state = _read_state(members)
+        marker = records.read_marker(engine)
+        existing = _existing(engine, state)
+        if not needs_import(marker, digest, existing=existing, cleanup_hint=_CLEANUP_HINT):
+            return []
+        local_node = engine.api.inspect_node(local_node_id)
+        if not eligible_nodes({}, [local_node]):
+            raise BackupError(
+                f"{hostname(local_node)} can't take the data: it is {node_state(local_node)}",
+                hint="Restore on a manager whose availability is `active`. Nothing was changed.",
+            )
+        subnet = overrides.get("FUNKER_SUBNET") or _subnet(state)
+        parse_subnet(subnet)
+        warnings = [] if marker else _kept_objects(engine, state)
+
+        records.write_marker(engine, RestoreMarker(archive=digest))
+        ensure_network(engine, subnet=subnet)
+        _create_networks(engine, state.networks.values())
+        _import_members(engine, state, members)
+        image_ids = image_files.loaded_ids(engine, state.images)
+        relocation = Relocation(state, engine.api.nodes(), local_node, image_ids)
+        _create_missing(engine, "configs", map(relocation.config, state.configs))
+        settings = relocation.settings()
+        saved_settings.save(engine, {"settings": settings})
+        if "jobs" in state.volumes:
+            jobs_node.assign(engine, local_node)
+        if "FUNKER_WITH_REGISTRY" in settings:  # functions pull their images from it
+            base = overrides.get("FUNKER_BASE") or settings.get("FUNKER_BASE", "")
+            builtin_registry.up(engine, base, components.services(engine))
+        _create_services(engine, state, relocation)
+        records.write_marker(engine, RestoreMarker(archive=digest, is_imported=True))
+    return [*warnings, *relocation.warnings]
+
+
+def _read_state(members: Iterator[Member]) -> SwarmState:
+    first = next(members, None)
+    if first is None or first.name != swarm_state.STATE_MEMBER:
+        raise BadArchive(f"it has no {swarm_state.STATE_MEMBER}")
+    state = parse(SwarmState, first.name, first.read())
+    if not set(state.volumes) <= set(swarm_state.VOLUME_COMPONENTS):
+        raise BadArchive("it has an unknown volume")
+    return state
+
+
+def _existing(engine: Engine, state: SwarmState) -> list[str]:
+    """Describe what shows that Funker is in use on this swarm, or has a name that is needed."""
+    api = engine.api
+    service_names = {spec["Name"] for spec in state.services}
+    volume_names = {volumes.volume_name(component) for component in state.volumes}
+    return [
+        *(
+            f"the service {service['Spec']['Name']}"
+            for service in api.services()
+            if is_function(service)
+            or components.component_of(service)
+            or service["Spec"]["Name"] in service_names
+        ),
+        *(f"the key {key.name}" for key in KeyStore(SwarmStore(engine)).all()),
+        *(
+            f"the secret {secret['Spec']['Name']}"
+            for secret in api.secrets()
+            if swarm_state.is_funkers(secret["Spec"])
+        ),
+        *(
+            f"the config {config['Spec']['Name']}"
+            for config in api.configs()
+            if swarm_state.is_version(config["Spec"])
+        ),
+        *(
+            f"the volume {volume['Name']}"
+            for volume in api.volumes()["Volumes"] or ()
+            if volume["Name"] in volume_names
+        ),
+    ]
+
+
+def _kept_objects(engine: Engine, state: SwarmState) -> list[str]:
+    """Return a warning for each secret and config that another stack has already created."""
+    return [
+        f"the {kind[:-1]} {name} already exists, and keeps its content"
+        for kind, specs in (("secrets", state.secrets), ("configs", state.configs))
+        for name in sorted(_ids(engine, kind).keys() & {spec["Name"] for spec in specs})
+    ]
+
+
+def _subnet(state: SwarmState) -> str:
+    """Return the subnet that the `funker` network had, or an empty string."""
+    for network in state.networks.values():
+        if network["Name"] == NETWORK:
+            pools = (network.get("IPAM") or {}).get("Config") or [{}]
+            return str(pools[0].get("Subnet") or "")
+    return ""
+
+
+def _create_networks(engine: Engine, networks: Iterable[Mapping[str, Any]]) -> None:
+    """Create the missing overlay networks, with subnets that this swarm allocates."""
+    existing = _network_ids(engine)
+    for network in networks:
+        if network["Name"] not in existing and network.get("Driver") == "overlay":
+            report_progress(f"creating the network {network['Name']}")
+            options = dict(network.get("Options") or {})
+            options.pop(_VXLAN_OPTION, None)
+            engine.api.create_network(
+                network["Name"],
+                driver="overlay",
+                scope="swarm",
+                options=options,
+                attachable=network.get("Attachable"),
+                internal=network.get("Internal"),
+                labels=network.get("Labels"),
+            )
+
+
+def _import_members(engine: Engine, state: SwarmState, members: Iterator[Member]) -> None:
+    """Import the secrets, volumes and images. The members of each are adjacent."""
+    volume_groups = {f"{swarm_state.VOLUMES}/{component}": component for component in state.volumes}
+    for group, grouped in itertools.groupby(members, _group):
+        if group == swarm_state.SECRETS:
+            report_progress("restoring the secrets")
+            contents = {member.name.partition("/")[2]: member.read() for member in grouped}
+            specs = [_secret_spec(spec, contents) for spec in state.secrets]
+            _create_missing(engine, "secrets", specs)
+        elif group == swarm_state.IMAGES:
+            report_progress("restoring the images")
+            image_files.load(engine, (chunk for member in grouped for chunk in member.chunks))
+        elif component := volume_groups.get(group):
+            report_progress(f"restoring the volume {volumes.volume_name(component)}")
+            files = (
+                (member.name.removeprefix(f"{group}/"), member)
+                for member in grouped
+                if member.header.isreg() and member.name != group
+            )
+            volumes.fill(engine, component, files)
+        else:
+            raise BadArchive(f"the member {group!r} is unknown")
+
+
+def _group(member: Member) -> str:
+    first, *others = member.name.split("/")
+    if first.startswith(f"{swarm_state.IMAGES}."):
+        return swarm_state.IMAGES
+    return "/".join([first, *others[:1]]) if first == swarm_state.VOLUMES else first
+
+
+def _secret_spec(spec: Mapping[str, Any], contents: Mapping[str, bytes]) -> dict[str, Any]:
+    if spec.get("Driver"):
+        return dict(spec)
+    if spec["Name"] not in contents:
+        raise BadArchive(f"it lacks the content of the secret {spec['Name']!r}")
+    # The content was read from a container, where a template is already expanded.
+    fields = {name: value for name, value in spec.items() if name != "Templating"}
+    return {**fields, "Data": base64.b64encode(contents[spec["Name"]]).decode()}
+
+
+def _create_services(engine: Engine, state: SwarmState, relocation: Relocation) -> None:
+    ids = {
+        "Secret": _ids(engine, "secrets"),
+        "Config": _ids(engine, "configs"),
+        "Network": _network_ids(engine),
+    }
+    report_progress("restoring the functions")
+    _create_missing(engine, "services", [relocation.service(spec, ids) for spec in state.services])
+
+
+def _create_missing(engine: Engine, kind: str, specs: Iterable[Mapping[str, Any]]) -> None:
+    """Create `secrets`, `configs` or `services` in order, unless their names exist.
+
+    docker-py's methods would drop the fields that they don't support.
+    """
+    api = engine.api
+    existing = _ids(engine, kind)
+    for spec in specs:
+        if spec["Name"] not in existing:
+            headers = _registry_login(engine, spec) if kind == "services" else {}
+            url = api._url("/{0}/create", kind)
+            api._raise_for_status(api._post_json(url, data=spec, headers=headers))
+
+
+def _registry_login(engine: Engine, spec: Mapping[str, Any]) -> dict[str, bytes]:
+    """Return the header with this machine's `docker login` for a service's image, if it has one."""
+    image = container_of({"Spec": spec})["Image"]
+    if image.startswith("sha256:"):
+        return {}
+    registry, _ = docker.auth.resolve_repository_name(image)
+    login = docker.auth.get_config_header(engine.api, registry)
+    return {"X-Registry-Auth": login} if login else {}
+
+
+def _ids(engine: Engine, kind: str) -> dict[str, str]:
+    objects: Sequence[Mapping[str, Any]] = getattr(engine.api, kind)()
+    return {entry["Spec"]["Name"]: entry["ID"] for entry in objects}
+
+
+def _network_ids(engine: Engine) -> dict[str, str]:
+    networks = engine.api.networks()
+    return {network["Name"]: network["Id"] for network in networks if network["Scope"] == "swarm"}

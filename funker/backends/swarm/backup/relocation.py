@@ -1,0 +1,104 @@
+"""Adapts archived services, versions and settings to the new swarm. Pure.
+
+Every Docker object has a new ID there. A node is matched by its host name. What the restore writes
+to this node's disk, such as images and certificates, ties its users to this node.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
+from funker.backends.swarm.services.placement import Node, eligible_nodes, hostname
+from funker.backends.swarm.services.service_reader import constraints_of, container_of
+
+_NODE_CONSTRAINT = "node.id=="
+
+
+class Relocation:
+    """`image_ids` has the loaded images' new IDs, by their IDs in the archive."""
+
+    def __init__(
+        self,
+        state: SwarmState,
+        nodes: Sequence[Node],
+        local_node: Node,
+        image_ids: Mapping[str, str],
+    ) -> None:
+        self._state = state
+        self._nodes = nodes
+        self._local_node = local_node
+        ids_by_name = {hostname(node): str(node["ID"]) for node in nodes}
+        node_ids = {
+            id: ids_by_name[name] for id, name in state.nodes.items() if name in ids_by_name
+        }
+        self._replacements = {**node_ids, **image_ids}
+        #: What the operator should know about the results so far.
+        self.warnings: list[str] = []
+
+    def config(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a config's spec. A stored version gets the new IDs, so that a rollback works."""
+        if not is_version(spec):
+            return dict(spec)
+        text = self._with_new_ids(base64.b64decode(spec["Data"]).decode())
+        return {**spec, "Data": base64.b64encode(text.encode()).decode()}
+
+    def service(
+        self, archived: Mapping[str, Any], ids: Mapping[str, Mapping[str, str]]
+    ) -> dict[str, Any]:
+        """Return a service's spec. `ids` has the IDs of each `Secret`, `Config` and `Network`."""
+        spec: dict[str, Any] = json.loads(self._with_new_ids(json.dumps(archived)))
+        template = spec["TaskTemplate"]
+        for kind in ("Secret", "Config"):
+            for reference in template["ContainerSpec"].get(f"{kind}s") or ():
+                reference[f"{kind}ID"] = ids[kind][reference[f"{kind}Name"]]
+        for attachment in (*(template.get("Networks") or ()), *(spec.get("Networks") or ())):
+            name = self._state.networks[attachment["Target"]]["Name"]
+            attachment["Target"] = ids["Network"].get(name, name)
+        image = container_of({"Spec": archived})["Image"]
+        if image.startswith("sha256:") or image in self._state.images:
+            self._pin_to_local_node(spec)
+        if not eligible_nodes(template, self._nodes):
+            requirements = " and ".join(constraints_of(spec)) or "its platform"
+            self.warnings.append(f"{spec['Name']} can't run until a node matches {requirements}")
+        return spec
+
+    def settings(self) -> dict[str, str]:
+        """Return the settings for `funker up`, with the pause."""
+        settings = {name: self._with_new_ids(text) for name, text in self._state.settings.items()}
+        settings.pop("FUNKER_DOCKER_SOCKET", None)
+        for name in ("FUNKER_PLACEMENT", "FUNKER_JOBS_PLACEMENT", "FUNKER_CADDY_PLACEMENT"):
+            placement = {"Placement": {"Constraints": [settings.get(name, "")]}}
+            if not eligible_nodes(placement, [self._local_node]):
+                constraint = settings.pop(name, "")
+                self.warnings.append(f"{name}={constraint} is dropped: this node doesn't match it")
+        if "caddy" in self._state.volumes and len(self._nodes) > 1:
+            name = hostname(self._local_node)
+            settings["FUNKER_CADDY_PLACEMENT"] = f"node.hostname=={name}"
+            self.warnings.append(f"Caddy runs on {name} only, which has the certificates")
+        caddy_image = self._state.settings.get("FUNKER_CADDY_IMAGE", "")
+        if caddy_image.startswith("sha256:") and caddy_image not in self._state.images:
+            del settings["FUNKER_CADDY_IMAGE"]
+        available = len(eligible_nodes({}, self._nodes))
+        if int(settings.get("FUNKER_GATEWAYS", 1)) > available:
+            settings["FUNKER_GATEWAYS"] = str(available)
+            self.warnings.append(f"--gateways is reduced to {available}, the number of nodes")
+        return {**settings, "FUNKER_PAUSED": "1"}
+
+    def _pin_to_local_node(self, spec: dict[str, Any]) -> None:
+        """Pin a service as a deploy does if only this node has the image."""
+        constraints = constraints_of(spec)
+        others = [text for text in constraints if not text.startswith(_NODE_CONSTRAINT)]
+        if others != constraints or len(self._nodes) > 1:
+            pinned = sorted([*others, f"{_NODE_CONSTRAINT}{self._local_node['ID']}"])
+            template = spec["TaskTemplate"]
+            template["Placement"] = {**(template.get("Placement") or {}), "Constraints": pinned}
+
+    def _with_new_ids(self, text: str) -> str:
+        """Replace IDs of nodes and images. Both are long and random, so they match nothing else."""
+        for old, new in self._replacements.items():
+            text = text.replace(old, new)
+        return text

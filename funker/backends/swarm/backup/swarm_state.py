@@ -1,0 +1,96 @@
+"""The description of a swarm in an archive, and which of its objects belong to a backup. Pure.
+
+Specs are stored as the Docker API returns them, so that they keep what no deploy would write, such
+as the settings of functions in stack files. Lists are ordered oldest first.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Annotated, Any
+
+from pydantic import AfterValidator, BaseModel
+
+from funker.backends.labelled_store import VERSION_LABEL
+from funker.backends.swarm.services.service_reader import Service, container_of
+
+#: The name of the member with the `SwarmState`. It precedes all others.
+STATE_MEMBER = "swarm.json"
+#: The directory with a file for each secret.
+SECRETS = "secrets"
+#: The directory with a subdirectory for each volume.
+VOLUMES = "volumes"
+#: The name of the output of `docker save`, which is split into parts.
+IMAGES = "images.tar"
+#: The components whose volumes belong to a backup. Each volume is named after its component.
+VOLUME_COMPONENTS = ("jobs", "caddy", "registry")
+
+
+def _named(spec: dict[str, Any]) -> dict[str, Any]:
+    if not isinstance(spec.get("Name"), str):
+        raise ValueError("a spec needs a name")
+    return spec
+
+
+Spec = Annotated[dict[str, Any], AfterValidator(_named)]
+
+
+class SwarmState(BaseModel, frozen=True):
+    #: The settings of `funker up`, by variable.
+    settings: dict[str, str]
+    #: The host names of the nodes, by ID.
+    nodes: dict[str, str]
+    #: The networks that functions are attached to, by ID.
+    networks: dict[str, Spec]
+    #: Without their content.
+    secrets: list[Spec]
+    configs: list[Spec]
+    #: The functions.
+    services: list[Spec]
+    #: The images in the archive: the name under which each was saved, by its reference in specs.
+    images: dict[str, str]
+    #: The components whose volumes are in the archive.
+    volumes: list[str]
+
+
+def is_funkers(spec: Mapping[str, Any]) -> bool:
+    """Whether Funker has created this secret or config."""
+    return any(label.startswith("funker.") for label in spec.get("Labels") or {})
+
+
+def mounted_names(kind: str, services: Iterable[Service]) -> set[str]:
+    """Return the names of the services' secrets or configs. `kind` is `Secret` or `Config`."""
+    return {
+        reference[f"{kind}Name"]
+        for service in services
+        for reference in container_of(service).get(f"{kind}s") or ()
+    }
+
+
+def is_version(config: Mapping[str, Any]) -> bool:
+    return VERSION_LABEL in (config.get("Labels") or {})
+
+
+def version_specs(configs: Iterable[Mapping[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Yield the function spec of each stored version, as JSON values."""
+    for config in filter(is_version, configs):
+        try:
+            yield dict(json.loads(base64.b64decode(config["Data"]))["spec"])
+        except (ValueError, TypeError, KeyError):  # edited by hand
+            continue
+
+
+def names_in_versions(versions: Iterable[Mapping[str, Any]], field: str, key: str) -> set[str]:
+    """Return the names of the versions' `secrets`, `configs` or `networks`."""
+    return {entry[key] for version in versions for entry in version.get(field) or ()}
+
+
+def omitted_mounts(functions: Sequence[Service]) -> Iterator[str]:
+    """Describe the functions' volumes and host paths, whose data a backup leaves out."""
+    for service in functions:
+        for mount in container_of(service).get("Mounts") or ():
+            kind = {"volume": "volume", "bind": "host path"}.get(mount.get("Type"))
+            if kind and mount.get("Source"):
+                yield f"the {kind} {mount['Source']} of {service['Spec']['Name']}"

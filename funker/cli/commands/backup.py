@@ -1,0 +1,275 @@
+"""`funker backup` and `funker restore`: encrypted archives of a backend's whole state."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from funker.cli import options, output
+from funker.cli.exit_codes import UsageError
+from funker.cli.output import Format, as_data
+from funker.cli.progress_bar import progress_bar
+from funker.cli.session import Session, backend_of
+from funker.protocol.errors import FunkerError
+
+if TYPE_CHECKING:
+    from funker.backends.base import Backend
+    from funker.backup.archive_format import ArchiveInfo
+
+#: The archive name that stands for stdout.
+_STDOUT = "-"
+_PAUSE_NOTICE = (
+    "jobs and schedules are paused, because they may have run since then. "
+    "Check `funker jobs ls`, then run `funker up --resume`."
+)
+_KEY_HELP = "The file with the private key, from `funker backup --new-key`."
+
+
+def backup(
+    ctx: typer.Context,
+    archive: Annotated[
+        Path | None,
+        typer.Argument(metavar="[ARCHIVE]", help="The file to write, or - for stdout."),
+    ] = None,
+    new_key: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="Write a new private key to this file, and encrypt backups for it from now on.",
+        ),
+    ] = None,
+    recipient: Annotated[
+        str | None,
+        typer.Option(
+            metavar="KEY", help="Encrypt this backup for another age public key, such as age1ql3z…"
+        ),
+    ] = None,
+    no_images: Annotated[
+        bool, typer.Option("--no-images", help="Leave out the functions' images. Swarm only.")
+    ] = False,
+    verify: Annotated[
+        bool, typer.Option("--verify", help="Check an existing archive. Needs --key.")
+    ] = False,
+    key: Annotated[Path | None, typer.Option(metavar="FILE", help=_KEY_HELP)] = None,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Write functions, versions, keys, secrets, jobs, certificates and images to an encrypted file.
+
+    Functions and jobs keep running. Create a key first, once, with --new-key.
+    """
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
+    if verify:
+        if archive is None or key is None or new_key or recipient or no_images:
+            hint = "Write it like `funker backup --verify shop.age --key backup.key`."
+            raise UsageError("--verify takes an archive and --key, and nothing else", hint=hint)
+        _verify(archive, key, output_format)
+        return
+    if key is not None:
+        hint = "A backup needs no private key. To check an archive, add --verify."
+        raise UsageError("--key needs --verify", hint=hint)
+    if new_key and recipient:
+        raise UsageError("--new-key and --recipient exclude each other", hint="Choose one key.")
+    if archive is None and new_key is None:
+        raise UsageError("no archive was named", hint="Write it like `funker backup shop.age`.")
+    if str(archive) == _STDOUT and (sys.stdout.isatty() or output_format is not Format.TABLE):
+        hint = "Redirect it to a file or a program, and leave out -o and --json."
+        raise UsageError("stdout can't take the archive", hint=hint)
+    backend = backend_of(ctx)
+    if new_key is not None:
+        public_key = _create_key(backend, new_key)
+        if archive is None:
+            output.data(
+                output.render_one({"public_key": public_key}, output_format, key="public_key")
+            )
+    if archive is not None:
+        info = _write(backend, archive, recipient, images=not no_images)
+        _report(archive, info, output_format)
+
+
+def restore(
+    ctx: typer.Context,
+    archive: Annotated[Path, typer.Argument(metavar="ARCHIVE", help="The backup to restore.")],
+    key: Annotated[Path, typer.Option(metavar="FILE", help=_KEY_HELP)],
+    http: Annotated[
+        str | None, typer.Option(metavar="PORT", help="Serve HTTP on another port than before.")
+    ] = None,
+    image: Annotated[
+        str | None,
+        typer.Option(
+            "--image",
+            envvar="FUNKER_IMAGE",
+            metavar="IMAGE",
+            help="The controller's image, as for `funker up`. Swarm only.",
+        ),
+    ] = None,
+    base: Annotated[
+        str | None,
+        typer.Option(
+            envvar="FUNKER_BASE",
+            metavar="IMAGE",
+            help="Build on another base image than before. Swarm only.",
+        ),
+    ] = None,
+    subnet: Annotated[
+        str | None,
+        typer.Option(
+            envvar="FUNKER_SUBNET",
+            metavar="CIDR",
+            help="Give the `funker` network another subnet than before. Swarm only.",
+        ),
+    ] = None,
+    format: options.Output = None,
+    json: options.Json = False,
+) -> None:
+    """Restore a backup onto an empty swarm or state directory, and start the controller.
+
+    Jobs and schedules stay paused until `funker up --resume`, because they may have run since the
+    backup. If the restore is interrupted, run it again.
+    """
+    from funker.backup.archive_file import open_archive
+    from funker.spec.parse.values import parse_address
+
+    output_format = options.resolve_format(format, json, default=Format.TABLE)
+    if http and http != "off":
+        parse_address(http, field="http")
+    session: Session = ctx.obj
+    given = {"FUNKER_HTTP": http}
+    if session.backend_name() == "swarm":
+        given |= {"FUNKER_IMAGE": image, "FUNKER_BASE": base, "FUNKER_SUBNET": subnet}
+    # An override also takes precedence over FUNKER_PAUSED in the user's shell.
+    overrides = {name: value for name, value in given.items() if value} | {"FUNKER_PAUSED": "1"}
+    with (
+        progress_bar() as on_progress,
+        open_archive(archive, key, on_progress=on_progress) as opened,
+    ):
+        info = opened.info
+        _require_backend(info.manifest.backend, session.backend_name())
+        backend = session.backend()
+        warnings = backend.import_archive(opened, overrides)
+    for warning in warnings:
+        output.warn(warning)
+    changes = _start(backend, overrides)
+    created = _time(info)
+    fields = {**_fields(archive, info), "changes": changes, "warnings": warnings, "paused": True}
+    lines = [
+        *changes,
+        f"restored the backup of {created}: {_contents(info)}",
+        _PAUSE_NOTICE,
+    ]
+    output.data(as_data(fields, output_format) or "".join(f"{line}\n" for line in lines))
+    _warn_of_omissions(info)
+
+
+def _create_key(backend: Backend, path: Path) -> str:
+    from funker.backup.encryption import create_key_file
+    from funker.backup.errors import BadKey
+
+    had_key = True
+    with contextlib.suppress(BadKey):
+        had_key = bool(backend.backup_key())
+    public_key = create_key_file(path)
+    backend.set_backup_key(public_key)
+    output.note(f"Keep {path} on another machine: no backup can be restored without it.")
+    if had_key:
+        output.warn("earlier backups still need the earlier key")
+    return public_key
+
+
+def _write(backend: Backend, path: Path, recipient: str | None, *, images: bool) -> ArchiveInfo:
+    from funker.backup.archive_file import replacing
+    from funker.backup.errors import BadKey
+    from funker.backup.writer import write_archive
+
+    if not (public_key := recipient or backend.backup_key()):
+        raise BadKey(
+            "there is no key to encrypt the backup with",
+            hint="Create one, once: `funker backup --new-key backup.key`.",
+        )
+    export = functools.partial(backend.export_archive, images=images)
+    # Unbuffered, so that a failed write is reported. With a descriptor of its own, because the
+    # progress display may replace `sys.stdout`.
+    destination = (
+        open(sys.stdout.fileno(), "wb", buffering=0, closefd=False)  # noqa: SIM115
+        if str(path) == _STDOUT
+        else replacing(path)
+    )
+    with destination as file, progress_bar() as on_progress:
+        return write_archive(file, public_key, backend.name, export, on_progress=on_progress)
+
+
+def _verify(path: Path, key: Path, output_format: Format) -> None:
+    from funker.backup.archive_file import open_archive
+
+    with progress_bar() as on_progress, open_archive(path, key, on_progress=on_progress) as opened:
+        info = opened.info
+    if output_format is Format.TABLE:
+        manifest = info.manifest
+        output.data(
+            f"{path} is a complete {manifest.backend} backup of {_time(info)}, "
+            f"by funker {manifest.funker}\n"
+        )
+    _report(path, info, output_format)
+
+
+def _require_backend(archived: str, selected: str) -> None:
+    from funker.backup.errors import IncompatibleArchive
+
+    if archived != selected:
+        raise IncompatibleArchive(
+            f"the archive is from the {archived} backend, not the {selected} one",
+            hint=f"Add `--backend {archived}`.",
+        )
+
+
+def _start(backend: Backend, overrides: Mapping[str, str]) -> list[str]:
+    try:
+        with output.progress():
+            return backend.up(overrides)
+    except FunkerError:
+        output.warn(
+            "the backup is restored, but the controller didn't start. Fix the error below, and "
+            f"run `funker up --backend {backend.name}`: jobs and schedules stay paused"
+        )
+        raise
+
+
+def _report(path: Path, info: ArchiveInfo, output_format: Format) -> None:
+    text = f"{path}: {_contents(info)}; {output.size(info.size)}\nSHA-256: {info.sha256}"
+    if str(path) == _STDOUT:
+        output.note(text)
+    else:
+        output.data(as_data(_fields(path, info), output_format) or f"{text}\n")
+    _warn_of_omissions(info)
+
+
+def _warn_of_omissions(info: ArchiveInfo) -> None:
+    for omitted in info.summary.omitted:
+        output.warn(f"not included: {omitted}")
+
+
+def _fields(path: Path, info: ArchiveInfo) -> dict[str, object]:
+    return {
+        "archive": str(path),
+        **info.manifest.model_dump(mode="json"),
+        **info.summary.model_dump(mode="json"),
+        "size": info.size,
+        "sha256": info.sha256,
+    }
+
+
+def _contents(info: ArchiveInfo) -> str:
+    return ", ".join(
+        f"{count} {plural.removesuffix('s') if count == 1 else plural}"
+        for plural, count in info.summary.contents.items()
+    )
+
+
+def _time(info: ArchiveInfo) -> str:
+    return f"{info.manifest.created:%Y-%m-%d %H:%M %Z}"

@@ -1,0 +1,319 @@
+"""A shop is backed up, destroyed, and restored from one file."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import shutil
+import socket
+import ssl
+import tarfile
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import docker
+import pytest
+
+from tests.cluster import Cluster, another_lab
+from tests.command_line import Finished, Funker
+from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.ports import free_port
+from tests.swarm import shared_images
+from tests.swarm.test_nodes import registry_image
+from tests.waiting import PATIENCE, until
+
+PASSWORD = "correct-horse-battery"
+#: A step that runs again gives another payment.
+ORDER = """
+import os, funker
+
+def handle():
+    payment = funker.step("charge", lambda: os.urandom(8).hex())
+    funker.wait_for("approved", within="14d")
+    return payment
+"""
+PAY = """
+import os
+
+def handle():
+    return [{version}, open(os.environ.get("PASSWORD_FILE", "/run/secrets/password")).read()]
+"""
+PROJECT = """
+name: bakery
+functions:
+  oven: {source: ../order, isolation: process}
+"""
+
+
+@dataclass
+class Site:
+    """An installation, as its operator and its clients reach it."""
+
+    funker: Funker
+    host: str
+    http: int
+    https: int
+    #: The variables that each `up` on this site needs.
+    variables: dict[str, str] = field(default_factory=dict)
+    #: The gateway's host, if it isn't Caddy's.
+    gateway_host: str = ""
+
+    def call(self, function: str, token: str) -> Any:
+        url = f"http://{self.gateway_host or self.host}:{self.http}/function/{function}"
+        request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
+        with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+            return json.load(response)
+
+    def visit(self) -> tuple[bytes, bytes] | None:
+        """Return the web app's certificate and page, or None if it isn't served yet."""
+        context = ssl.create_default_context()
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        with (
+            contextlib.suppress(ConnectionError, ssl.SSLError),
+            socket.create_connection((self.host, self.https), PATIENCE) as plain,
+            context.wrap_socket(plain, server_hostname="shop.localhost") as tls,
+        ):
+            certificate = tls.getpeercert(binary_form=True)
+            tls.sendall(b"GET / HTTP/1.0\r\nHost: shop.localhost\r\n\r\n")
+            head, _, page = b"".join(iter(lambda: tls.recv(65536), b"")).partition(b"\r\n\r\n")
+            return (certificate, page) if b" 200 " in head else None
+        return None
+
+    def job(self, id: str) -> dict[str, Any]:
+        return self.funker.ok("jobs", "inspect", id, "--json").json
+
+    def problems(self) -> str:
+        return self.funker.ok("ls").stderr
+
+
+@dataclass
+class Shop:
+    """What the operator and the clients know from before the disaster."""
+
+    place: Path
+    token: str
+    job: str
+    payment: str
+    visit: tuple[bytes, bytes]
+    created: dict[str, str]
+    backup: Finished
+
+    @property
+    def restore(self) -> tuple[str | Path, ...]:
+        return "restore", self.place / "shop.age", "--key", self.place / "backup.key"
+
+
+def write(place: Path, name: str, text: str) -> Path:
+    (place / name).parent.mkdir(exist_ok=True)
+    (place / name).write_text(text)
+    return (place / name).parent
+
+
+def creation_times(site: Site) -> dict[str, str]:
+    return {entry["name"]: entry["created"] for entry in site.funker.ok("ls", "--json").json}
+
+
+def deploy_pay(site: Site, place: Path, version: int) -> Finished:
+    source = write(place, "pay/handler.py", PAY.format(version=version))
+    return site.funker.ok("deploy", source, "--secret", "password", "--isolation", "process")
+
+
+def open_shop(site: Site, place: Path, *web_options: str, with_preview: bool = True) -> Shop:
+    """Deploy a shop with an order between two steps, and back it up."""
+    funker = site.funker
+    funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
+    deploy_pay(site, place, 1)
+    deploy_pay(site, place, 2)
+    funker.ok("deploy", write(place, "order/handler.py", ORDER), "--isolation", "process")
+    server = ("--port", "8000", "--command", "python3 -m http.server -b 127.0.0.1 8000")
+    web = write(place, "web/index.html", "Open")
+    funker.ok("deploy", web, *server, "--public", "--http-host", "shop.localhost", *web_options)
+    if with_preview:
+        project = write(place, "bakery/funker.yaml", PROJECT) / "funker.yaml"
+        funker.ok("deploy", "--file", project, "--environment", "preview/42")
+    token = funker.ok("keys", "create", "till", "--call", "pay,order", "--json").json["token"]
+    job = funker.ok("submit", "order").stdout.strip()
+    until(lambda: site.job(job).get("awaits") == "approved", "the order's first step")
+    payment = funker.ok("jobs", "steps", job, "--json").json[0]["value"]
+    visit = until(site.visit, "the web app")
+
+    funker.ok("backup", "--new-key", place / "backup.key")
+    backup = funker.ok("backup", place / "shop.age", "--json")
+    assert PASSWORD not in str(backup)
+    functions = 4 if with_preview else 3
+    counts = {"functions": functions, "versions": functions + 1, "keys": 1, "secrets": 1, "jobs": 1}
+    assert backup.json["contents"].items() >= counts.items()
+    return Shop(place, token, job, payment, visit, creation_times(site), backup)
+
+
+def check_restored(site: Site, shop: Shop) -> None:
+    funker = site.funker
+    assert site.call("pay", shop.token) == [2, PASSWORD]
+    assert until(site.visit, "the web app") == shop.visit
+    assert "unchanged" in deploy_pay(site, shop.place, 2).stderr
+    funker.ok("rollback", "pay")
+    assert site.call("pay", shop.token) == [1, PASSWORD]
+    assert creation_times(site) == shop.created
+    if "oven-42" in shop.created:
+        assert "bakery/preview/42" in funker.ok("ls").stdout
+
+    funker.ok("jobs", "signal", shop.job, "approved")
+    until(lambda: "paused" in site.problems(), "the warning about the pause")
+    refused = funker(*shop.restore, env=site.variables)
+    assert (refused.code, "in use" in refused.stderr) == (2, True), refused
+    assert site.job(shop.job)["state"] == "waiting"
+    funker.ok("up", "--resume", env=site.variables)
+    assert funker.ok("jobs", "result", shop.job).stdout.strip() == shop.payment
+    until(lambda: "paused" not in site.problems(), "the end of the warning")
+
+
+def require_caddy() -> str:
+    if (path := shutil.which("caddy")) is None:
+        assert os.environ.get("CI", "").lower() != "true", "Caddy isn't installed"
+        pytest.skip("Caddy isn't installed: apt-get install caddy")
+    return path
+
+
+def local_site(machine: Machine, https: int) -> Site:
+    funker = Funker({**machine.environ, "FUNKER_BACKEND": "local"})
+    return Site(funker, "127.0.0.1", free_port(), https)
+
+
+def test_a_lost_machine_comes_back_in_another_directory(tmp_path: Path) -> None:
+    require_caddy()
+    with MachineOfItsOwn() as machine:
+        site = local_site(machine, free_port())
+        ports = {"FUNKER_HTTPS_PORT": str(site.https), "FUNKER_REDIRECT_PORT": str(free_port())}
+        site.funker.ok("up", "--http", str(site.http), "--https", env=ports)
+        shop = open_shop(site, tmp_path)
+    assert not machine.root.exists()
+
+    with MachineOfItsOwn() as machine:
+        site = local_site(machine, site.https)
+        with socket.create_server(("127.0.0.1", site.http)):
+            failed = site.funker(*shop.restore, "--http", str(site.http))
+        assert "the controller didn't start" in failed.stderr
+        site.funker.ok(*shop.restore, "--http", str(site.http))
+        check_restored(site, shop)
+
+
+# -- on a swarm --------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def engine() -> Iterator[docker.DockerClient]:
+    if reason := os.environ.get("FUNKER_NO_ENGINE", ""):
+        pytest.skip(reason)
+    if "FUNKER_LAB_DIR" not in os.environ:
+        pytest.skip("needs a swarm that it may destroy")
+    with contextlib.closing(docker.from_env(timeout=300)) as client:
+        yield client
+
+
+@contextlib.contextmanager
+def swarm(engine: docker.DockerClient, nodes: int) -> Iterator[tuple[Site, Cluster, Any]]:
+    """Yield a new swarm, and a client of its manager."""
+    with (
+        another_lab(engine, nodes=nodes) as cluster,
+        contextlib.closing(docker.DockerClient(cluster.hosts[0], timeout=300)) as manager,
+    ):
+        funker = Funker({**os.environ, **cluster.env, "FUNKER_BACKEND": "swarm"})
+        yield Site(funker, manager.info()["Swarm"]["NodeAddr"], 8080, 443), cluster, manager
+
+
+def caddy_image(manager: docker.DockerClient) -> str:
+    """Build an image with this machine's Caddy, and return its name."""
+    context = io.BytesIO()
+    with tarfile.open(fileobj=context, mode="w", dereference=True) as tar:
+        tar.add(require_caddy(), "caddy")
+        text = f"FROM {os.environ['FUNKER_BASE']}\nCOPY caddy /usr/bin/\n".encode()
+        header = tarfile.TarInfo("Dockerfile")
+        header.size = len(text)
+        tar.addfile(header, io.BytesIO(text))
+    context.seek(0)
+    manager.images.build(fileobj=context, custom_context=True, tag="test/caddy:1", rm=True)
+    return "test/caddy:1"
+
+
+def interrupt_restore(site: Site, shop: Shop, at: str) -> None:
+    """Kill a restore when it reports this step."""
+    with site.funker.started(*shop.restore, env=site.variables) as process:
+        assert any(at.encode() in line for line in process.stderr)
+        process.kill()
+    refused = site.funker("up", env=site.variables)
+    assert (refused.code, "restore was interrupted" in refused.stderr) == (2, True), refused
+
+
+@pytest.mark.swarm
+def test_a_wiped_node_comes_back(engine: docker.DockerClient, tmp_path: Path) -> None:
+    with swarm(engine, nodes=1) as (site, _, manager):
+        variables = {"FUNKER_CADDY_IMAGE": caddy_image(manager)}
+        site.funker.ok("up", "--http", "8080", "--https", env=variables)
+        shop = open_shop(site, tmp_path, "--mount", "src=uploads,dst=/uploads", with_preview=False)
+        assert shop.backup.json["omitted"] == ["the volume uploads of web"]
+        assert not [each for each in manager.services.list() if "backup" in each.name]
+
+        for container in manager.containers.list(ignore_removed=True):
+            with contextlib.suppress(docker.errors.APIError):  # it has ended
+                container.kill()
+        manager.swarm.leave(force=True)
+        for container in manager.containers.list(all=True, ignore_removed=True):
+            container.remove(force=True)
+        for volume in manager.volumes.list():
+            volume.remove()
+        for name in ("funker/pay", "funker/order", "funker/web", "test/caddy"):
+            for image in manager.images.list(name):
+                manager.images.remove(image.id, force=True)
+        manager.swarm.init(advertise_addr=site.host)
+
+        interrupt_restore(site, shop, at="restoring the images")
+        site.funker.ok(*shop.restore)
+        check_restored(site, shop)
+
+
+@pytest.mark.swarm
+@pytest.mark.release
+def test_three_lost_nodes_come_back_at_other_addresses(
+    engine: docker.DockerClient, tmp_path: Path
+) -> None:
+    def share(image: str, cluster: Cluster, manager: docker.DockerClient) -> None:
+        for host in cluster.hosts[1:]:
+            with contextlib.closing(docker.DockerClient(host, timeout=300)) as worker:
+                shared_images.copy([image], manager, worker)
+
+    with swarm(engine, nodes=3) as (site, cluster, manager), contextlib.ExitStack() as old:
+        site.variables = {"FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
+        lost, lost_cluster, lost_manager = old.enter_context(swarm(engine, nodes=3))
+        assert lost.host != site.host
+        shared_images.copy(["test/registry:1"], manager, lost_manager)
+        share(caddy_image(lost_manager), lost_cluster, lost_manager)
+        # The manager has neither the jobs nor the certificates.
+        variables = {
+            "FUNKER_REGISTRY_IMAGE": "test/registry:1",
+            "FUNKER_CADDY_IMAGE": "test/caddy:1",
+            "FUNKER_JOBS_PLACEMENT": "node.hostname==node2",
+            "FUNKER_CADDY_PLACEMENT": "node.hostname==node3",
+        }
+        lost.funker.ok("up", "--with-registry", "--http", "8080", "--https", env=variables)
+        lost.host = lost_manager.nodes.get("node3").attrs["Status"]["Addr"]
+        lost_manager.networks.create("backend", driver="overlay")
+        node_id = lost_manager.nodes.get("node2").id
+        web_options = ("--constraint", f"node.id=={node_id}", "--network", "backend")
+        shop = open_shop(lost, tmp_path, *web_options)
+        assert shop.backup.json["omitted"] == []
+        old.close()
+
+        interrupt_restore(site, shop, at="restoring the volume funker_registry")
+        restored = site.funker.ok(*shop.restore, env=site.variables)
+        assert "FUNKER_JOBS_PLACEMENT=node.hostname==node2 is dropped" in restored.stderr
+        (gateway,) = manager.services.get("funker_gateway").tasks({"desired-state": "running"})
+        site.gateway_host = manager.nodes.get(gateway["NodeID"]).attrs["Status"]["Addr"]
+        check_restored(site, shop)
+        (task,) = manager.services.get("web").tasks({"desired-state": "running"})
+        assert task["NodeID"] == manager.nodes.get("node2").id
