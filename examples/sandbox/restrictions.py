@@ -1,58 +1,83 @@
-"""Takes rights away from this process, for good. Needs Linux 5.13 on x86-64 or ARM64."""
+"""Irreversibly restricts the child process, before it runs the code."""
 
 import ctypes
-import errno
+import mimetypes
 import os
-import platform
-import struct
+import resource
+import sys
+from collections.abc import Collection
+from pathlib import Path
+
+import landlock
+import limits
+import seccomp
+
+#: What the code may read, besides Python and the working directory.
+READABLE = (
+    "/usr",
+    "/lib",
+    "/lib64",
+    "/etc/ld.so.cache",
+    "/etc/localtime",
+    *map(str, mimetypes.knownfiles),
+    "/dev/urandom",
+    "/dev/zero",
+    # Packages such as threadpoolctl and joblib look up loaded libraries, and count CPUs.
+    "/proc/self/maps",
+    "/proc/cpuinfo",
+    "/sys/devices/system/cpu",
+    "/sys/fs/cgroup/cpu.max",
+    "/sys/fs/cgroup/cpu/cpu.cfs_period_us",
+    "/sys/fs/cgroup/cpu/cpu.cfs_quota_us",
+)
+_PR_SET_NO_NEW_PRIVS = 38
+_M_ARENA_MAX = -8
+_MAX_DESCRIPTOR = 1 << 16
 
 _libc = ctypes.CDLL(None, use_errno=True)
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
-_EXECUTE, _READ_FILE, _READ_DIRECTORY, _MOVE = 1 << 0, 1 << 2, 1 << 3, 1 << 13
-#: By machine: its number in seccomp, `clone`, and the other system calls that start a process.
-_MACHINES = {"x86_64": (0xC000003E, 56, (57, 58, 435)), "aarch64": (0xC00000B7, 220, (435,))}
-_NO_NEW_PRIVILEGES, _SET_SECCOMP, _CLONE_THREAD = 38, 22, 0x10000
 
 
-def _checked(result: int) -> int:
-    if result < 0:
-        raise OSError(ctypes.get_errno(), "this machine can't restrict the code")
-    return result
+def apply(directory: Path, *, output: int, keep: Collection[int]) -> None:
+    """Restrict this process. `output` becomes stdout and stderr, and `keep` stays open."""
+    os.dup2(output, 1)
+    os.dup2(output, 2)
+    _close_descriptors(keep)
+    sys.stdout = sys.stderr = open(1, "w", buffering=1, errors="backslashreplace")  # noqa: SIM115
+    vars(sys).update(__stdout__=sys.stdout, __stderr__=sys.stdout)
+    os.environ.clear()
+    os.environ.update(HOME=str(directory), TMPDIR=str(directory))
+    sys.path = [str(directory), *(path for path in sys.path if "python3" in path)]
+    sys.dont_write_bytecode = True
+    # A Landlock rule for a file in /proc only lasts while the kernel caches that file's inode.
+    maps = os.open("/proc/self/maps", os.O_PATH)
+    _set_resource_limits(open_descriptors=len({0, 1, 2, maps, *keep}))
+    _libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    landlock.restrict(
+        readable=[*READABLE, *sys.path, f"{sys.base_prefix}/lib"],
+        writable=[str(directory), os.devnull],
+    )
+    seccomp.install()
 
 
-def read_only(paths: list[str]) -> None:
-    """Let Landlock refuse to read or run anything but these files and directories."""
-    _checked(_libc.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
-    version = _checked(_libc.syscall(_CREATE_RULESET, None, ctypes.c_size_t(0), 1))
-    of_files = _EXECUTE | _READ_FILE
-    of_directories = of_files | _READ_DIRECTORY | (_MOVE if version >= 2 else 0)
-    handled = struct.pack("=Q", of_directories)
-    rules = _checked(_libc.syscall(_CREATE_RULESET, handled, ctypes.c_size_t(len(handled)), 0))
-    for path in filter(os.path.exists, paths):
-        place = os.open(path, os.O_PATH)
-        rule = struct.pack("=Qi", of_directories if os.path.isdir(path) else of_files, place)  # noqa: PTH112
-        _checked(_libc.syscall(_ADD_RULE, rules, 1, rule, 0))
-        os.close(place)
-    _checked(_libc.syscall(_RESTRICT_SELF, rules, 0))
-    os.close(rules)
+def _close_descriptors(keep: Collection[int]) -> None:
+    first = 3
+    for descriptor in (*sorted(keep), _MAX_DESCRIPTOR):
+        os.closerange(first, descriptor)
+        first = descriptor + 1
 
 
-def one_process() -> None:
-    """Let seccomp refuse new processes, but not threads. `ulimit` wouldn't hold root back."""
-    machine, clone, others = _MACHINES[platform.machine()]
-    load, if_equal, if_set, answer = 0x20, 0x15, 0x45, 0x06
-    allow, refuse = (answer, 0, 0, 0x7FFF0000), (answer, 0, 0, 0x50000 | errno.EPERM)
-    missing = (answer, 0, 0, 0x50000 | errno.ENOSYS)  # the C library then tries `clone`
-    steps = [(load, 0, 0, 4), (if_equal, 1, 0, machine), missing, (load, 0, 0, 0)]
-    for number in others:
-        steps += [(if_equal, 0, 1, number), missing]
-    steps += [
-        (if_equal, 0, 3, clone),
-        (load, 0, 0, 16),
-        (if_set, 1, 0, _CLONE_THREAD),
-        refuse,
-        allow,
-    ]
-    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *step) for step in steps))
-    program = struct.pack("HP", len(steps), ctypes.addressof(code))
-    _checked(_libc.prctl(_SET_SECCOMP, 2, program, 0, 0))
+def _set_resource_limits(*, open_descriptors: int) -> None:
+    # glibc would reserve 64 MiB of address space for each thread's arena.
+    if hasattr(_libc, "mallopt"):
+        _libc.mallopt(_M_ARENA_MAX, 1)
+    mapped_pages = int(Path("/proc/self/statm").read_text().split()[0])
+    wanted = {
+        resource.RLIMIT_AS: mapped_pages * resource.getpagesize() + limits.MEMORY_BYTES,
+        resource.RLIMIT_FSIZE: limits.DISK_BYTES,
+        resource.RLIMIT_NOFILE: open_descriptors + limits.OPEN_FILES,
+        resource.RLIMIT_CORE: 0,
+    }
+    for kind, limit in wanted.items():
+        _, inherited = resource.getrlimit(kind)  # from `--ulimit`
+        lowest = limit if inherited == resource.RLIM_INFINITY else min(limit, inherited)
+        resource.setrlimit(kind, (lowest, lowest))

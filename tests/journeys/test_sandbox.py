@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import shutil
 from collections.abc import Callable
 
 import pytest
 
-from tests.effort import by_tier
 from tests.journeys.conftest import Home
+from tests.journeys.sandbox import Sandbox
 
 pytestmark = pytest.mark.release(on="swarm")
 
@@ -36,6 +35,49 @@ ATTEMPTS = {
     "bytearray(2 << 30)": "1024 MiB of memory",
     "import ctypes\nctypes.string_at(0)": "SIGSEGV",
     "x = (": "SyntaxError",
+    "import no_such_package": "No package can be installed. Available: the standard library",
+    "frame.head()": "Variables and imports of earlier runs aren't kept",
+    "import os\nos.kill(os.getppid(), 0)": "PermissionError",
+    "import os\nopen('/proc/self/environ')": "PermissionError",
+    "import os\nfor n in range(9999): os.mkdir(str(n))": "2000 files and directories",
+}
+#: Code, and a part of each field of its result.
+SCRIPTS = {
+    "unittest": (
+        (
+            "import unittest\nclass T(unittest.TestCase):\n"
+            "  def test_it(self): self.assertEqual(1, 2)\nunittest.main()"
+        ),
+        {"output": "FAILED (failures=1)", "error": "SystemExit"},
+    ),
+    "doctest": (
+        "def f():\n  '>>> f()\\n1'\nimport doctest\ndoctest.testmod()",
+        {"value": "failed=1, attempted=1"},
+    ),
+    "pickle": (
+        "import pickle\nclass A: pass\npickle.loads(pickle.dumps(A()))",
+        {"value": "__main__.A"},
+    ),
+    "inspect": ("import inspect\nclass A: x = 1\ninspect.getsource(A)", {"value": "x = 1"}),
+    "argparse": ("import argparse\nargparse.ArgumentParser().parse_args()", {"value": "()"}),
+    "exit": ("import sys\nopen('a', 'w').write('b')\nsys.exit()", {"files": "{'a': 'b'}"}),
+    "file left open": ("f = open('a', 'w')\nf.write('b')", {"files": "{'a': 'b'}"}),
+    "own memory map": ("open('/proc/self/maps').read()", {"value": "[stack]"}),
+    "media types": ("import mimetypes\nmimetypes.init()", {}),
+    "name that isn't UTF-8": ("open(b'\\xff', 'w').write('b')", {"files": "udcff"}),
+    "lone surrogate": ("raise ValueError('\\ud800')", {"error": "ud800"}),
+    "unreadable file": (
+        "import os\nopen('a', 'w').write('b')\nos.chmod('a', 0)",
+        {"files": "{'a': 'b'}"},
+    ),
+    "modes and times": (
+        (
+            "import os, shutil\nopen('a', 'w').close()\n"
+            "os.chmod('a', 0o750); os.utime('a', (1, 2))\n"
+            "info = os.stat(shutil.copy2('a', 'b'))\noct(info.st_mode), info.st_mtime"
+        ),
+        {"value": "('0o100750', 2.0)"},
+    ),
 }
 OFFLINE = {
     "handler.py": """
@@ -67,20 +109,9 @@ export const handle = () => new Promise((tell) => {
 
 
 @pytest.fixture(scope="module")
-def run(home: Home, examples) -> Callable[..., dict]:
-    source = shutil.copytree(examples / "sandbox", home.sources / "sandbox")
-    # Beside all other tests, installing matplotlib takes over 5 minutes.
-    if by_tier(True, release=False):
-        (source / "requirements.txt").unlink()
-    home.funker.ok("deploy", source, "--no-internet", "--public", "-e", "SECONDS_OF_A_RUN=4")
-
-    def call(code: str, **files: str) -> dict:
-        body = json.dumps({"code": code, "files": files})
-        status, text = home.ask("/function/sandbox", body, "application/json")
-        assert status == 200, text
-        return json.loads(text)
-
-    return call
+def run(home: Home) -> Callable[..., dict]:
+    sandbox = Sandbox(home, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4")
+    return lambda code, **files: sandbox.run(code, files=files)
 
 
 @pytest.mark.smoke
@@ -96,10 +127,44 @@ def test_code_gets_files_and_gives_output_a_value_and_files(run):
     assert run("import os; os.listdir()")["value"] == "[]"
 
 
-@pytest.mark.release
-def test_plots_come_back_as_pictures(run):
-    told = run("import matplotlib.pyplot as plt\nplt.plot([1, 2]); plt.title('a')")
-    assert told["files"]["plot1.png"].startswith("data:image/png;base64,iVBOR")
+@pytest.mark.parametrize(("code", "expected"), SCRIPTS.values(), ids=SCRIPTS)
+def test_code_behaves_as_in_a_script(run, code, expected):
+    result = run(code)
+    for field, part in expected.items():
+        assert part in str(result.get(field)), result
+    assert ("error" in result) == ("error" in expected), result
+
+
+def test_a_file_of_the_call_may_have_the_name_of_a_module_of_the_sandbox(run):
+    files = {"limits.py": "x = 1", "handler.py": "x = 2"}
+    result = run("import limits, handler\nlimits.x + handler.x", **files)
+    assert result == {"output": "", "value": "3"}
+
+
+def test_the_body_of_a_request_may_be_the_code(home: Home, run):
+    _, text = home.ask("/function/sandbox", "print(1)", "text/plain")
+    assert json.loads(text) == {"output": "1\n"}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "named"),
+    [
+        ({}, "`code`"),
+        ({"code": "1", "sesion": "new"}, "`sesion`"),
+        ({"code": "1", "session": 1}, "`session`"),
+        ({"code": "1", "files": {"a": 1}}, "`files`"),
+    ],
+)
+def test_a_wrong_argument_is_the_callers_error(home: Home, run, arguments, named):
+    status, text = home.ask("/function/sandbox", json.dumps(arguments), "application/json")
+    assert (status, named in text) == (400, True)
+    failed = home.funker("call", "sandbox", "-d", json.dumps(arguments))
+    assert (failed.code, named in failed.stderr) == (1, True)
+
+
+def test_sessions_need_a_directory(home: Home, run):
+    result = home.funker.ok("call", "sandbox", "code=pass", "session=new").json
+    assert "deployed without SESSION_DIRECTORY" in result["error"]
 
 
 @pytest.mark.parametrize("code", ATTEMPTS, ids=lambda code: code.splitlines()[-1][:40])
