@@ -69,21 +69,21 @@ async def test_a_job_has_a_result_a_state_and_a_callback(place: Path) -> None:
 
 #: Does its work, and then returns what can't be sent.
 UNSENDABLE = """
-import datetime, os
+import os
 import funker
 def parts():
     yield 1
-    yield {2}
+    yield 2j
 ANSWERS = {
-    "date": datetime.datetime.now,
+    "object": object,
     "nan": lambda: float("nan"),
-    "bytes": lambda: {"image": b""},
-    "set": parts,
+    "nested": lambda: {"image": object()},
+    "chunk": parts,
     "status": lambda: funker.Response(status=1000),
     "header": lambda: funker.Response("", headers={"x": "a\\nb"}),
     "headers": lambda: funker.Response("", headers={"x": "a" * 40_000}),
     "large": lambda: b"x" * (16 * 1024 * 1024 + 1),
-    "caller": lambda: funker.call("unsendable", place=os.environ["INNER"], answer="date"),
+    "caller": lambda: funker.call("unsendable", place=os.environ["INNER"], answer="object"),
 }
 def handle(place, answer):
     with open(os.path.join(place, answer), "a") as file:
@@ -104,14 +104,14 @@ def test_work_whose_answer_can_never_be_sent_is_done_once(up: Machine, place: Pa
         env={"INNER": str(inner)},
         calls=CallPolicy(retries=2, backoff=0.01, idempotent=True),
     )
-    answers = "date", "nan", "bytes", "set", "status", "header", "headers", "large", "caller"
+    answers = "object", "nan", "nested", "chunk", "status", "header", "headers", "large", "caller"
     function = funker.function("unsendable").later(retries=3)
     jobs = [function.submit(place=str(place), answer=answer) for answer in answers]
     for job in jobs:
         with pytest.raises((funker.FunctionError, funker.PayloadTooLarge)):
             job.result(PATIENCE)
     assert runs(place) == dict.fromkeys(answers, 1)
-    assert runs(inner) == {"date": 1}
+    assert runs(inner) == {"object": 1}
 
 
 #: Returns its input, and stores the callback of a job.

@@ -116,7 +116,7 @@ def test_json_values_text_and_bytes_come_back_as_they_are(returns, returned, ans
     [
         "object()",
         "float('nan')",
-        "{1, 2}",
+        "{1, 2j}",
         "lambda: 0",
         "'\\ud800'",
         "self_containing",
