@@ -12,6 +12,8 @@ export interface Request {
   body: Buffer
   /** As in `funker calls`. */
   callId: string
+  /** The name of the key that made the call. Empty without a key. */
+  caller: string
 }
 
 export interface Context {

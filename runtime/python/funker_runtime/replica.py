@@ -386,6 +386,8 @@ class Replica:
     def _accept(self, peer: bytes, call: Call, now: float) -> None:
         parked = (slot for slot in self._free_slots() if slot.worker is WorkerState.IDLE)
         slot = next(parked, None) or next(self._free_slots())
+        if call.caller and peer != ROUTER:  # only the router verifies the name
+            call = call.replace(caller="")
         run = Run(call, peer, slot, settings=self._settings, now=now)
         self._runs[call.id] = run
         if slot.worker is WorkerState.IDLE:

@@ -368,6 +368,10 @@ def test_in_running_the_same_id_again_repeats_the_accept_and_starts_nothing() ->
     assert life.state is State.RUNNING
 
 
+def test_a_direct_call_cannot_claim_the_name_of_a_key() -> None:
+    assert Life().hears(a_call(caller="admin")) == [Start(a_call()), accept()]
+
+
 def test_in_running_another_id_is_answered_busy_and_a_ping_too() -> None:
     life = Life(State.RUNNING)
     assert life.hears(a_call(OTHER_ID), peer=BOB) == [busy(BOB, OTHER_ID)]

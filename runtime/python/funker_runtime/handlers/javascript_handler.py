@@ -120,6 +120,7 @@ class JavaScript(SubprocessHandler):
                 "headers": {**Headers(http["headers"])},
                 "contentType": call["content_type"],
                 "callId": call["id"],
+                "caller": call.get("caller", ""),
                 "jobId": call.get("job", ""),
             },
         }

@@ -61,6 +61,8 @@ class Request:
         self.content_type: str = call["content_type"]
         #: The body, as `bytes`.
         self.body = body
+        #: The name of the key that made the call, as the router verified it. Empty without a key.
+        self.caller: str = call.get("caller", "")
 
     def __repr__(self) -> str:
         return f"<Request {self.method} {self.path}>"
