@@ -1,55 +1,194 @@
-"""Proxies MCP messages between a stdio-only client, such as Claude Desktop, and `/mcp`."""
+"""Proxies MCP messages between a stdio-only client, such as Claude Desktop, and an HTTP server.
+
+Each request gets exactly one response with its id, unless the client cancels it. If the server
+doesn't send that response, the proxy reports an error instead.
+"""
 
 from __future__ import annotations
 
+import base64
+import functools
 import json
 import secrets
 import sys
 import threading
-from collections.abc import Mapping
-from http.client import HTTPException
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from http.client import HTTPException, HTTPResponse
+from typing import Any
+from urllib.request import HTTPErrorProcessor, Request, build_opener
 
 from funker.cli.exit_codes import UsageError
 from funker.mcp import messages
+from funker.mcp.messages import Message, Refused
 
-_stdout_lock = threading.Lock()
+#: How long the server may send nothing. The gateway sends a heartbeat every 5 seconds, but a web
+#: app may not.
+READ_TIMEOUT_S = 600
+_SESSION_HEADER = "mcp-session-id"
+#: How much of an unexpected response an error quotes.
+_MAX_QUOTED_CHARS = 200
+
+#: Passes a response on to the client.
+Deliver = Callable[[dict[str, Any]], None]
 
 
 def proxy_stdio(environ: Mapping[str, str]) -> None:
-    """Proxy until stdin closes. Each message gets a thread, so a slow call blocks no other."""
+    """Proxy until stdin closes."""
     url = environ.get("FUNKER_MCP_URL")
     token = environ.get("FUNKER_TOKEN")
     if not (url and token):
         hint = "`funker mcp NAME --for claude-desktop` prints the settings."
         raise UsageError("--stdio needs FUNKER_MCP_URL and FUNKER_TOKEN", hint=hint)
-    headers = {"authorization": f"Bearer {token}", "mcp-session-id": secrets.token_hex(16)}
+    bridge = _Bridge(url, token)
     for line in filter(bytes.strip, sys.stdin.buffer):
-        threading.Thread(target=_forward, args=(line, url, headers), daemon=True).start()
+        bridge.on_line(line)
 
 
-def _forward(line: bytes, url: str, headers: Mapping[str, str]) -> None:
-    message = messages.Message()
-    try:
-        message = messages.read(line)
+class _AnyStatus(HTTPErrorProcessor):
+    """Returns errors and redirects as responses. Following a redirect would disclose the token."""
+
+    def http_response(self, _request: Request, response: HTTPResponse) -> HTTPResponse:
+        return response
+
+    def https_response(self, _request: Request, response: HTTPResponse) -> HTTPResponse:
+        return response
+
+
+class _Bridge:
+    def __init__(self, url: str, token: str) -> None:
+        self._url = url
+        self._opener = build_opener(_AnyStatus)
+        self._headers = {
+            "authorization": f"Bearer {token}",
+            "content-type": "application/json",
+            "accept": "application/json, text/event-stream",
+        }
+        # Replaced after `initialize`. Without a handshake, the gateway still needs it to cancel.
+        self._session_headers = {_SESSION_HEADER: secrets.token_hex(16)}
+        #: Guards stdout and `_pending_ids`.
+        self._lock = threading.Lock()
+        self._pending_ids: set[Any] = set()
+
+    def on_line(self, line: bytes) -> None:
+        """Forward a message or a batch from the client."""
+        body = None
         try:
-            response = urlopen(Request(url, line, {**headers, **messages.headers_for(message)}))  # noqa: S310
-        except HTTPError as error:
-            response = error
-        with response:
-            for response_line in response:
-                if (payload := response_line.removeprefix(b"data: ")).startswith(b"{"):
-                    _write_message(payload.strip())
-    except (OSError, HTTPException, ValueError, messages.Refused) as error:
-        reason = f"can't forward the message to {url}: {error}. `funker up` starts the gateway"
-        error_response = message.response(
-            error={"code": messages.INTERNAL_ERROR, "message": reason}
-        )
-        _write_message(json.dumps(error_response).encode())
+            body = messages.parse(line)
+            batch = body if isinstance(body, list) else [body]
+            sent = [messages.read(fields) for fields in batch]
+        except Refused as refused:
+            if isinstance(body, list):
+                self._write(
+                    [messages.envelope(fields).response(error=refused.error) for fields in body]
+                )
+            else:
+                self._write(messages.envelope(body).response(error=refused.error))
+            return
+        with self._lock:
+            for message in sent:
+                if message.is_request:
+                    self._pending_ids.add(message.id)
+                elif message.method == "notifications/cancelled":
+                    cancelled = messages.envelope({"id": message.params.get("requestId")})
+                    self._pending_ids.discard(cancelled.id)
+        forward = functools.partial(self._forward, line, sent, is_batch=isinstance(body, list))
+        if any(message.is_request and message.method != "initialize" for message in sent):
+            threading.Thread(target=forward, daemon=True).start()  # a slow call blocks no other
+        else:  # the handshake has to arrive before the requests that follow it
+            forward()
+
+    def _forward(self, line: bytes, sent: list[Message], *, is_batch: bool) -> None:
+        batch_responses: list[dict[str, Any]] = []
+        deliver: Deliver = batch_responses.append if is_batch else self._write
+        try:
+            problem = self._post(line, Message() if is_batch else sent[0], deliver)
+        except (OSError, HTTPException, ValueError, RecursionError) as error:
+            problem = (
+                f"can't forward the message to {self._url}: {error}. `funker up` starts the gateway"
+            )
+        error_fields = {"code": messages.INTERNAL_ERROR, "message": problem}
+        for message in sent:
+            if message.is_request and self._take_pending(message.id):
+                print(f"funker mcp: {message.method}: {problem}", file=sys.stderr)
+                deliver(message.response(error=error_fields))
+        if batch_responses:
+            self._write(batch_responses)
+
+    def _post(self, line: bytes, message: Message, deliver: Deliver) -> str:
+        """Send a message, and relay what returns. Return the error for unanswered requests."""
+        is_handshake = message.method == "initialize"
+        mirrored = messages.headers_for(message)
+        headers = {
+            **self._headers,
+            **({} if is_handshake else self._session_headers),
+            **{name: _header_value(value) for name, value in mirrored.items()},
+        }
+        request = Request(self._url, line, headers)  # noqa: S310
+        with self._opener.open(request, timeout=READ_TIMEOUT_S) as response:
+            if is_handshake:
+                session = response.headers.get(_SESSION_HEADER)
+                self._session_headers = {_SESSION_HEADER: session} if session else {}
+            if response.headers.get_content_type() == "text/event-stream":
+                for data in _event_data(response):
+                    self._relay(data, message, deliver)
+                return f"the event stream from {self._url} ended without a response"
+            body = response.read()
+            self._relay(body, message, deliver)
+            if location := response.headers.get("location"):
+                return f"{self._url} redirects to {location}. Put that URL in FUNKER_MCP_URL"
+            quoted = " ".join(body.decode(errors="replace").split())[:_MAX_QUOTED_CHARS]
+            return f"{self._url} responded with status {response.status}: {quoted or 'no body'}"
+
+    def _relay(self, data: bytes, request: Message, deliver: Deliver) -> None:
+        """Pass the JSON-RPC messages in `data` to the client, and ignore anything else."""
+        try:
+            body = messages.parse(data)
+        except Refused:
+            return
+        for fields in body if isinstance(body, list) else [body]:
+            if not isinstance(fields, dict) or fields.get("jsonrpc") != "2.0":
+                continue
+            if "method" in fields:
+                self._write(fields)
+                continue
+            if not {"result", "error"} & fields.keys():
+                continue
+            if request.method == "initialize" and isinstance(fields.get("result"), dict):
+                version = str(fields["result"].get("protocolVersion", ""))
+                self._session_headers["mcp-protocol-version"] = version
+            # A server that refuses a request before reading it doesn't know the id.
+            is_refusal = "error" in fields and request.is_request
+            id = request.id if is_refusal else messages.envelope(fields).id
+            if self._take_pending(id):
+                deliver({**fields, "id": id})
+
+    def _take_pending(self, id: object) -> bool:
+        """Return whether the client is waiting for this response, and mark it as sent."""
+        with self._lock:
+            is_pending = id in self._pending_ids
+            self._pending_ids.discard(id)
+        return is_pending
+
+    def _write(self, message: object) -> None:
+        line = json.dumps(message).encode() + b"\n"
+        with self._lock:
+            sys.stdout.buffer.write(line)
+            sys.stdout.buffer.flush()
 
 
-def _write_message(message: bytes) -> None:
-    with _stdout_lock:
-        sys.stdout.buffer.write(message + b"\n")
-        sys.stdout.buffer.flush()
+def _event_data(lines: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the data of each complete server-sent event."""
+    data: list[bytes] = []
+    for line in lines:
+        if line.startswith(b"data:"):
+            data.append(line.removeprefix(b"data:"))
+        elif data and not line.strip():
+            yield b"".join(data)
+            data = []
+
+
+def _header_value(text: str) -> str:
+    """Encode a mirrored value as MCP specifies, if a header can't hold it as it is."""
+    if text.isascii() and text.isprintable() and text == text.strip():
+        return text
+    return f"=?base64?{base64.b64encode(text.encode(errors='replace')).decode()}?="

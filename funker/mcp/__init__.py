@@ -1,1 +1,12 @@
-"""The Model Context Protocol: messages, tool schemas and tool calls. Pure."""
+"""The Model Context Protocol: messages, tool schemas and tool calls. Pure.
+
+messages            parses and builds JSON-RPC messages
+tool_schema         describes a function as a tool
+docstrings          splits a docstring into the descriptions of a tool and of its parameters
+portable_schema     rewrites a JSON schema in the subset that LLM providers accept
+normalization       applies defaults for `null`, and converts whole numbers to integers
+validation          checks arguments against a JSON schema
+tool_calls          converts arguments to a call's body, and the call's outcome to a tool result
+result_content      converts a result to text, images and resources
+images              recognizes complete images, and reads their dimensions
+"""

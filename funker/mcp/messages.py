@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Mapping
+import math
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from funker import __version__
@@ -17,6 +18,10 @@ from funker import __version__
 MODERN_VERSIONS = ("2026-07-28",)
 #: Protocol versions with an `initialize` handshake, newest first.
 LEGACY_VERSIONS = ("2025-11-25", "2025-06-18", "2025-03-26")
+#: The only version with JSON-RPC batches. Its clients send no version header.
+_BATCH_VERSION = "2025-03-26"
+#: Maximum number of messages in a batch, whose results are all in memory at once.
+MAX_BATCH_SIZE = 20
 
 # JSON-RPC and MCP error codes.
 PARSE_ERROR = -32700
@@ -31,6 +36,8 @@ _UNSUPPORTED_VERSION = -32022
 CACHE_HINTS = {"ttlMs": 10_000, "cacheScope": "private"}
 #: The prefix of the keys that MCP reserves in a message's `_meta`.
 _META = "io.modelcontextprotocol/"
+#: By method, the parameter that a modern client mirrors in the header `Mcp-Name`.
+_NAME_PARAMETERS = {"tools/call": "name", "prompts/get": "name", "resources/read": "uri"}
 _SERVER = {"name": "funker", "version": __version__}
 
 
@@ -51,6 +58,11 @@ class Message(NamedTuple):
     meta: Mapping[str, Any] = {}
 
     @property
+    def is_request(self) -> bool:
+        """Whether the sender waits for a response, unlike for a notification or a response."""
+        return self.id is not None and bool(self.method)
+
+    @property
     def version(self) -> Any:
         """The protocol version in `_meta`, or None for legacy clients."""
         return self.meta.get(f"{_META}protocolVersion")
@@ -63,19 +75,46 @@ class Message(NamedTuple):
         return {"jsonrpc": "2.0", **({} if self.id is None else {"id": self.id}), **fields}
 
 
-def read(body: bytes) -> Message:
-    """Parse one JSON-RPC message. Raises `Refused`."""
+def parse(body: bytes) -> Any:
+    """Parse the JSON of a message or a batch. Raises `Refused`."""
     try:
-        fields = json.loads(body)
+        return json.loads(body)
     except (ValueError, RecursionError):
         raise Refused(PARSE_ERROR, "the body isn't JSON", 400) from None
+
+
+def envelope(fields: Any) -> Message:
+    """Return only the id and method of a message, even of an invalid one, to respond to it."""
     if not isinstance(fields, dict):
-        raise Refused(INVALID_REQUEST, "the body has to be one message", 400)
+        return Message()
+    id = fields.get("id")
+    is_valid_id = type(id) in (str, int) or (type(id) is float and math.isfinite(id))
+    return Message(id if is_valid_id else None, str(fields.get("method", "")))
+
+
+def read(fields: Any) -> Message:
+    """Validate one parsed JSON-RPC message. Raises `Refused`."""
+    if not isinstance(fields, dict):
+        raise Refused(INVALID_REQUEST, "a message has to be an object", 400)
+    message = envelope(fields)
+    if message.id is None and fields.get("id") is not None:
+        raise Refused(INVALID_REQUEST, "id has to be a string or a number", 400)
+    if not message.method and not {"result", "error"} & fields.keys():
+        raise Refused(INVALID_REQUEST, "the message has no method", 400)
     params = _object(fields, "params")
     _object(params, "arguments")
-    return Message(
-        fields.get("id"), str(fields.get("method", "")), params, _object(params, "_meta")
-    )
+    return message._replace(params=params, meta=_object(params, "_meta"))
+
+
+def check_batch(batch: Sequence[Any], headers: Mapping[bytes, bytes]) -> None:
+    """Raise `Refused` for a batch that is invalid as a whole."""
+    if headers.get(b"mcp-protocol-version", b"") not in (b"", _BATCH_VERSION.encode()):
+        raise Refused(INVALID_REQUEST, f"only the version {_BATCH_VERSION} has batches", 400)
+    if not 0 < len(batch) <= MAX_BATCH_SIZE:
+        raise Refused(INVALID_REQUEST, f"a batch has to have 1 to {MAX_BATCH_SIZE} messages", 400)
+    ids = [message.id for message in map(envelope, batch) if message.is_request]
+    if len({*ids}) < len(ids):
+        raise Refused(INVALID_REQUEST, "the requests of a batch need different ids", 400)
 
 
 def _object(fields: Mapping[str, Any], name: str) -> dict[str, Any]:
@@ -88,9 +127,8 @@ def headers_for(message: Message) -> dict[str, str]:
     """Return the HTTP headers in which a modern client must mirror its message."""
     if message.version is None:
         return {}
-    name_header = (
-        {"mcp-name": str(message.params.get("name"))} if message.method == "tools/call" else {}
-    )
+    parameter = _NAME_PARAMETERS.get(message.method)
+    name_header = {"mcp-name": str(message.params.get(parameter))} if parameter else {}
     return {
         "mcp-protocol-version": str(message.version),
         "mcp-method": message.method,

@@ -3,33 +3,26 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import json
-import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from funker.protocol.arguments import parse_json
-from funker.protocol.messages import BYTES, JSON, Error, Result, media_type
-from funker.spec.signature import BODY_ANNOTATIONS, Signature
+from funker.mcp.result_content import DATA_URL, result_content, text_content, unescape_json
+from funker.mcp.tool_schema import is_file
+from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
+from funker.spec.signature import Signature
 
-#: Length limit of a text result, about 25,000 tokens. Clients reject or truncate longer ones.
-MAX_TEXT_LENGTH = 100_000
-#: JSON up to this length is sent twice: as text, and as `structuredContent`.
-MAX_STRUCTURED_LENGTH = 20_000
-_DATA_URL = re.compile(r"data:([\w.+-]+/[\w.+-]+)?(?:;[\w=.-]+)*?;base64,([A-Za-z0-9+/=]*)")
-#: Magic bytes of the image formats that LLMs accept.
-_IMAGE_SIGNATURES = {
-    "image/png": rb"\x89PNG",
-    "image/jpeg": rb"\xff\xd8\xff",
-    "image/gif": rb"GIF8",
-    "image/webp": rb"(?s)RIFF....WEBP",
-}
+#: Length limit of a progress message, in bytes of the chunk that it shows.
+_MAX_PROGRESS_BYTES = 1000
+#: The runtime parses bodies whose content type ends like this, instead of passing the bytes.
+_PARSED_TYPES = ("json", "x-www-form-urlencoded", "multipart/form-data")
+CORRECT_ARGUMENTS_ADVICE = "Nothing was done. Correct the arguments."
 _RETRY_SAFE_ADVICE = "Nothing was done. Try again in a moment."
 _RETRY_UNSAFE_ADVICE = "The function may have run. Try again only if it is safe to run twice."
 #: Advice for the model, by error code.
 _ADVICE = {
+    "bad_request": CORRECT_ARGUMENTS_ADVICE,
     "function_error": "Check the arguments. The same ones will probably fail again.",
     "function_timeout": "Ask for less at a time.",
     "payload_too_large": "Send less, or ask for less.",
@@ -40,21 +33,21 @@ _ADVICE = {
     ),
 }
 
-Content = dict[str, Any]
-
 
 def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, bytes]:
     """Return a call's content type and body. Raises `ValueError` for an invalid data URL."""
     parameters = signature.parameters or ()
-    files = [
-        parameter.name
-        for parameter in parameters
-        if parameter.type in BODY_ANNOTATIONS and parameter.name in arguments
-    ]
-    if signature.takes_body and arguments:
+    files = [parameter.name for parameter in parameters if is_file(parameter)]
+    if signature.takes_body and len(arguments) == 1:
         (value,) = arguments.values()
-        return _bytes_of(value) if files else (JSON, json.dumps(value).encode())
-    if not files:
+        if not files or value is None:
+            return JSON, json.dumps(value).encode()
+        content_type, data = _bytes_of(value)
+        return BYTES if content_type.lower().endswith(_PARSED_TYPES) else content_type, data
+    if signature.takes_body and files and not arguments:
+        return JSON, b""  # a program would take `{}` for the file
+    files = [name for name in files if arguments.get(name) is not None]
+    if signature.is_typed or not files:  # a typed handler decodes data URLs itself
         return JSON, json.dumps(arguments).encode()
     boundary = secrets.token_hex(16)
     body = b""
@@ -67,18 +60,17 @@ def body_for(arguments: Mapping[str, Any], signature: Signature) -> tuple[str, b
     return f"multipart/form-data; boundary={boundary}", body + f"--{boundary}--\r\n".encode()
 
 
-def _bytes_of(text: str | None) -> tuple[str, bytes]:
-    data_url = _DATA_URL.fullmatch(text or "")
-    return (
-        (data_url[1] or BYTES, base64.b64decode(data_url[2]))
-        if data_url
-        else (BYTES, (text or "").encode())
-    )
+def _bytes_of(text: object) -> tuple[str, bytes]:
+    if not isinstance(text, str):
+        raise ValueError("it has to be a string")
+    if data_url := DATA_URL.fullmatch(text):
+        return data_url[1] or BYTES, base64.b64decode(data_url[2])
+    return BYTES, text.encode()
 
 
 def failure(*lines: str) -> dict[str, Any]:
     """Return an error result that a model can act on. Clients show only the text of errors."""
-    return {"content": [_text("\n".join(filter(None, lines)))], "isError": True}
+    return {"content": [text_content("\n".join(filter(None, lines)))], "isError": True}
 
 
 def tool_result(outcome: Result | Error) -> dict[str, Any]:
@@ -88,45 +80,35 @@ def tool_result(outcome: Result | Error) -> dict[str, Any]:
         )
         return failure(outcome.message, advice)
     return {
-        **_result_content(outcome),
+        **result_content(outcome),
         "isError": bool(outcome.http and outcome.http["status"] >= 400),
     }
 
 
-def _result_content(result: Result) -> dict[str, Any]:
-    body = result.body or b""
-    mime_type = media_type(result.content_type)
-    mime_type = next(
-        (name for name, magic in _IMAGE_SIGNATURES.items() if re.match(magic, body)), mime_type
+def is_cancelled_by_client(outcome: Result | Error) -> bool:
+    """Return whether a CANCEL ended the call. The same code reports a gateway that was too slow."""
+    return (
+        isinstance(outcome, Error)
+        and outcome.code == "cancelled"
+        and "cancelled" in outcome.message
     )
-    if mime_type in _IMAGE_SIGNATURES or mime_type.startswith("audio/"):
-        data = base64.b64encode(body).decode()
-        return {
-            "content": [{"type": mime_type.partition("/")[0], "data": data, "mimeType": mime_type}]
-        }
+
+
+def joined_result(head: Part, chunks: Sequence[bytes]) -> Result:
+    """Join the chunks of a streamed result."""
+    body = b"[%b]" % b",".join(chunks) if head.items else b"".join(chunks)
+    # A program's stream gets its type from the first chunk, which doesn't tell JSON from text.
+    content_type = JSON if head.content_type == TEXT and _is_json(body) else head.content_type
+    return Result(id=head.id, content_type=content_type, http=head.http, body=body)
+
+
+def progress_message(head: Part, chunk: bytes) -> str:
+    text = chunk[:_MAX_PROGRESS_BYTES].decode(errors="replace")
+    return unescape_json(text) if head.items else text
+
+
+def _is_json(body: bytes) -> bool:
     try:
-        text = body.decode()
-    except UnicodeDecodeError:
-        blob = base64.b64encode(body).decode()
-        resource = {"uri": f"funker://answer/{result.id}", "mimeType": mime_type, "blob": blob}
-        return {"content": [{"type": "resource", "resource": resource}]}
-    images: list[Content] = []
-
-    def extract_image(url: re.Match[str]) -> str:  # a model can't read base64
-        if url[1] not in _IMAGE_SIGNATURES:
-            return url[0]
-        images.append({"type": "image", "data": url[2], "mimeType": url[1]})
-        return f"(picture {len(images)})"
-
-    content: dict[str, Any] = {"content": [_text(_DATA_URL.sub(extract_image, text)), *images]}
-    # Some clients show the model only the structured content, and older ones require an object.
-    if mime_type == JSON and text[:1] == "{" and not images and len(text) <= MAX_STRUCTURED_LENGTH:
-        with contextlib.suppress(ValueError, RecursionError):
-            content["structuredContent"] = parse_json(text)  # NaN would make the response invalid
-    return content
-
-
-def _text(text: str) -> Content:
-    if (excess := len(text) - MAX_TEXT_LENGTH) > 0:
-        text = f"{text[:MAX_TEXT_LENGTH]}\n… {excess} more characters were cut. Ask for a part."
-    return {"type": "text", "text": text}
+        return isinstance(json.loads(body), dict | list | str)
+    except (ValueError, RecursionError):
+        return False

@@ -1,4 +1,4 @@
-"""Describes functions as MCP tools with JSON Schema, and validates tool arguments. Pure.
+"""Describes functions as MCP tools with JSON Schema. Pure.
 
 All information comes from the label that stores a function's signature, so functions deployed by
 earlier releases work as tools without a redeploy.
@@ -6,44 +6,20 @@ earlier releases work as tools without a redeploy.
 
 from __future__ import annotations
 
-import json
-import operator
 import re
-from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from typing import Any
 
-from funker.spec.signature import BODY_ANNOTATIONS, Signature
-from funker.spec.signature_schema import Schema, of_annotation, of_value, without_null
+from funker.mcp import docstrings
+from funker.mcp.portable_schema import PortableSchema, portable_schema, resolve
+from funker.spec.signature import BODY_ANNOTATIONS, Parameter, Signature
+from funker.spec.signature_schema import Schema, of_annotation, of_value
 
 #: Length limit of a tool's name. Clients add a prefix such as `mcp__funker__`, and LLM providers
 #: allow 64 characters in total.
 MAX_NAME_LENGTH = 48
-_BYTES_DESCRIPTION = "Text, or bytes as a data URL: data:image/png;base64,…"
-#: Matches the parameter section of a Google, NumPy or Sphinx docstring.
-_SECTION = re.compile(
-    r"^(?:Args|Arguments|Parameters):\n((?:[ \t]+.*\n?)+)"
-    r"|^Parameters\n-+\n((?:.+\n?)+)"
-    r"|((?:^:param .*\n?(?:[ \t]+.*\n?)*)+)",
-    re.MULTILINE,
-)
-#: The Python types that are valid for each JSON Schema type.
-_TYPES: Mapping[str, tuple[type, ...]] = {
-    "integer": (int,),
-    "number": (int, float),
-    "string": (str,),
-    "boolean": (bool,),
-    "array": (list,),
-    "object": (dict,),
-    "null": (type(None),),
-}
-#: By JSON Schema keyword: the comparison that a value must pass, and its wording in errors.
-_LIMITS = {
-    "minimum": (operator.ge, "at least"),
-    "exclusiveMinimum": (operator.gt, "more than"),
-    "maximum": (operator.le, "at most"),
-    "exclusiveMaximum": (operator.lt, "less than"),
-}
+#: Matches what makes an annotation optional, in `X | None` and `Optional[X]`.
+_OPTIONAL = re.compile(r"^None \| | \| None$|^(?:\w+\.)?Optional\[(.*)\]$")
 
 
 def tool_name(function: str) -> str:
@@ -57,84 +33,67 @@ def tool_definition(function: str, signature: Signature, *, is_idempotent: bool)
     hints = {"readOnlyHint": signature.tool == "reads", "idempotentHint": is_idempotent}
     return {
         "name": tool_name(function),
-        "description": _SECTION.sub("", signature.doc).strip() or f"Call the function {function}.",
-        "inputSchema": _input_schema(signature),
+        "description": docstrings.description(signature.doc) or f"Call the function {function}.",
+        "inputSchema": _input_schema(signature).schema,
         "annotations": {name: True for name, applies in hints.items() if applies},
     }
 
 
-def _input_schema(signature: Signature) -> Schema:
+def provider_warnings(function: str, signature: Signature) -> list[str]:
+    """Return a warning for each part of a tool's schema that an LLM provider would reject."""
+    if not signature.is_tool:
+        return []
+    return [
+        f"{function} as an MCP tool: {problem}, or deploy with `--tool off`"
+        for problem in _input_schema(signature).problems
+    ]
+
+
+def arguments_schema(signature: Signature) -> Schema:
+    """Return the exact schema of a function's arguments. Models get a simplified one."""
+    if signature.schema:
+        schema = dict(signature.schema)
+        return resolve(schema, schema)
     parameters = signature.parameters or ()
-    docs = _docs(signature.doc, [parameter.name for parameter in parameters])
-    properties = {}
-    for parameter in parameters:
-        schema = (
-            of_annotation(parameter.type, signature.types)
-            if parameter.type
-            else of_value(parameter.default)
-        )
-        if not parameter.required:
-            schema = without_null(schema) | (
-                {} if parameter.default is None else {"default": parameter.default}
-            )
-        texts = (
-            docs.get(parameter.name) or schema.get("description"),
-            parameter.type in BODY_ANNOTATIONS and _BYTES_DESCRIPTION,
-        )
-        if text := " ".join(map(str, filter(None, texts))):
-            schema["description"] = text
-        properties[parameter.name] = schema
     return {
         "type": "object",
-        "properties": properties,
+        "properties": {
+            parameter.name: _parameter_schema(parameter, signature) for parameter in parameters
+        },
         "required": [parameter.name for parameter in parameters if parameter.required],
         "additionalProperties": signature.parameters is None or signature.takes_more,
     }
 
 
-def _docs(doc: str, names: list[str]) -> dict[str, str]:
-    """Return the description of each parameter in a docstring."""
-    descriptions: dict[str, str] = {}
-    name_pattern = "|".join(map(re.escape, names))
-    for google, numpy, sphinx in _SECTION.findall(doc):
-        entry = rf"^[ \t]*(?::param (?:\S+ )?)?({name_pattern})(?: \(.*?\))?:"
-        parts = re.split(
-            rf"^({name_pattern})\b.*" if numpy else entry, google or numpy or sphinx, flags=re.M
-        )
-        descriptions |= {
-            key: " ".join(text.split()) for key, text in zip(parts[1::2], parts[2::2], strict=True)
+def is_file(parameter: Parameter) -> bool:
+    """Return whether a parameter takes bytes or a file object, possibly optional."""
+    return _OPTIONAL.sub(r"\1", parameter.type) in BODY_ANNOTATIONS
+
+
+def _parameter_schema(parameter: Parameter, signature: Signature) -> Schema:
+    if parameter.type:
+        schema = of_annotation(parameter.type, signature.types)
+    elif type(parameter.default) is int:  # `scale=1` may well take 1.5
+        schema = {"anyOf": [{"type": "integer"}, {"type": "number"}]}
+    elif isinstance(parameter.default, dict):
+        schema = {}
+    else:
+        schema = of_value(parameter.default)
+    if is_file(parameter):
+        schema["format"] = "binary"
+    return schema if parameter.default is None else {**schema, "default": parameter.default}
+
+
+def _input_schema(signature: Signature) -> PortableSchema:
+    descriptions = docstrings.parameter_descriptions(signature.doc)
+    try:
+        schema = arguments_schema(signature)
+        properties = {
+            name: {**field, "description": descriptions[name]} if descriptions.get(name) else field
+            for name, field in schema.get("properties", {}).items()
         }
-    return descriptions
-
-
-def validation_errors(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
-    """Yield a message for each way in which `value` violates `schema`. `path` names the value."""
-    if options := schema.get("anyOf"):
-        errors_by_option = [[*validation_errors(value, option, path)] for option in options]
-        if all(errors_by_option):
-            yield "; or ".join(errors[0] for errors in errors_by_option)
-    elif "enum" in schema and value not in schema["enum"]:
-        yield f"{path} has to be one of {', '.join(map(json.dumps, schema['enum']))}"
-    elif type(value) not in _TYPES.get(schema.get("type", ""), (type(value),)):
-        yield f"{path} has to be of the type {schema['type']}, not {json.dumps(value)[:100]}"
-    elif isinstance(value, dict):
-        yield from _object_errors(value, schema, f"{path}.".lstrip("."))
-    elif isinstance(value, list):
-        for index, item in enumerate(value):
-            yield from validation_errors(item, schema.get("items", {}), f"{path}[{index}]")
-    elif type(value) in (int, float):
-        for name, (is_within, comparison) in _LIMITS.items():
-            if isinstance(limit := schema.get(name), int | float) and not is_within(value, limit):
-                yield f"{path} has to be {comparison} {limit}"
-
-
-def _object_errors(value: Mapping[str, Any], schema: Schema, prefix: str) -> Iterator[str]:
-    properties = schema.get("properties", {})
-    required = schema.get("required", ())
-    yield from (f"{prefix}{name} is missing" for name in required if name not in value)
-    for name, item in value.items():
-        if (item_schema := properties.get(name, schema.get("additionalProperties", True))) is False:
-            allowed = ", ".join(properties) or "a call without any"
-            yield f"there is no {prefix}{name}, only {allowed}"
-        elif item_schema is not True and (item is not None or name in required):
-            yield from validation_errors(item, item_schema, prefix + name)
+        return portable_schema({**schema, "properties": properties})
+    except (AttributeError, LookupError, TypeError, RecursionError):
+        # A label or `json_schema_extra` can hold anything, which must not hide the other tools.
+        problem = "its schema isn't valid JSON Schema, so models see no parameters. Correct it"
+        return PortableSchema({"type": "object", "properties": {}}, [problem])

@@ -1,10 +1,12 @@
 """Uses tools with the official client of MCP, 1.x or 2.x, and prints what a model would see.
 
-Arguments: `http` or `stdio`, and the output of `funker mcp --json`.
+Arguments: `http` or `stdio`, and the output of `funker mcp --json`. Stdin has the calls, as a JSON
+object of `[tool, arguments]` by any name.
 """
 
 import asyncio
 import contextlib
+import functools
 import json
 import sys
 
@@ -17,7 +19,7 @@ IS_NEW = hasattr(mcp, "Client")
 @contextlib.asynccontextmanager
 async def connected(way, told):
     if way == "stdio":
-        program = json.loads(told["clients"]["claude-desktop"])["mcpServers"]["funker"]
+        (program,) = json.loads(told["clients"]["claude-desktop"])["mcpServers"].values()
         transport = mcp.stdio_client(mcp.StdioServerParameters(**program))
     else:
         http = __import__("httpx2" if IS_NEW else "httpx")
@@ -34,20 +36,21 @@ async def connected(way, told):
 
 
 async def main(way, told):
-    progress = []
+    progress = {}
 
-    async def note(_progress, _total, message):
-        progress.append(message)
+    async def note(name, _progress, _total, message):
+        progress[name].append(message)
 
     async with connected(way, json.loads(told)) as session:
-        seen = {
-            "list": await session.list_tools(),
-            "right": await session.call_tool("weather", {"city": "Oslo"}),
-            "wrong": await session.call_tool("weather", {"unit": "K", "day": 1}),
-            "picture": await session.call_tool("mirror", {"photo": "data:;base64,iVBORw0KGgo="}),
-            "parts": await session.call_tool("count", {"to": 2}, progress_callback=note),
-        }
-    seen = {name: each.model_dump(by_alias=True, exclude_none=True) for name, each in seen.items()}
+        seen = {"list": await session.list_tools()}
+        for name, (tool, arguments) in json.load(sys.stdin).items():
+            progress[name] = []
+            callback = functools.partial(note, name)
+            seen[name] = await session.call_tool(tool, arguments, progress_callback=callback)
+    seen = {
+        name: each.model_dump(mode="json", by_alias=True, exclude_none=True)
+        for name, each in seen.items()
+    }
     print(json.dumps({**seen, "progress": progress}))
 
 

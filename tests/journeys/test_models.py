@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import http.client
 import http.server
@@ -18,6 +19,8 @@ import pytest
 from tests.command_line import COMMAND_TIMEOUT
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
+from tests.pictures import data_url, picture
+from tests.ports import free_port
 
 #: Pinned versions of the official clients.
 CLIENTS = Path(__file__).parent / "mcp_clients"
@@ -75,10 +78,30 @@ def answer(connection: http.client.HTTPConnection) -> tuple[int, str]:
         return response.status, response.read().decode()
 
 
+def use(client: dict, way: str, told: dict, **calls: tuple[str, dict]) -> dict:
+    """Make calls with the official client. Return the results by name, `list` and `progress`."""
+    command = [sys.executable, "-P", CLIENT, way, json.dumps(told)]
+    sent = json.dumps(calls).encode()
+    return json.loads(
+        subprocess.check_output(command, input=sent, env=client, timeout=COMMAND_TIMEOUT)
+    )
+
+
+def image(data: bytes) -> dict:
+    return {"type": "image", "data": base64.b64encode(data).decode(), "mimeType": "image/png"}
+
+
 @pytest.mark.parametrize("way", ["http", "stdio"])
 def test_the_official_client_lists_and_calls_tools(local_home, told, client, way):
-    command = [sys.executable, "-P", CLIENT, way, json.dumps(told)]
-    seen = json.loads(subprocess.check_output(command, env=client, timeout=COMMAND_TIMEOUT))
+    seen = use(
+        client,
+        way,
+        told,
+        right=("weather", {"city": "Oslo"}),
+        wrong=("weather", {"unit": "K", "day": 1}),
+        picture=("mirror", {"photo": data_url(picture(), "")}),
+        parts=("count", {"to": 2}),
+    )
     tools = {each["name"]: each for each in seen["list"]["tools"]}
     assert {*tools} == {"weather", "mirror", "count", "slow"}
     assert tools["weather"]["description"] == "Tell the temperature."
@@ -94,17 +117,228 @@ def test_the_official_client_lists_and_calls_tools(local_home, told, client, way
         'unit has to be one of "C", "F"',
         "there is no day, only city, unit",
     ]
-    picture = {"type": "image", "data": "iVBORw0KGgo=", "mimeType": "image/png"}
-    assert seen["picture"]["content"] == [picture]
-    assert (seen["progress"], seen["parts"]["content"][0]["text"]) == (["0", "1"], "01")
+    assert seen["picture"]["content"] == [image(picture())]
+    assert (seen["progress"]["parts"], seen["parts"]["content"][0]["text"]) == (["0", "1"], "01")
     assert f"mcp:{told['name']}" in local_home.funker.ok("calls", "weather").stdout
+
+
+#: The same tool in each language. It returns its arguments and its caller, or `size` bytes.
+ECHO_PARAMETERS = ("value = None", "limit: int = 3", "size: int = 0")
+ECHOES = {
+    "python": (
+        "handler.py",
+        """
+def handle(request, value=None, limit: int = 3, size: int = 0):
+    return b"\\xff" * size or {"value": value, "limit": repr(limit), "caller": request.caller}
+""",
+    ),
+    "javascript": (
+        "handler.mjs",
+        """
+export function handle({value = null, limit = 3, size = 0}, {request}) {
+  return size ? Buffer.alloc(size, 255) : {value, limit: `${limit}`, caller: request.caller}
+}
+""",
+    ),
+    "program": (
+        "handler",
+        """#!/usr/bin/env python3
+import json, os, sys
+given = json.load(sys.stdin)
+caller = os.environ.get("FUNKER_CALL_CALLER", "")
+echo = {"value": given.get("value"), "limit": repr(given.get("limit", 3)), "caller": caller}
+sys.stdout.buffer.write(b"\\xff" * given.get("size", 0) or json.dumps(echo).encode())
+""",
+    ),
+}
+
+
+@pytest.fixture(scope="module", params=ECHOES)
+def echo(request, local_home: LocalHome) -> dict:
+    """What `funker mcp` says for the public function `reply`, in each language."""
+    file, code = ECHOES[request.param]
+    source = local_home.sources / request.param
+    source.mkdir(exist_ok=True)
+    (source / file).write_text(code)
+    (source / file).chmod(0o755)
+    declared = [f"--parameter={parameter}" for parameter in ECHO_PARAMETERS]
+    options = ("reply", "--isolation=process", "--public")
+    local_home.funker.ok("deploy", source, *options, *(declared if file != "handler.py" else ()))
+    return local_home.funker.ok("mcp", "reply", "--json").json
+
+
+@pytest.mark.parametrize("way", ["http", "stdio"])
+def test_arguments_and_results_are_the_same_in_each_language(echo, client, way):
+    mention = "Write data:image/png;base64,iVBORw0KGgo... in 東京"
+    large = picture(size=(1200, 1200))
+    files = {"a.pdf": data_url(b"%PDF-1", "application/pdf"), "b": data_url(picture())}
+    seen = use(
+        client,
+        way,
+        echo,
+        null=("reply", {"limit": None, "value": mention}),
+        whole=("reply", {"limit": 2.0}),
+        files=("reply", {"value": files}),
+        large=("reply", {"value": data_url(large)}),
+        binary=("reply", {"size": 3}),
+        huge=("reply", {"size": 9_000_000}),
+    )
+    expected = {"value": mention, "limit": "3", "caller": echo["name"]}
+    assert seen["null"]["structuredContent"] == expected
+    (text,) = seen["null"]["content"]
+    assert mention in text["text"]
+    assert seen["whole"]["structuredContent"]["limit"] == "2"
+    text, pdf, png = seen["files"]["content"]
+    placeholders = {"a.pdf": "(file 1: application/pdf, 6 bytes)", "b": "(picture 1)"}
+    assert json.loads(text["text"])["value"] == placeholders
+    assert pdf["resource"]["uri"].endswith("/a.pdf")
+    assert (base64.b64decode(pdf["resource"]["blob"]), png) == (b"%PDF-1", image(picture()))
+    assert base64.b64decode(seen["large"]["content"][1]["resource"]["blob"]) == large
+    assert seen["binary"]["content"][0]["resource"]["blob"] == "////"
+    assert seen["huge"]["content"][0]["text"].startswith("(left out: ")
+
+
+def test_a_caller_cannot_choose_the_name_of_its_key(local_home, echo):
+    claims = {"X-Forwarded-User": "admin", "Funker-Call-Caller": "admin", "Caller": "admin"}
+    for token, caller in (("", ""), ("funker_unknown", ""), (echo["token"], echo["name"])):
+        connection = http.client.HTTPConnection(echo["url"].split("/")[2], timeout=60)
+        headers = {**claims, "Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        connection.request("POST", "/function/reply", '{"request": {"caller": "admin"}}', headers)
+        assert json.loads(answer(connection)[1])["caller"] == caller
+
+
+@pytest.mark.parametrize(
+    ("file", "code", "options"),
+    [
+        ("handler.py", "def handle(text: bytes): return len(text.split())", ()),
+        ("handler.py", "def handle(text: bytes | None = None): return len(text.split())", ()),
+        (
+            "handler.mjs",
+            "export const handle = ({text}) => `${text}`.split(' ').length",
+            ("--parameter=text: bytes",),
+        ),
+        ("handler", "#!/bin/sh\nwc -w", ("--parameter=text: bytes",)),
+    ],
+    ids=["python", "optional", "javascript", "program"],
+)
+def test_a_file_arrives_as_its_bytes(local_home, tmp_path, file, code, options):
+    (tmp_path / file).write_text(code)
+    (tmp_path / file).chmod(0o755)
+    local_home.funker.ok("deploy", tmp_path, "words", "--isolation=process", *options)
+    told = local_home.funker.ok("mcp", "words", "--json").json
+    for text in ("one two three", data_url(b'{"a": 1, "b":2}', "application/json")):
+        response = answer(send(told, "tools/call", name="words", arguments={"text": text}))[1]
+        assert json.loads(response)["result"]["content"][0]["text"].strip() == "3"
+
+
+def post(told: dict, body: object, **headers: str) -> tuple[int, str]:
+    connection = http.client.HTTPConnection(told["url"].split("/")[2], timeout=60)
+    sent = {name.replace("_", "-"): value for name, value in headers.items()}
+    text = body if isinstance(body, str) else json.dumps(body)
+    connection.request("POST", "/mcp", text, {"Authorization": f"Bearer {told['token']}", **sent})
+    return answer(connection)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"method": "tools/call", "params": {"name": "count", "arguments": "{}"}},
+        {"method": "tools/call", "params": [1]},
+        {"method": "ping", "params": {"_meta": 1}},
+        {},
+    ],
+)
+def test_an_error_has_the_id_of_its_request(told, fields):
+    status, text = post(told, {"jsonrpc": "2.0", "id": 7, **fields})
+    assert (status, json.loads(text)["id"]) == (400, 7)
+
+
+def test_a_batch_gets_a_response_for_each_request(told):
+    call = {"name": "count", "arguments": {"to": 2}}
+    batch = [
+        {"id": 1, "method": "tools/call", "params": call},
+        {"method": "notifications/initialized"},
+        {"id": 2, "method": "unknown"},
+    ]
+    status, text = post(told, batch)
+    counted, unknown = json.loads(text)
+    assert (status, counted["id"], counted["result"]["content"][0]["text"]) == (200, 1, "01")
+    assert (unknown["id"], unknown["error"]["code"]) == (2, -32601)
+    call["_meta"] = {"progressToken": "a"}
+    assert post(told, batch)[1].count("event: message") == 4
+    assert post(told, batch[1:2]) == (202, "")
+    assert post({**told, "token": "funker_wrong"}, batch)[0] == 401
+    assert post(told, batch, Mcp_Protocol_Version="2025-06-18")[0] == 400
+    assert post(told, [])[0] == post(told, batch * 2)[0] == 400
+
+
+@pytest.mark.parametrize("depth", [400, 900, 100_000])
+def test_deeply_nested_arguments_are_an_error_of_the_client(told, depth):
+    params = {"name": "count", "arguments": {"to": "NESTED"}}
+    text = json.dumps({"id": 1, "method": "tools/call", "params": params})
+    status, response = post(told, text.replace('"NESTED"', "[" * depth + "]" * depth))
+    assert status == 400 or json.loads(response)["result"]["isError"]
+
+
+#: An MCP server with sessions, written with either version of the official SDK.
+NOTES_SERVER = """
+import os
+import mcp.server
+
+port = int(os.environ["PORT"])
+options = {"port": port, "streamable_http_path": os.environ.get("ENDPOINT", "/mcp")}
+is_new = hasattr(mcp.server, "MCPServer")
+server = mcp.server.MCPServer("notes") if is_new else mcp.server.FastMCP("notes", **options)
+
+@server.tool()
+def shout(text: str) -> str:
+    return text.upper()
+
+server.run("streamable-http", **(options if is_new else {}))
+"""
+
+
+@pytest.mark.parametrize("endpoint", ["/mcp", "/api/tools"])
+def test_an_mcp_server_as_a_web_app_gets_its_own_url(local_home, client, endpoint):
+    source = local_home.write("", "notes", server_py=NOTES_SERVER)
+    command = (
+        f"env PYTHONPATH={client['PYTHONPATH']} ENDPOINT={endpoint} {sys.executable} server.py"
+    )
+    local_home.funker.ok("deploy", source, "--port", str(free_port()), "--command", command)
+    path = () if endpoint == "/mcp" else ("--path", endpoint)
+    told = local_home.funker.ok("mcp", "notes", *path, "--json").json
+    assert told["url"] == f"{local_home.url}/function/notes{endpoint}"
+    for way in ("http", "stdio"):
+        seen = use(client, way, told, shout=("shout", {"text": "größe"}))
+        assert seen["shout"]["content"][0]["text"] == "GRÖSSE"
+    assert local_home.ask(f"/function/notes{endpoint}", "{}")[0] == 401
+    assert "`funker mcp notes`" in local_home.funker.ok("mcp", "*").stderr
+    assert "--path" in local_home.funker("mcp", "*", "--path", "/mcp").stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "url"),
+    [
+        ((), "http://shop.example.com:{port}/mcp"),
+        (("--http-path=/ai",), "http://shop.example.com:{port}/ai/mcp"),
+        (("--http-path=/mcp", "--keep-prefix"), "http://shop.example.com:{port}/mcp"),
+        (("--description=Lists files.",), "http://127.0.0.1:{port}/mcp"),
+    ],
+)
+def test_the_url_of_a_web_app_follows_its_route(local_home, options, url):
+    server = ("--command", "sh -c 'exec python3 -m http.server $PORT'", "--port", str(free_port()))
+    source = local_home.write("", "shop")
+    local_home.funker.ok("deploy", source, *server, "--http-host=shop.example.com", *options)
+    port = local_home.url.rpartition(":")[2]
+    assert local_home.funker.ok("mcp", "shop", "--json").json["url"] == url.format(port=port)
 
 
 @pytest.mark.smoke
 def test_a_key_neither_sees_nor_calls_other_functions(local_home, told):
     assert "Unknown tool: pay" in answer(send(told, "tools/call", name="pay"))[1]
     assert answer(send({**told, "token": "funker_wrong"}, "initialize"))[0] == 401
-    assert answer(send(told, "tools/list", headers={"Origin": "https://example.com"}))[0] == 403
+    for origin in ("https://example.com", "null"):
+        assert answer(send(told, "tools/list", headers={"Origin": origin}))[0] == 403
     assert local_home.ask("/mcp")[0] == 405
     paths = json.loads(local_home.ask("/openapi.json", token=told["token"])[1])["paths"]
     body = paths["/function/count"]["post"]["requestBody"]["content"]["application/json"]
@@ -129,7 +363,8 @@ def test_a_client_that_cancels_or_leaves_ends_the_call(local_home, told):
             assert (
                 answer(send(told, "notifications/cancelled", None, session, requestId=id))[0] == 202
             )
-            assert "cancelled" in answer(running)[1]
+            status, events = answer(running)
+            assert (status, events.strip(":\n")) == (200, "")
         running.close()
         until_status(local_home, "slow", lambda slow: not slow.inflight)
 
@@ -148,7 +383,7 @@ def test_a_program_is_a_tool_if_the_deploy_describes_it(local_home, told):
 #: The tools that the scenarios call.
 OF_SCENARIOS = {
     "test_simple_text": "return 'This is a simple text response for testing.'",
-    "test_image_content": "return b'\\x89PNG'",
+    "test_image_content": f"return {picture()!r}",
     "test_audio_content": "return funker.Response(b'RIFF', headers={'content-type': 'audio/wav'})",
     "test_error_handling": "raise ValueError('This tool intentionally returns an error')",
     "test_tool_with_progress": "yield from 'abc'",

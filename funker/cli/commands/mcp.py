@@ -6,18 +6,26 @@ import base64
 import json
 import shlex
 import sys
-from typing import Annotated, Literal
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Literal
 from urllib.parse import quote
 
 import typer
 
 from funker.cli import options, output
+from funker.cli.commands import invite
 from funker.cli.commands.open_dashboard import dashboard_url, new_key
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.session import Session
 from funker.protocol.key_permissions import covers
 
+if TYPE_CHECKING:
+    from funker.backends.base import Backend
+    from funker.backends.models import DeployedFunction
+
+#: Where the official SDKs and FastMCP serve the Streamable HTTP transport.
+_DEFAULT_APP_PATH = "/mcp"
 #: The heading printed above each client's configuration.
 _CLIENT_HEADINGS = {
     "claude": "Claude Code: run",
@@ -43,6 +51,14 @@ def mcp(
     expires: Annotated[
         str, typer.Option(metavar="DURATION", help="The lifetime of the key.")
     ] = "90d",
+    path: Annotated[
+        str | None,
+        typer.Option(
+            "--path",
+            metavar="PATH",
+            help="The endpoint of a web app that is an MCP server itself, if it isn't /mcp.",
+        ),
+    ] = None,
     stdio: Annotated[
         bool,
         typer.Option(
@@ -56,10 +72,10 @@ def mcp(
     """Expose functions to a language model as MCP tools.
 
     Prints the configuration to paste into an MCP client. It contains the token of a new key, which
-    may call only these functions.
+    may call only these functions. For a single web app that isn't a tool, the configuration has the
+    URL of the app's own MCP endpoint.
     """
     from funker.spec.parse.values import MAX_TTL_S, parse_duration, parse_patterns
-    from funker.spec.signature import read
 
     session: Session = ctx.obj
     if stdio:
@@ -69,7 +85,8 @@ def mcp(
         return
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     backend = session.backend()
-    functions = {function.name: read(function.labels).is_tool for function in backend.functions()}
+    deployed = backend.functions()
+    functions = {function.name: _is_tool(function) for function in deployed}
     if not (call := parse_patterns(patterns or (), field="call")):
         example = " ".join([name for name in functions if functions[name]][:2]) or "NAME"
         hint = f"`funker mcp {example}`, for example, or `funker mcp '*'` for all functions."
@@ -78,14 +95,17 @@ def mcp(
     call = tuple(
         pattern if {*pattern} & {*"*?"} else backend.find(pattern).name for pattern in call
     )
-    if non_tools := [name for name in functions if covers(call, name) and not functions[name]]:
-        output.warn(f"no tools: {', '.join(non_tools)}. They need `--description` or `--parameter`")
+    if app := _server_app(call, deployed, path):
+        url = _app_url(app, path or _DEFAULT_APP_PATH, backend)
+    else:
+        _warn_about_non_tools([function for function in deployed if covers(call, function.name)])
+        url = f"{dashboard_url(backend)}/mcp"
     # Some clients resolve `localhost` only to ::1.
-    url = f"{dashboard_url(backend)}/mcp".replace("//localhost:", "//127.0.0.1:")
+    url = url.replace("//localhost:", "//127.0.0.1:")
     lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S)
     created = new_key(backend, "model-", call, lifetime_s)
     name = created.key.name
-    configs = _client_configs(url, created.token)
+    configs = _client_configs(app.name if app else "funker", url, created.token)
     all_configs = "".join(
         f"# {_CLIENT_HEADINGS[client_name]}\n{config}\n\n"
         for client_name, config in configs.items()
@@ -94,12 +114,63 @@ def mcp(
     output.data(
         as_data(fields, output_format) or (f"{configs[client]}\n" if client else all_configs)
     )
+    if app:
+        output.note(
+            f"{app.name} is a web app, so this is the URL of its own MCP server. If it has none, "
+            "deploy it with `--description` to make it a tool."
+        )
     wildcard_note = ", also those deployed later" if "*" in "".join(call) else ""
     output.note(f"For {expires}, the key {name} may call {', '.join(call)}{wildcard_note}.")
     output.note(f"`funker calls` shows the model's calls, and `funker keys rm {name}` revokes it.")
 
 
-def _client_configs(url: str, token: str) -> dict[str, str]:
+def _server_app(
+    call: Sequence[str], deployed: Sequence[DeployedFunction], path: str | None
+) -> DeployedFunction | None:
+    """Return the web app that `call` names, if clients connect to it instead of the gateway."""
+    from funker.spec.route import is_path_prefix
+
+    app = next((app for app in deployed if app.spec.port and [app.name] == [*call]), None)
+    if path is None:
+        return app if app and not _is_tool(app) else None
+    if app is None:
+        hint = "Name one web app that is an MCP server, as in `funker mcp notes --path /api/mcp`."
+        raise UsageError("--path is only for a single web app", hint=hint)
+    if path != "/" and not is_path_prefix(path.removesuffix("/")):
+        raise UsageError(f"--path: {path!r} isn't a path", hint="Write it like `/api/mcp`.")
+    return app
+
+
+def _is_tool(function: DeployedFunction) -> bool:
+    from funker.spec.signature import read
+
+    return read(function.labels).is_tool
+
+
+def _app_url(app: DeployedFunction, path: str, backend: Backend) -> str:
+    """Return the URL at which the app gets requests for `path`."""
+    from funker.spec.route import Address
+
+    if (address := Address.read(app.http)) is None:
+        # Not NAME.localhost: the official SDK refuses that host, and not all clients resolve it.
+        return f"{dashboard_url(backend)}/function/{app.name}{path}"
+    if app.spec.keep_prefix and f"{path}/".startswith(f"{address.path}/"):
+        path = path.removeprefix(address.path)
+    return invite.url_of(app, backend) + path
+
+
+def _warn_about_non_tools(functions: Sequence[DeployedFunction]) -> None:
+    non_tools = [function for function in functions if not _is_tool(function)]
+    if not non_tools:
+        return
+    names = ", ".join(function.name for function in non_tools)
+    warning = f"no tools: {names}. They need `--description` or `--parameter`"
+    if app := next((function for function in non_tools if function.spec.port), None):
+        warning += f". If a web app is an MCP server itself, name it alone: `funker mcp {app.name}`"
+    output.warn(warning)
+
+
+def _client_configs(server: str, url: str, token: str) -> dict[str, str]:
     http_server = {"url": url, "headers": {"Authorization": f"Bearer {token}"}}
     stdio_server = {
         "command": sys.executable,
@@ -108,9 +179,9 @@ def _client_configs(url: str, token: str) -> dict[str, str]:
     }
     config = quote(base64.b64encode(json.dumps(http_server).encode()), safe="")
     return {
-        "claude": f"claude mcp add --transport http funker {url} "
+        "claude": f"claude mcp add --transport http {server} {url} "
         f"--header 'Authorization: Bearer {token}'",
-        "vscode": f"code --add-mcp {shlex.quote(json.dumps({'name': 'funker', **http_server}))}",
-        "cursor": f"cursor://anysphere.cursor-deeplink/mcp/install?name=funker&config={config}",
-        "claude-desktop": json.dumps({"mcpServers": {"funker": stdio_server}}),
+        "vscode": f"code --add-mcp {shlex.quote(json.dumps({'name': server, **http_server}))}",
+        "cursor": f"cursor://anysphere.cursor-deeplink/mcp/install?name={server}&config={config}",
+        "claude-desktop": json.dumps({"mcpServers": {server: stdio_server}}),
     }

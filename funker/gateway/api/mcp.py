@@ -7,14 +7,14 @@ import hashlib
 import itertools
 import json
 import secrets
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 from funker.client.call_encoding import request
 from funker.client.caller_settings import max_body
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
-from funker.gateway.api.tool_list import ToolCache
+from funker.gateway.api.tool_list import Tool, ToolCache
 from funker.gateway.http.cycle import RequestCycle
 from funker.gateway.http.response import text_response
 from funker.gateway.http.types import Header
@@ -23,7 +23,8 @@ from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import host_of
 from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused
-from funker.mcp.tool_schema import validation_errors
+from funker.mcp.normalization import normalize
+from funker.mcp.validation import validation_errors
 from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
@@ -33,13 +34,65 @@ from funker.protocol.messages import JSON, Call, Cancel, Error, Result
 HEARTBEAT_INTERVAL_S = 5.0
 #: Maximum number of argument validation errors in one response.
 _MAX_VALIDATION_ERRORS = 10
+#: Larger results are converted in a thread, because that can take seconds.
+_MAX_INLINE_RESULT_BYTES = 256 * 1024
 _SESSION_HEADER = b"mcp-session-id"
 _EVENT_STREAM_HEADERS = [
     (b"content-type", b"text/event-stream"),
     (b"cache-control", b"no-cache"),
     (b"x-accel-buffering", b"no"),
 ]
+_TOO_DEEP = "the arguments are nested too deeply"
 _NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."  # noqa: S105
+
+
+class _Reply(NamedTuple):
+    """A JSON-RPC response, with the HTTP status and headers that it has outside a batch."""
+
+    payload: dict[str, Any]
+    status: int = 200
+    headers: Sequence[Header] = ()
+
+
+class _Exchange:
+    """One POST. Its response is JSON, or an event stream from the first progress update on."""
+
+    def __init__(self, cycle: RequestCycle) -> None:
+        self.headers = dict(cycle.head.headers)
+        self.credential = credential_of(self.headers.get(b"authorization", b"").decode("latin-1"))
+        self._cycle = cycle
+        self._is_stream = False
+
+    def call_id(self, request_id: object) -> str:
+        """Derive a call id from the session and request id, so that any gateway can cancel it.
+
+        Without a session, the id is random.
+        """
+        session = self.headers.get(_SESSION_HEADER) or secrets.token_bytes(16)
+        identity = repr((self.credential, session, request_id))
+        return hashlib.sha256(identity.encode()).hexdigest()[:32]
+
+    async def send_event(self, event: bytes) -> None:
+        await self.begin_stream()
+        await self._cycle.write(event)
+
+    async def begin_stream(self) -> None:
+        if not self._is_stream:
+            self._is_stream = True
+            await self._cycle.begin(200, _EVENT_STREAM_HEADERS)
+
+    async def finish(self, replies: Sequence[_Reply], *, is_batch: bool = False) -> None:
+        if self._is_stream:
+            await self._cycle.end(b"".join(_event(reply.payload) for reply in replies))
+        elif not replies:
+            await self._cycle.respond(202, [(b"content-length", b"0")], b"")
+        else:
+            # A batch succeeds as a whole, unless its token is invalid.
+            unauthorized = (reply for reply in replies if reply.status == 401)
+            _, status, headers = next(unauthorized, _Reply({})) if is_batch else replies[0]
+            payloads = [reply.payload for reply in replies]
+            text = json.dumps(payloads if is_batch else payloads[0])
+            await self._cycle.respond(*text_response(status, text, headers, content_type=JSON))
 
 
 class Mcp:
@@ -52,100 +105,101 @@ class Mcp:
         self.tools = ToolCache(router)
 
     async def __call__(self, cycle: RequestCycle) -> None:
-        """Handle one JSON-RPC message."""
-        request_headers = dict(cycle.head.headers)
-        message = Message()
-        status = 200
-        headers: list[Header] = []
+        """Handle one JSON-RPC message, or a batch."""
+        exchange = _Exchange(cycle)
         try:
-            self._check(cycle.head.method, request_headers)
-            message = messages.read(await _body(cycle))
-            credential = credential_of(request_headers.get(b"authorization", b"").decode("latin-1"))
-            if message.id is None or not message.method:
-                if message.method == "notifications/cancelled":
-                    # Cancel through the router, since another gateway process may own the call.
-                    id = _call_id(credential, request_headers, message.params.get("requestId"))
-                    self._router.report(Cancel(id=id))
-                await cycle.respond(202, [(b"content-length", b"0")], b"")
-                return
-            messages.check_version(message, request_headers)
-            if (result := await self._result(message, credential, cycle)) is None:
-                return
-            payload = message.result(result)
-            if message.method == "initialize":  # the session id only scopes later cancellations
-                headers.append((_SESSION_HEADER, secrets.token_hex(16).encode()))
-        except Refused as refused:
-            status = refused.status
-            payload = message.response(error=refused.error)
-            if status == 405:
-                headers.append((b"allow", b"POST"))
-        except CallError as error:
-            status = error.status
-            error_message = f"{error.message}. {error.hint}"
-            if isinstance(error, Unauthorized):  # without `resource_metadata`: there is no OAuth
-                status = 401
-                error_message = _NO_TOKEN
-                headers.append((b"www-authenticate", b'Bearer realm="funker"'))
-            payload = message.response(
-                error={"code": messages.INTERNAL_ERROR, "message": error_message}
-            )
-        await cycle.respond(*text_response(status, json.dumps(payload), headers, content_type=JSON))
+            self._check(cycle.head.method, exchange.headers)
+            body = messages.parse(await _body(cycle))
+            if isinstance(body, list):
+                messages.check_batch(body, exchange.headers)
+        except (Refused, CallError) as error:
+            await exchange.finish([_error_reply(Message(), error)])
+            return
+        if isinstance(body, list):
+            async with asyncio.TaskGroup() as group:
+                tasks = [group.create_task(self._reply(fields, exchange)) for fields in body]
+            replies = [task.result() for task in tasks]
+        else:
+            replies = [await self._reply(body, exchange)]
+        await exchange.finish([*filter(None, replies)], is_batch=isinstance(body, list))
 
     def _check(self, method: str, request_headers: Mapping[bytes, bytes]) -> None:
         if method != "POST":  # checked before the token, or clients would start OAuth discovery
             raise Refused(messages.INVALID_REQUEST, "messages are sent with POST", 405)
         if (origin := request_headers.get(b"origin")) is not None:
             host = host_of([(b"host", origin.partition(b"://")[2])])
-            if not self._cache.hosts.is_dashboard(host):
+            if not host or not self._cache.hosts.is_dashboard(host):  # `null` has no host
                 raise Refused(
                     messages.INVALID_REQUEST, "cross-origin requests are not allowed", 403
                 )
 
-    async def _result(
-        self, message: Message, credential: str, cycle: RequestCycle
-    ) -> dict[str, Any] | None:
-        """Return the result of a request, or None if it has been sent as an event stream."""
+    async def _reply(self, fields: Any, exchange: _Exchange) -> _Reply | None:
+        """Handle a message. Return None for a notification, and for a cancelled request."""
+        try:
+            message = messages.read(fields)
+            if not message.is_request:
+                if message.method == "notifications/cancelled":
+                    # Cancel through the router, since another gateway process may own the call.
+                    call_id = exchange.call_id(message.params.get("requestId"))
+                    self._router.report(Cancel(id=call_id))
+                return None
+            messages.check_version(message, exchange.headers)
+            result = await self._result(message, exchange)
+        except (Refused, CallError) as error:
+            return _error_reply(messages.envelope(fields), error)
+        if result is None:
+            await exchange.begin_stream()  # only an event stream can end without a response
+            return None
+        if message.method == "initialize":  # the session id only scopes later cancellations
+            session = (_SESSION_HEADER, secrets.token_hex(16).encode())
+            return _Reply(message.result(result), headers=[session])
+        return _Reply(message.result(result))
+
+    async def _result(self, message: Message, exchange: _Exchange) -> dict[str, Any] | None:
+        """Return the result of a request, or None if the client has cancelled it."""
+        credential = exchange.credential
         tools = await self.tools.get(credential, bypass_cache=message.method == "tools/list")
         if message.method == "tools/list":
             return {"tools": [tool.definition for tool in tools.values()], **messages.CACHE_HINTS}
         if message.method != "tools/call":
             return messages.lifecycle_result(message)
         name = str(message.params.get("name"))
-        arguments = message.params.get("arguments") or {}
         tool = tools.get(name)
-        if tool is None or any(validation_errors(arguments, tool.definition["inputSchema"])):
+        arguments, errors = _checked_arguments(message, tool) if tool else ({}, [])
+        if tool is None or errors:
             # The cached tool may predate a deploy.
             tool = (await self.tools.get(credential, bypass_cache=True)).get(name)
             if tool is None:
                 raise Refused(messages.INVALID_PARAMS, f"Unknown tool: {name}")
-            errors = validation_errors(arguments, tool.definition["inputSchema"])
-            if first_errors := [*itertools.islice(errors, _MAX_VALIDATION_ERRORS)]:
-                return tool_calls.failure(*first_errors, "Nothing was done. Correct the arguments.")
+            arguments, errors = _checked_arguments(message, tool)
+            if errors:
+                return tool_calls.failure(*errors, tool_calls.CORRECT_ARGUMENTS_ADVICE)
         try:
             content_type, body = tool_calls.body_for(arguments, tool.signature)
         except ValueError as error:
             return tool_calls.failure(f"a text or data URL can't be read: {error}")
-        request_headers = dict(cycle.head.headers)
+        except RecursionError:
+            return tool_calls.failure(_TOO_DEEP, tool_calls.CORRECT_ARGUMENTS_ADVICE)
         call = request(tool.function, body, content_type, deadline=self._timeout_s).replace(
-            id=_call_id(credential, request_headers, message.id),
+            id=exchange.call_id(message.id),
             credential=credential,
             source="mcp",
             stream=WINDOW_BYTES,
-            traceparent=request_headers.get(b"traceparent", b"").decode("latin-1"),
+            traceparent=exchange.headers.get(b"traceparent", b"").decode("latin-1"),
         )
-        return await _ToolCall(message, cycle).result(self._router, call)
+        return await _ToolCall(message, exchange).result(self._router, call)
 
 
 class _ToolCall:
-    """A running tool call. The response becomes an event stream at the first progress update."""
+    """A running tool call, which reports its progress to the client."""
 
-    def __init__(self, message: Message, cycle: RequestCycle) -> None:
-        self._message = message
-        self._cycle = cycle
+    def __init__(self, message: Message, exchange: _Exchange) -> None:
+        self._exchange = exchange
         self._progress_token = message.meta.get("progressToken")
         self._progress_count = 0
 
     async def result(self, router: LoopTransport, call: Call) -> dict[str, Any] | None:
+        """Return the tool result, or None if the client has cancelled the call."""
         heartbeat_task = asyncio.create_task(self._send_heartbeats(call.function))
         try:
             outcome = await router.begin_routed(call)
@@ -155,11 +209,11 @@ class _ToolCall:
             outcome = Error(**error.fields())
         finally:
             heartbeat_task.cancel()
-        result = tool_calls.tool_result(outcome)
-        if not self._progress_count:
-            return result
-        await self._cycle.end(_event(self._message.result(result)))
-        return None
+        if tool_calls.is_cancelled_by_client(outcome):
+            return None
+        if isinstance(outcome, Result) and len(outcome.body or b"") > _MAX_INLINE_RESULT_BYTES:
+            return await asyncio.to_thread(tool_calls.tool_result, outcome)
+        return tool_calls.tool_result(outcome)
 
     async def _collect(self, reader: AsyncStreamReader) -> Result:
         """Collect a streamed result into one `Result`, reporting each chunk as progress."""
@@ -173,12 +227,10 @@ class _ToolCall:
                 for chunk in chunk_reader.chunks(data):
                     chunks.append(chunk)
                     if self._progress_token is not None:
-                        await self._send_progress(chunk[:1000].decode(errors="replace"))
+                        await self._send_progress(tool_calls.progress_message(reader.head, chunk))
         finally:
             reader.close()
-        head = reader.head
-        body = b"[%b]" % b",".join(chunks) if head.items else b"".join(chunks)
-        return Result(id=head.id, content_type=head.content_type, http=head.http, body=body)
+        return tool_calls.joined_result(reader.head, chunks)
 
     async def _send_heartbeats(self, function: str) -> None:
         while True:
@@ -192,23 +244,37 @@ class _ToolCall:
             "progress": self._progress_count,
             "message": message,
         }
-        if self._progress_count == 1:
-            await self._cycle.begin(200, _EVENT_STREAM_HEADERS)
         notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
-        await self._cycle.write(b":\n\n" if self._progress_token is None else _event(notification))
+        await self._exchange.send_event(
+            b":\n\n" if self._progress_token is None else _event(notification)
+        )
 
 
 def _event(message: Mapping[str, Any]) -> bytes:
     return f"event: message\ndata: {json.dumps(message)}\n\n".encode()
 
 
-def _call_id(credential: str, request_headers: Mapping[bytes, bytes], request_id: object) -> str:
-    """Derive the call id from the session and request id, so that any gateway can cancel the call.
+def _checked_arguments(message: Message, tool: Tool) -> tuple[dict[str, Any], list[str]]:
+    """Return a call's normalized arguments, and what is wrong with them."""
+    try:
+        arguments = normalize(message.params.get("arguments") or {}, tool.schema, tool.signature)
+        if tool.signature.is_typed:  # the handler validates them
+            return arguments, []
+        errors = validation_errors(arguments, tool.schema)
+        return arguments, [*itertools.islice(errors, _MAX_VALIDATION_ERRORS)]
+    except RecursionError:
+        return {}, [_TOO_DEEP]
 
-    Without a session, the id is random.
-    """
-    session = request_headers.get(_SESSION_HEADER) or secrets.token_bytes(16)
-    return hashlib.sha256(repr((credential, session, request_id)).encode()).hexdigest()[:32]
+
+def _error_reply(message: Message, error: Refused | CallError) -> _Reply:
+    if isinstance(error, Refused):
+        headers = [(b"allow", b"POST")] if error.status == 405 else []
+        return _Reply(message.response(error=error.error), error.status, headers)
+    if isinstance(error, Unauthorized):  # without `resource_metadata`: there is no OAuth
+        payload = message.response(error={"code": messages.INTERNAL_ERROR, "message": _NO_TOKEN})
+        return _Reply(payload, 401, [(b"www-authenticate", b'Bearer realm="funker"')])
+    fields = {"code": messages.INTERNAL_ERROR, "message": f"{error.message}. {error.hint}"}
+    return _Reply(message.response(error=fields), error.status)
 
 
 async def _body(cycle: RequestCycle) -> bytes:

@@ -10,6 +10,7 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.builtin_calls import CALL_TIMEOUT_S
 from funker.mcp import tool_schema
 from funker.spec import signature as parameters
+from funker.spec.signature_schema import Schema
 
 #: How long a token's tool list is reused.
 CACHE_TTL_S = 5.0
@@ -22,6 +23,8 @@ class Tool(NamedTuple):
     signature: parameters.Signature
     #: The tool's entry in the result of `tools/list`.
     definition: dict[str, Any]
+    #: The exact schema of the arguments. The definition has a simplified one.
+    schema: Schema
 
 
 class ToolCache:
@@ -47,6 +50,5 @@ class ToolCache:
 
 def _tool(name: str, label: str, is_idempotent: bool, **_: object) -> Tool:
     signature = parameters.read({parameters.LABEL: label})
-    return Tool(
-        name, signature, tool_schema.tool_definition(name, signature, is_idempotent=is_idempotent)
-    )
+    definition = tool_schema.tool_definition(name, signature, is_idempotent=is_idempotent)
+    return Tool(name, signature, definition, tool_schema.arguments_schema(signature))

@@ -42,8 +42,18 @@ def signature_of(source: Source | None, config: FunctionConfig) -> Signature:
             hint = "Write each as in Python: `city: str`, `days: int = 3`."
             raise SpecError("parameter", f"can't read {[*config.parameters]}", hint=hint) from None
         assert isinstance(stub, ast.FunctionDef)
+        reads_body = signature.takes_body or _reads_raw_stdin(source, config)
         signature = _with_parameters(signature, stub.args)
+        declared = stub.args.kwonlyargs
+        if reads_body and len(declared) == 1 and is_annotated(declared[0], BODY_ANNOTATIONS):
+            signature = signature._replace(takes_body=True)
     return signature._replace(doc=config.description or signature.doc)
+
+
+def _reads_raw_stdin(source: Source | None, config: FunctionConfig) -> bool:
+    """Whether the function is a program that gets each body unchanged."""
+    is_program = source is None or source.runtime == "exec"
+    return is_program and not config.port and config.env.get("FUNKER_STDIN") != "json"
 
 
 def _with_parameters(signature: Signature, arguments: ast.arguments) -> Signature:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import json
-from base64 import b64encode
 
 import pytest
 
-from funker.mcp.tool_calls import MAX_STRUCTURED_LENGTH, MAX_TEXT_LENGTH, body_for, tool_result
-from funker.protocol.messages import BYTES, JSON, Error, Result
+from funker.mcp.tool_calls import (
+    body_for,
+    is_cancelled_by_client,
+    joined_result,
+    progress_message,
+    tool_result,
+)
+from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
 from funker.spec.signature import Parameter, Signature
 from funker_runtime.codec import multipart
 from funker_runtime.codec.parameters import Parameters
@@ -16,11 +21,14 @@ from funker_runtime.codec.parameters import Parameters
 ID = "1d" * 16
 PNG = b"\x89PNG\r\n"
 PNG_URL = "data:image/png;base64,iVBORw0K"
-PNG_CONTENT = {"type": "image", "data": "iVBORw0K", "mimeType": "image/png"}
 
 NAMED = Signature(parameters=(Parameter("x", "int"), Parameter("photo", "bytes", required=False)))
 WHOLE_FILE = Signature(parameters=(Parameter("photo", "BinaryIO"),), takes_body=True)
 WHOLE_VALUE = Signature(parameters=(Parameter("rows", "list"),), takes_body=True)
+
+
+def optional_file(annotation: str) -> Signature:
+    return Signature(parameters=(Parameter("photo", annotation, required=False),))
 
 
 def result_of(body: bytes | None, content_type: str = JSON, **fields: object) -> dict:
@@ -42,7 +50,11 @@ def text(words: str) -> dict[str, str]:
         (WHOLE_FILE, {"photo": "data:text/csv;charset=utf-8;base64,YQ=="}, "text/csv", b"a"),
         (WHOLE_FILE, {"photo": "data:;base64,YQ=="}, BYTES, b"a"),
         (WHOLE_FILE, {"photo": f"see {PNG_URL}"}, BYTES, f"see {PNG_URL}".encode()),
-        (WHOLE_FILE, {"photo": None}, BYTES, b""),
+        (WHOLE_FILE, {"photo": "data:application/json;base64,e30="}, BYTES, b"{}"),
+        (WHOLE_FILE, {}, JSON, b""),
+        (WHOLE_FILE._replace(is_typed=True), {"photo": PNG_URL}, "image/png", PNG),
+        (NAMED._replace(is_typed=True), {"photo": "data:,"}, JSON, b'{"photo": "data:,"}'),
+        (optional_file("bytes | None"), {"photo": None}, JSON, b'{"photo": null}'),
     ],
 )
 def test_arguments_become_json_or_the_whole_body(signature, arguments, content_type, body):
@@ -60,6 +72,19 @@ def test_a_handler_gets_a_file_and_the_other_arguments_unchanged():
     assert (received["photo"].name, received["photo"].content_type) == ("photo", "image/png")
 
 
+@pytest.mark.parametrize(
+    "annotation", ["bytes | None", "None | bytes", "Optional[bytes]", "typing.Optional[BinaryIO]"]
+)
+def test_an_optional_file_is_sent_as_a_file(annotation):
+    _, body = body_for({"photo": PNG_URL}, optional_file(annotation))
+    assert b'filename="photo"\r\ncontent-type: image/png\r\n\r\n' + PNG in body
+
+
+def test_a_file_of_a_typed_handler_has_to_be_a_string():
+    with pytest.raises(ValueError, match="string"):
+        body_for({"photo": 1}, WHOLE_FILE._replace(is_typed=True))
+
+
 def test_an_invalid_data_url_is_refused():
     with pytest.raises(ValueError, match="padding"):
         body_for({"photo": "data:image/png;base64,YQ"}, WHOLE_FILE)
@@ -73,6 +98,7 @@ def test_an_invalid_data_url_is_refused():
         ("deadline_exceeded", False, "The function may have run."),
         ("replica_lost", False, "The function may have run."),
         ("function_error", False, "Check the arguments."),
+        ("bad_request", False, "Nothing was done. Correct the arguments."),
         ("function_timeout", False, "Ask for less"),
         ("payload_too_large", True, "Send less"),
         ("init_failed", True, "Trying again won't help."),
@@ -101,59 +127,30 @@ def test_an_http_status_from_400_is_an_error(status, is_error):
 
 
 @pytest.mark.parametrize(
-    ("body", "content_type", "kind", "media_type"),
+    ("message", "is_by_client"),
     [
-        (PNG, BYTES, "image", "image/png"),
-        (b"\xff\xd8\xff\xe0", "image/png", "image", "image/jpeg"),
-        (b"GIF89a", BYTES, "image", "image/gif"),
-        (b"RIFF\n\0\0\0WEBP", BYTES, "image", "image/webp"),
-        (b"RIFF\n\0\0\0WAVE", "audio/wav; rate=8000", "audio", "audio/wav"),
+        ("cancelled by the caller", True),
+        ("the caller cancelled it", True),
+        ("its caller is gone", False),
+        ("its caller was silent for too long", False),
     ],
 )
-def test_images_are_recognised_by_their_bytes_and_audio_by_its_type(
-    body, content_type, kind, media_type
-):
-    content = {"type": kind, "data": b64encode(body).decode(), "mimeType": media_type}
-    assert result_of(body, content_type) == {"content": [content], "isError": False}
-
-
-def test_other_binary_data_is_a_resource():
-    resource = {"uri": f"funker://answer/{ID}", "mimeType": "application/pdf", "blob": "/w=="}
-    content = result_of(b"\xff", "application/pdf")["content"]
-    assert content == [{"type": "resource", "resource": resource}]
-
-
-def test_images_in_a_text_become_content_of_their_own():
-    answer = {"a": PNG_URL, "b": "data:text/csv;base64,YQ==", "c": PNG_URL}
-    shown = json.dumps(answer | {"a": "(picture 1)", "c": "(picture 2)"})
-    result = result_of(json.dumps(answer).encode())
-    assert result == {"content": [text(shown), PNG_CONTENT, PNG_CONTENT], "isError": False}
+def test_only_a_client_that_has_cancelled_expects_no_result(message, is_by_client):
+    assert is_cancelled_by_client(Error(code="cancelled", message=message)) is is_by_client
 
 
 @pytest.mark.parametrize(
-    ("body", "content_type", "structured"),
+    ("head", "chunks", "content_type", "body"),
     [
-        pytest.param('{"a": 1.5}', JSON, {"a": 1.5}, id="an object"),
-        pytest.param("{}".ljust(MAX_STRUCTURED_LENGTH), JSON, {}, id="at the limit"),
-        pytest.param("{}".ljust(MAX_STRUCTURED_LENGTH + 1), JSON, None, id="over the limit"),
-        pytest.param("[1]", JSON, None, id="an array"),
-        pytest.param("{}", "text/plain", None, id="text"),
-        pytest.param("", JSON, None, id="empty"),
-        pytest.param('{"a"', JSON, None, id="truncated"),
-        # With these, the whole response would be invalid JSON.
-        pytest.param('{"a": NaN}', JSON, None, id="NaN"),
-        pytest.param('{"a": 1e999}', JSON, None, id="infinite"),
-        pytest.param('{"a":' + "[" * (MAX_STRUCTURED_LENGTH - 5), JSON, None, id="deeply nested"),
+        ({"items": True}, [b"1", b"2"], JSON, b"[1,2]"),
+        ({"content_type": TEXT}, [b'{"a":', b"1}\n"], JSON, b'{"a":1}\n'),
+        ({"content_type": TEXT}, [b"[1] ", b"done"], TEXT, b"[1] done"),
     ],
 )
-def test_only_a_small_valid_json_object_is_also_structured_content(body, content_type, structured):
-    result = result_of(body.encode(), content_type)
-    assert (result["content"], result.get("structuredContent")) == ([text(body)], structured)
+def test_chunks_are_joined_and_json_from_a_program_is_recognized(head, chunks, content_type, body):
+    result = joined_result(Part(id=ID, **head), chunks)
+    assert (result.content_type, result.body) == (content_type, body)
 
 
-@pytest.mark.parametrize(
-    ("excess", "notice"), [(0, ""), (1, "\n… 1 more characters were cut. Ask for a part.")]
-)
-def test_a_long_text_is_truncated_with_a_notice(excess, notice):
-    content = result_of(b"a" * (MAX_TEXT_LENGTH + excess), "text/plain")["content"]
-    assert content == [text("a" * MAX_TEXT_LENGTH + notice)]
+def test_progress_is_unescaped():
+    assert progress_message(Part(id=ID, items=True), json.dumps(["東京"]).encode()) == '["東京"]'

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import json
+
 import jsonschema_rs
 import pytest
 
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import read_source
-from funker.mcp.tool_schema import tool_definition, validation_errors
+from funker.mcp.normalization import normalize
+from funker.mcp.portable_schema import ANY_VALUE
+from funker.mcp.tool_schema import arguments_schema, provider_warnings, tool_definition
+from funker.mcp.validation import validation_errors
 from funker.spec import FunctionConfig
-from funker.spec.signature import read
+from funker.spec.signature import Signature, read
 
 MODULE = """
 Size = Literal["s", "l"]
@@ -37,13 +42,17 @@ SHADE = {
         "depth": {"type": "integer", "minimum": -1},
     },
     "required": ["colour"],
+    "additionalProperties": False,
 }
 
 
-def tool(tmp_path, parameters: str, doc: str = "") -> dict:
+def signature(tmp_path, parameters: str, doc: str = "") -> Signature:
     (tmp_path / "handler.py").write_text(MODULE.format(parameters=parameters, doc=doc))
-    signature = signature_of(read_source(tmp_path, name="f"), FunctionConfig(source="."))
-    found = tool_definition("f", read(signature.label()), is_idempotent=False)
+    return read(signature_of(read_source(tmp_path, name="f"), FunctionConfig(source=".")).label())
+
+
+def tool(tmp_path, parameters: str, doc: str = "") -> dict:
+    found = tool_definition("f", signature(tmp_path, parameters, doc), is_idempotent=False)
     assert jsonschema_rs.meta.is_valid(found["inputSchema"])
     return found
 
@@ -51,8 +60,11 @@ def tool(tmp_path, parameters: str, doc: str = "") -> dict:
 @pytest.mark.parametrize(
     ("parameter", "schema"),
     [
-        ("x", {}),
-        ("x=2", {"type": "integer", "default": 2}),
+        ("x", ANY_VALUE),
+        ("x=2", {"type": "number", "default": 2}),
+        ("x: list", {"type": "array", "items": ANY_VALUE}),
+        ("x: int | None = 2", {"anyOf": [{"type": "integer"}, {"type": "null"}], "default": 2}),
+        ("x: Annotated[int, Field(gt=0)]", {"type": "integer", "minimum": 1}),
         ("x: typing.Optional[float] = None", {"type": "number"}),
         ("x: int | str", {"anyOf": [{"type": "integer"}, {"type": "string"}]}),
         ("x: 'list[bool]'", {"type": "array", "items": {"type": "boolean"}}),
@@ -63,7 +75,7 @@ def tool(tmp_path, parameters: str, doc: str = "") -> dict:
         ),
         ("x: Size", {"type": "string", "enum": ["s", "l"]}),
         ("x: Shade", SHADE),
-        ("x: numpy.ndarray", {}),
+        ("x: numpy.ndarray", ANY_VALUE),
     ],
 )
 def test_annotations_become_schemas(tmp_path, parameter, schema):
@@ -75,6 +87,9 @@ def test_annotations_become_schemas(tmp_path, parameter, schema):
     [
         "Args:\n        x (int): How\n            many.\n        xs: Others.",
         "Parameters\n    ----------\n    x : int\n        How many.\n    xs\n        Others.",
+        "Args:\n        x: How\n        many.\n\n        *rest: More.\n        xs (list): Others.",
+        "Parameters\n    ----------\n    x\n        How many.\n\n    xs : list\n        Others.",
+        ":param x: How many.\n    :type x: int\n    :param list[int] xs: Others.",
         ":param int x: How\n        many.\n    :param xs: Others.",
     ],
 )
@@ -85,16 +100,104 @@ def test_docstrings_describe_parameters(tmp_path, part):
     assert [each["description"] for each in properties.values()] == ["How many.", "Others."]
 
 
+def test_other_sections_of_a_docstring_stay_in_the_description(tmp_path):
+    doc = "Counts.\n\nParameters\n----------\nx : int\n    How many.\n\nReturns\n-------\nint"
+    assert tool(tmp_path, "x", doc)["description"] == "Counts.\n\nReturns\n-------\nint"
+
+
+def checked(found: Signature, arguments: dict) -> tuple[dict, list[str]]:
+    schema = arguments_schema(found)
+    normalized = normalize(arguments, schema, found)
+    return normalized, [*validation_errors(normalized, schema)]
+
+
 def test_mistakes_name_their_place_and_what_is_allowed(tmp_path):
-    schema = tool(tmp_path, "items: list[Item], n: int = 1, **more")["inputSchema"]
+    found = signature(tmp_path, "items: list[Item], n: int = 1, **more")
     right = {"items": [{"size": "s", "shade": {"colour": "red"}}], "n": None, "other": 1}
-    assert [*validation_errors(right, schema)] == []
-    assert [
-        *validation_errors(
-            {"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}, schema
-        )
-    ] == [
+    assert checked(found, right)[1] == []
+    wrong = {"items": [{"shade": {"colour": "red", "depth": -2}}], "n": True}
+    assert checked(found, wrong)[1] == [
         "items[0].size is missing",
         "items[0].shade.depth has to be at least -1",
         "n has to be of the type integer, not true",
     ]
+
+
+@pytest.mark.parametrize(
+    ("parameter", "value", "error"),
+    [
+        ("x: int", None, "x has to be of the type integer, not null"),
+        ("x: int", 2.5, "x has to be of the type integer, not 2.5"),
+        ("x: int", "東京", 'x has to be of the type integer, not "東京"'),
+        ("x: Literal[1, 'é']", True, 'x has to be one of 1, "é"'),
+        ("x: Annotated[str, Field(pattern='^[a-z]+$')]", "1 2", "x has to match ^[a-z]+$"),
+        ("x: Annotated[str, Field(pattern='^(a+)+$')]", "a" * 99 + "b", "x has to match ^(a+)+$"),
+        ("x: Annotated[str | None, Field(pattern='a')] = None", "b", "x has to match a"),
+        ("x: Annotated[int | None, Field(ge=1)] = None", 0, "x has to be at least 1"),
+        ("x: Annotated[str, Field(min_length=2)]", "a", "x has to have at least 2 characters"),
+        ("x: Annotated[list, Field(max_length=2)]", [1, 2, 3], "x has to have at most 2 items"),
+        ("x: tuple[int, str]", [1, 2], "x[1] has to be of the type string, not 2"),
+    ],
+)
+def test_constraints_are_checked(tmp_path, parameter, value, error):
+    assert checked(signature(tmp_path, parameter), {"x": value})[1] == [error]
+
+
+@pytest.mark.parametrize(
+    ("parameter", "sent", "received"),
+    [
+        ("x: int = 3", None, {}),
+        ("x=3", None, {}),
+        ("x=compute()", None, {}),
+        ("x: Size = 's'", None, {}),
+        ("x: Imported = Imported.LOW", None, {}),
+        ("x: bytes = b''", None, {}),
+        ("x: int | None = 3", None, {"x": None}),
+        ("x: Optional[Imported] = DEFAULT", None, {"x": None}),
+        ("x: Literal['a', None] = 'a'", None, {"x": None}),
+        ("x: Any = 3", None, {"x": None}),
+        ("x", None, {"x": None}),
+        ("**more", None, {"x": None}),
+        ("x: list[Shade]", [{"colour": "red", "depth": None}], {"x": [{"colour": "red"}]}),
+        ("x: int", 2.0, {"x": 2}),
+        ("x: int | None", 2.0, {"x": 2}),
+        ("x: Literal[1, 'a']", 1.0, {"x": 1}),
+        ("x: dict[str, list[int]]", {"a": [2.0]}, {"x": {"a": [2]}}),
+        ("x: tuple[int, float]", [2.0, 2.0], {"x": [2, 2.0]}),
+        ("x: float", 2.0, {"x": 2.0}),
+        ("x=1", 2.0, {"x": 2}),
+        ("x=1", 1.5, {"x": 1.5}),
+    ],
+)
+def test_null_means_the_default_and_whole_numbers_are_integers(tmp_path, parameter, sent, received):
+    normalized, errors = checked(signature(tmp_path, parameter), {"x": sent})
+    assert (json.dumps(normalized), errors) == (json.dumps(received), [])
+
+
+@pytest.mark.parametrize(
+    "parameters",
+    ["", "x, y=1, options={}", "x: list, **more", "x: Item, y: bytes | None = None", "x: Any"],
+)
+def test_ordinary_functions_get_no_warning(tmp_path, parameters):
+    assert provider_warnings("f", signature(tmp_path, parameters)) == []
+
+
+@pytest.mark.parametrize(
+    ("parameters", "words"),
+    [
+        ("x: dict[str, int]", "`x` has arbitrary keys"),
+        ("x: list[dict]", "`x[]` has arbitrary keys"),
+        ("größe: int", "Anthropic rejects the name `größe`"),
+    ],
+)
+def test_a_schema_that_a_provider_rejects_gets_a_warning(tmp_path, parameters, words):
+    found = signature(tmp_path, parameters)
+    (warning,) = provider_warnings("f", found)
+    assert warning.startswith(f"f as an MCP tool: {words}")
+    assert provider_warnings("f", found._replace(tool="off")) == []
+
+
+def test_an_invalid_schema_leaves_a_tool_without_parameters():
+    found = Signature("Doc.", schema={"type": "object", "properties": {"x": {"anyOf": 1}}})
+    assert tool_definition("f", found, is_idempotent=False)["inputSchema"]["properties"] == {}
+    assert "isn't valid" in provider_warnings("f", found)[0]

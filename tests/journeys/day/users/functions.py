@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.journeys.day import symptoms
@@ -66,3 +68,36 @@ class Model(User):
                     raise symptoms.Failure(symptoms.of_tool_error(response), response, promise.at)
                 assert '"isError": false' in response, response
                 assert '"text": "ok"' in response, response
+
+
+#: Returns a file, and what it has received.
+REPORT = """
+import base64
+from notes import begin
+
+def handle(request, key: str, rows: int = 3):
+    begin(key)
+    file = "data:application/zip;base64," + base64.b64encode(b"\\xff" * 100_000 * rows).decode()
+    return {"report.zip": file, "title": "Größe", "has_caller": bool(request.caller)}
+"""
+
+
+class StrictModel(User):
+    """Calls a tool that returns a file, with `null` for defaults and floats for integers."""
+
+    every = 30.0
+
+    def arrive(self) -> None:
+        self.deploy("tool-report", REPORT, "--isolation=process")
+
+    def turn(self) -> None:
+        for rows, size in ((None, 300_000), (1.0, 100_000)):
+            with self.promise() as promise:
+                params = {"name": "tool-report", "arguments": {"key": promise.key, "rows": rows}}
+                response = self.ask("/mcp", {"id": 1, "method": "tools/call", "params": params})
+                if '"isError": true' in response:
+                    raise symptoms.Failure(symptoms.of_tool_error(response), response, promise.at)
+                message = response.strip().splitlines()[-1].removeprefix("data: ")
+                text, file = json.loads(message)["result"]["content"]
+                assert '"title":"Größe","has_caller":true' in text["text"], text
+                assert base64.b64decode(file["resource"]["blob"]) == b"\xff" * size

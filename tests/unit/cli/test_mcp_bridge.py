@@ -1,0 +1,95 @@
+"""`funker mcp --stdio` against a server that misbehaves."""
+
+from __future__ import annotations
+
+import http.server
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+JSON = {"content-type": "application/json"}
+EVENTS = {"content-type": "text/event-stream"}
+#: By method: the status, headers and body of the response, and what the client's error says.
+RESPONSES = {
+    "proxy error": (502, {}, "Bad Gateway", "status 502: Bad Gateway"),
+    "redirect": (302, {"location": "/moved"}, "", "redirects to /moved"),
+    "accepted": (202, {}, "", "status 202: no body"),
+    "other JSON": (401, JSON, '{"error": "no token"}', "no token"),
+    "truncated": (200, {**JSON, "content-length": "99"}, '{"jsonrpc"', "can't forward"),
+    "empty stream": (200, EVENTS, ":\n\n", "ended without a response"),
+    "truncated event": (200, EVENTS, 'data: {"jsonrpc"', "ended without a response"),
+    "no id": (413, JSON, '{"jsonrpc": "2.0",\n"error": {"message": "too large"}}', "too large"),
+}
+
+
+class Server(http.server.BaseHTTPRequestHandler):
+    cancelled = threading.Event()
+
+    def do_POST(self) -> None:
+        body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        method = "proxy error" if isinstance(body, list) else body["method"]
+        if method == "notifications/cancelled":
+            self.cancelled.set()
+        elif method == "slow":
+            self.cancelled.wait(60)
+        if method in RESPONSES:
+            status, headers, text, _ = RESPONSES[method]
+        else:
+            result = json.dumps({"jsonrpc": "2.0", "id": body.get("id"), "result": {}}, indent=1)
+            lines = "".join(f"data:{line}\r\n" for line in result.splitlines())
+            status, headers, text = 200, EVENTS, f"{lines}\r\n"
+        self.send_response(status)
+        for name, value in headers.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+
+@pytest.fixture(scope="module")
+def bridge() -> Iterator[subprocess.Popen]:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Server) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        settings = {"FUNKER_MCP_URL": f"http://127.0.0.1:{server.server_port}", "FUNKER_TOKEN": "a"}
+        command = [sys.executable, "-m", "funker.cli.main", "mcp", "--stdio"]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with subprocess.Popen(command, env=os.environ | settings, text=True, **pipes) as process:
+            yield process
+        server.shutdown()
+
+
+def exchange(bridge: subprocess.Popen, *messages: object):
+    for message in messages:
+        print(json.dumps(message), file=bridge.stdin, flush=True)
+    return json.loads(bridge.stdout.readline())
+
+
+@pytest.mark.parametrize("method", RESPONSES)
+def test_a_request_without_a_response_gets_an_error_with_its_id(bridge, method):
+    response = exchange(bridge, {"id": method, "method": method})
+    assert response["id"] == method
+    assert RESPONSES[method][3] in response["error"]["message"]
+
+
+def test_an_invalid_request_gets_an_error_with_its_id(bridge):
+    response = exchange(bridge, {"id": 1, "method": "tools/call", "params": {"arguments": "{}"}})
+    assert (response["id"], response["error"]["code"]) == (1, -32602)
+
+
+def test_a_batch_gets_a_batch_of_errors(bridge):
+    responses = exchange(bridge, [{"id": 1, "method": "ping"}, {"id": 2, "method": "ping"}])
+    assert [(response["id"], "error" in response) for response in responses] == [
+        (1, True),
+        (2, True),
+    ]
+
+
+def test_notifications_and_cancelled_requests_get_no_response(bridge):
+    cancel = {"method": "notifications/cancelled", "params": {"requestId": 1}}
+    messages = ({"method": "proxy error"}, {"id": 1, "method": "slow"}, cancel)
+    assert exchange(bridge, *messages, {"id": 2, "method": "ping"})["id"] == 2
+    assert exchange(bridge, {"id": 3, "method": "ping"})["id"] == 3
