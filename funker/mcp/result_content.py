@@ -45,12 +45,14 @@ _BINARY_TYPES = ("audio/", "video/", "application/pdf")
 _TEXT_TYPE = re.compile(r"text/.*|.*[/+](?:json|xml|yaml)")
 
 
-def result_content(result: Result) -> dict[str, Any]:
+def result_content(
+    result: Result, *, max_attached_bytes: int = MAX_ATTACHED_BYTES
+) -> dict[str, Any]:
     """Return the `content` of a tool result, and its `structuredContent` if it has any."""
     body = result.body or b""
     mime_type = media_type(result.content_type)
     headers = {name.lower(): value for name, value in (result.http or {}).get("headers", ())}
-    attachments = _Attachments(f"funker://answer/{result.id}")
+    attachments = _Attachments(f"funker://answer/{result.id}", max_attached_bytes)
     if "location" in headers and not body:
         return {"content": [text_content(f"The result is at {headers['location']}")]}
     text = _decode(body, result.content_type)
@@ -113,9 +115,10 @@ def _decode(body: bytes, content_type: str) -> str | None:
 class _Attachments:
     """Collects the images and files of one result, within the limits."""
 
-    def __init__(self, base_uri: str) -> None:
+    def __init__(self, base_uri: str, max_bytes: int) -> None:
         self.content: list[Content] = []
         self._base_uri = base_uri
+        self._max_bytes = max_bytes
         self._bytes = 0
         self._text_bytes = 0
         self._pictures = 0
@@ -150,10 +153,10 @@ class _Attachments:
         elif _is_raster_type(mime_type):  # clients would pass the damaged image to the model
             mime_type = BYTES
         summary = f"{mime_type}, {len(data)} bytes"
-        if self._bytes + len(data) > MAX_ATTACHED_BYTES or len(self.content) >= MAX_ATTACHMENTS:
+        if self._bytes + len(data) > self._max_bytes or len(self.content) >= MAX_ATTACHMENTS:
             return (
                 f"(left out: {summary}. A result has room for {MAX_ATTACHMENTS} files and "
-                f"{MAX_ATTACHED_BYTES} bytes. Ask for less, or for a link)"
+                f"{self._max_bytes} bytes. Ask for less, or for a link)"
             )
         self._bytes += len(data)
         encoded = base64.b64encode(data).decode()

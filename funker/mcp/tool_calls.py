@@ -8,7 +8,13 @@ import secrets
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from funker.mcp.result_content import DATA_URL, result_content, text_content, unescape_json
+from funker.mcp.result_content import (
+    DATA_URL,
+    MAX_ATTACHED_BYTES,
+    result_content,
+    text_content,
+    unescape_json,
+)
 from funker.mcp.tool_schema import is_file
 from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
 from funker.spec.signature import Signature
@@ -73,14 +79,18 @@ def failure(*lines: str) -> dict[str, Any]:
     return {"content": [text_content("\n".join(filter(None, lines)))], "isError": True}
 
 
-def tool_result(outcome: Result | Error) -> dict[str, Any]:
+def tool_result(
+    outcome: Result | Error, *, max_attached_bytes: int = MAX_ATTACHED_BYTES
+) -> dict[str, Any]:
     if isinstance(outcome, Error):
+        if outcome.invalid_arguments:
+            return failure(outcome.message, CORRECT_ARGUMENTS_ADVICE)
         advice = _ADVICE.get(
             outcome.code, _RETRY_SAFE_ADVICE if outcome.retry_safe else _RETRY_UNSAFE_ADVICE
         )
         return failure(outcome.message, advice)
     return {
-        **result_content(outcome),
+        **result_content(outcome, max_attached_bytes=max_attached_bytes),
         "isError": bool(outcome.http and outcome.http["status"] >= 400),
     }
 

@@ -1,7 +1,7 @@
 """Uses tools with the official client of MCP, 1.x or 2.x, and prints what a model would see.
 
 Arguments: `http` or `stdio`, and the output of `funker mcp --json`. Stdin has the calls, as a JSON
-object of `[tool, arguments]` by any name.
+object of `[tool, arguments]` by any name. Calls whose name ends in `parts` ask for progress.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ async def main(way, told):
         seen = {"list": await session.list_tools()}
         for name, (tool, arguments) in json.load(sys.stdin).items():
             progress[name] = []
-            callback = functools.partial(note, name)
+            callback = functools.partial(note, name) if name.endswith("parts") else None
             seen[name] = await session.call_tool(tool, arguments, progress_callback=callback)
     seen = {
         name: each.model_dump(mode="json", by_alias=True, exclude_none=True)

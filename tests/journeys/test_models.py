@@ -226,9 +226,51 @@ def test_a_file_arrives_as_its_bytes(local_home, tmp_path, file, code, options):
     (tmp_path / file).chmod(0o755)
     local_home.funker.ok("deploy", tmp_path, "words", "--isolation=process", *options)
     told = local_home.funker.ok("mcp", "words", "--json").json
+    assert "words" in answer(send(told, "tools/list"))[1]
     for text in ("one two three", data_url(b'{"a": 1, "b":2}', "application/json")):
         response = answer(send(told, "tools/call", name="words", arguments={"text": text}))[1]
         assert json.loads(response)["result"]["content"][0]["text"].strip() == "3"
+
+
+def test_a_large_result_of_a_long_call_reaches_the_official_client(local_home, client):
+    code = "import time\ndef handle(): time.sleep(6); return b'\\xff' * 2_000_000"
+    local_home.funker.ok("deploy", local_home.write(code, "render"), "--isolation=process")
+    told = local_home.funker.ok("mcp", "render", "--json").json
+    seen = use(client, "http", told, whole=("render", {}), parts=("render", {}))
+    assert len(base64.b64decode(seen["whole"]["content"][0]["resource"]["blob"])) == 2_000_000
+    (content,) = seen["parts"]["content"]
+    if next(Path(client["PYTHONPATH"]).glob("mcp-2.*"), None):  # limits the size of an event
+        assert "has room for 100 files and 600000 bytes" in content["text"]
+    else:
+        assert content["type"] == "resource"
+
+
+def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_home, client):
+    code = """
+        import funker
+        from pydantic import BaseModel
+
+        class Page(BaseModel):
+            size: int = 10
+
+        @funker.typed
+        def handle(request, page: Page, file: bytes | None = None, limit: int = 3):
+            return [page.size, list(file or b""), limit, request.caller]
+    """
+    local_home.funker.ok("deploy", local_home.write(code, "search"), "--isolation=process")
+    told = local_home.funker.ok("mcp", "search", "--json").json
+    right = {"page": {"size": None}, "file": data_url(b"\xff"), "limit": None}
+    seen = use(
+        client, "http", told, right=("search", right), wrong=("search", {"page": {"size": "a"}})
+    )
+    (tool,) = seen["list"]["tools"]
+    assert tool["inputSchema"]["properties"]["page"]["properties"] == {
+        "size": {"type": "integer", "default": 10}
+    }
+    assert json.loads(seen["right"]["content"][0]["text"]) == [10, [255], 3, told["name"]]
+    error = seen["wrong"]["content"][0]["text"]
+    assert "page.size" in error
+    assert error.endswith("Nothing was done. Correct the arguments.")
 
 
 def post(told: dict, body: object, **headers: str) -> tuple[int, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import hashlib
 import itertools
 import json
@@ -24,11 +25,12 @@ from funker.gateway.request.routes import host_of
 from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused
 from funker.mcp.normalization import normalize
+from funker.mcp.result_content import MAX_ATTACHED_BYTES
 from funker.mcp.validation import validation_errors
 from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
-from funker.protocol.messages import JSON, Call, Cancel, Error, Result
+from funker.protocol.messages import BYTES, JSON, Call, Cancel, Error, Result
 
 #: Interval of heartbeats during a tool call. Clients time out after 60 s without one.
 HEARTBEAT_INTERVAL_S = 5.0
@@ -36,12 +38,13 @@ HEARTBEAT_INTERVAL_S = 5.0
 _MAX_VALIDATION_ERRORS = 10
 #: Larger results are converted in a thread, because that can take seconds.
 _MAX_INLINE_RESULT_BYTES = 256 * 1024
+#: The official Python client 2.x fails a call at a server-sent event of 1 MiB. This much fits in
+#: one, as base64 and with a text.
+_MAX_ATTACHED_BYTES_IN_SMALL_EVENT = 600_000
+_SMALL_EVENT_USER_AGENT = b"python-httpx2/"
 _SESSION_HEADER = b"mcp-session-id"
-_EVENT_STREAM_HEADERS = [
-    (b"content-type", b"text/event-stream"),
-    (b"cache-control", b"no-cache"),
-    (b"x-accel-buffering", b"no"),
-]
+_EVENT_STREAM = "text/event-stream"
+_UNBUFFERED_HEADERS = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 _TOO_DEEP = "the arguments are nested too deeply"
 _NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."  # noqa: S105
 
@@ -61,7 +64,16 @@ class _Exchange:
         self.headers = dict(cycle.head.headers)
         self.credential = credential_of(self.headers.get(b"authorization", b"").decode("latin-1"))
         self._cycle = cycle
-        self._is_stream = False
+        #: The content type of the response, once it has begun.
+        self._content_type = ""
+
+    @property
+    def max_attached_bytes(self) -> int:
+        """How many bytes of pictures and files the client can receive in this response."""
+        has_small_events = self.headers.get(b"user-agent", b"").startswith(_SMALL_EVENT_USER_AGENT)
+        if has_small_events and self._content_type == _EVENT_STREAM:
+            return _MAX_ATTACHED_BYTES_IN_SMALL_EVENT
+        return MAX_ATTACHED_BYTES
 
     def call_id(self, request_id: object) -> str:
         """Derive a call id from the session and request id, so that any gateway can cancel it.
@@ -72,26 +84,38 @@ class _Exchange:
         identity = repr((self.credential, session, request_id))
         return hashlib.sha256(identity.encode()).hexdigest()[:32]
 
-    async def send_event(self, event: bytes) -> None:
-        await self.begin_stream()
-        await self._cycle.write(event)
+    async def notify(self, notification: Mapping[str, Any]) -> None:
+        await self.begin(_EVENT_STREAM)
+        if self._content_type == _EVENT_STREAM:
+            await self._cycle.write(_event(notification))
 
-    async def begin_stream(self) -> None:
-        if not self._is_stream:
-            self._is_stream = True
-            await self._cycle.begin(200, _EVENT_STREAM_HEADERS)
+    async def keep_alive(self) -> None:
+        """Send bytes without meaning. Prefers JSON, whose size clients don't limit."""
+        may_be_cancelled = _SESSION_HEADER in self.headers
+        await self.begin(_EVENT_STREAM if may_be_cancelled else JSON)
+        await self._cycle.write(b"\n" if self._content_type == JSON else b":\n\n")
+
+    async def begin(self, content_type: str) -> None:
+        """Begin the response, unless it has begun."""
+        if not self._content_type:
+            self._content_type = content_type
+            headers = [(b"content-type", content_type.encode()), *_UNBUFFERED_HEADERS]
+            await self._cycle.begin(200, headers)
 
     async def finish(self, replies: Sequence[_Reply], *, is_batch: bool = False) -> None:
-        if self._is_stream:
-            await self._cycle.end(b"".join(_event(reply.payload) for reply in replies))
+        payloads = [reply.payload for reply in replies]
+        if self._content_type == _EVENT_STREAM:
+            await self._cycle.end(b"".join(map(_event, payloads)))
+            return
+        text = json.dumps(payloads if is_batch else payloads[0]) if payloads else ""
+        if self._content_type:
+            await self._cycle.end(text.encode())
         elif not replies:
             await self._cycle.respond(202, [(b"content-length", b"0")], b"")
         else:
             # A batch succeeds as a whole, unless its token is invalid.
             unauthorized = (reply for reply in replies if reply.status == 401)
             _, status, headers = next(unauthorized, _Reply({})) if is_batch else replies[0]
-            payloads = [reply.payload for reply in replies]
-            text = json.dumps(payloads if is_batch else payloads[0])
             await self._cycle.respond(*text_response(status, text, headers, content_type=JSON))
 
 
@@ -148,7 +172,7 @@ class Mcp:
         except (Refused, CallError) as error:
             return _error_reply(messages.envelope(fields), error)
         if result is None:
-            await exchange.begin_stream()  # only an event stream can end without a response
+            await exchange.begin(_EVENT_STREAM)  # only that can end without a response
             return None
         if message.method == "initialize":  # the session id only scopes later cancellations
             session = (_SESSION_HEADER, secrets.token_hex(16).encode())
@@ -211,9 +235,13 @@ class _ToolCall:
             heartbeat_task.cancel()
         if tool_calls.is_cancelled_by_client(outcome):
             return None
-        if isinstance(outcome, Result) and len(outcome.body or b"") > _MAX_INLINE_RESULT_BYTES:
-            return await asyncio.to_thread(tool_calls.tool_result, outcome)
-        return tool_calls.tool_result(outcome)
+        convert = functools.partial(
+            tool_calls.tool_result, outcome, max_attached_bytes=self._exchange.max_attached_bytes
+        )
+        is_large = (
+            isinstance(outcome, Result) and len(outcome.body or b"") > _MAX_INLINE_RESULT_BYTES
+        )
+        return await asyncio.to_thread(convert) if is_large else convert()
 
     async def _collect(self, reader: AsyncStreamReader) -> Result:
         """Collect a streamed result into one `Result`, reporting each chunk as progress."""
@@ -226,7 +254,7 @@ class _ToolCall:
                     raise PayloadTooLarge(f"the result has more than {max_body()} bytes")
                 for chunk in chunk_reader.chunks(data):
                     chunks.append(chunk)
-                    if self._progress_token is not None:
+                    if self._progress_token is not None and reader.head.content_type != BYTES:
                         await self._send_progress(tool_calls.progress_message(reader.head, chunk))
         finally:
             reader.close()
@@ -235,7 +263,10 @@ class _ToolCall:
     async def _send_heartbeats(self, function: str) -> None:
         while True:
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
-            await self._send_progress(f"{function} is running")
+            if self._progress_token is None:
+                await self._exchange.keep_alive()
+            else:
+                await self._send_progress(f"{function} is running")
 
     async def _send_progress(self, message: str) -> None:
         self._progress_count += 1
@@ -245,9 +276,7 @@ class _ToolCall:
             "message": message,
         }
         notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
-        await self._exchange.send_event(
-            b":\n\n" if self._progress_token is None else _event(notification)
-        )
+        await self._exchange.notify(notification)
 
 
 def _event(message: Mapping[str, Any]) -> bytes:
