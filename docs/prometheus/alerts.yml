@@ -34,6 +34,18 @@ groups:
         annotations:
           summary: "{{ $labels.function }} {{ $labels.says }}"
           description: "`funker ls` says what to do."
+      # The gauges of jobs are missing while the job service is down. `last_over_time` keeps these
+      # alerts from resolving meanwhile.
+      - alert: JobsHaveFailed
+        expr: last_over_time(funker_failed_jobs[1h]) > 0
+        annotations:
+          summary: "Failed jobs of {{ $labels.function }}: {{ $value }}"
+          description: "`funker jobs ls --state dead` and `--state lost` list them. Retry or remove them."
+      - alert: JobsAreUnauthorized
+        expr: last_over_time(funker_unauthorized_jobs[1h]) > 0
+        annotations:
+          summary: "Jobs of {{ $labels.function }} that were refused because of their key: {{ $value }}"
+          description: "`funker jobs ls --state dead` lists them."
       - alert: KeysAreRefused
         expr: increase(funker_refused_total[5m]) > 10
         annotations:

@@ -61,9 +61,27 @@ class CallDetails(TypedDict):
     contents: dict[str, Any] | None
 
 
-def functions() -> BuiltinRequest[FunctionSummaries]:
-    """Bypasses the cache that dashboards share."""
-    return BuiltinRequest(DASHBOARD_FUNCTION, "functions", new=True)
+class FailureCount(TypedDict):
+    count: int
+    #: The Unix time at which the latest of these jobs failed.
+    last_at: float
+
+
+class FailedJobCounts(TypedDict):
+    """Failed jobs that haven't been retried or removed, by function. Omits functions with none."""
+
+    failed: dict[str, FailureCount]
+    #: Jobs that didn't run because their key was removed or lacks the permission.
+    unauthorized: dict[str, FailureCount]
+
+
+def functions(*, bypass_cache: bool = True) -> BuiltinRequest[FunctionSummaries]:
+    """The cache is the one that dashboards share."""
+    return BuiltinRequest(DASHBOARD_FUNCTION, "functions", new=bypass_cache)
+
+
+def failed_jobs() -> BuiltinRequest[FailedJobCounts]:
+    return BuiltinRequest(DASHBOARD_FUNCTION, "failed_jobs")
 
 
 def function(name: str, *, minutes: int) -> BuiltinRequest[FunctionDetails]:

@@ -31,6 +31,7 @@ FULL_TOOLS = {
     "certutil": "libnss3-tools",
     "go": "golang-go",
     "nginx": "nginx-light",
+    "promtool": "prometheus",
 }
 RELEASE_TOOLS = {
     "bundle": "ruby-bundler",

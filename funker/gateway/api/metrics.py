@@ -25,12 +25,15 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
+from funker.admin import dashboard_api
+from funker.admin.dashboard_api import FailedJobCounts
+from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.request.headers import credential_of
 from funker.gateway.response.from_outcome import STATUS
 from funker.protocol.errors import CallError
 from funker.protocol.status import BUCKETS_S, RouterStatus
 from funker.telemetry.controller_conditions import diagnose_controller
-from funker.telemetry.function_conditions import OUTAGE_KINDS, diagnose_functions
+from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, OUTAGE_KINDS, diagnose_functions
 
 #: One function's entry in the router's reply to the `metrics` query.
 FunctionMetrics = Mapping[str, Any]
@@ -43,14 +46,17 @@ _HISTOGRAMS = {
 }
 #: The replica states that are reported. `leaving` means draining.
 _STATES = ("free", "busy", "leaving", "starting")
+#: Timeout for the job service's counts. Prometheus abandons a scrape after 10 s by default.
+_JOB_COUNTS_TIMEOUT_S = 3.0
 
 
 class RouterCollector(Collector):
     """Converts the router's status and stats into Prometheus metrics."""
 
     def __init__(
-        self, status: RouterStatus, stats: Mapping[str, FunctionMetrics], *, openfaas: bool = False
+        self, status: RouterStatus, stats: Mapping[str, FunctionMetrics], *, jobs: FailedJobCounts | None = None, openfaas: bool = False
     ) -> None:
+        self._jobs = jobs
         self._status = status
         self._stats = stats
         self._openfaas = openfaas
@@ -90,8 +96,20 @@ class RouterCollector(Collector):
         yield queued
         yield crashes
         yield from self._controller_metrics()
+        if self._jobs is not None:  # unknown counts are omitted, because 0 would resolve alerts
+            yield from self._job_metrics(self._jobs)
         if self._openfaas:
             yield from self._openfaas_metrics()
+
+    def _job_metrics(self, jobs: FailedJobCounts) -> Iterator[Metric]:
+        for name, counts, help_text in (
+            ("funker_failed_jobs", jobs["failed"], "Failed jobs that await a retry or removal"),
+            ("funker_unauthorized_jobs", jobs["unauthorized"], "Jobs refused because of their key"),
+        ):
+            gauge = GaugeMetricFamily(name, help_text, labels=["function"])
+            for function in self._status.functions:
+                gauge.add_metric([function], counts[function]["count"] if function in counts else 0)
+            yield gauge
 
     def _controller_metrics(self) -> Iterator[Metric]:
         status = self._status
@@ -178,6 +196,20 @@ def _http_status(outcome: str) -> int:
     return 200 if outcome == "ok" else STATUS.get(outcome, 500)
 
 
+async def _failed_jobs(
+    router: LoopTransport, status: RouterStatus, credential: str
+) -> FailedJobCounts | None:
+    """Fetch the counts of failed jobs. None if the job service is unavailable."""
+    if status.jobs_age_s is None or status.jobs_age_s > DOWN_THRESHOLD_S:
+        return None
+    request = dashboard_api.failed_jobs()
+    call = request.call(deadline=_JOB_COUNTS_TIMEOUT_S).replace(credential=credential)
+    try:
+        return request.result(await router.run_routed(call))
+    except CallError:
+        return None
+
+
 async def metrics(request: Request) -> Response:
     credential = credential_of(request.headers.get("authorization", ""))
     if not credential:
@@ -191,7 +223,8 @@ async def metrics(request: Request) -> Response:
         return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
     registry = CollectorRegistry()
     openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
-    registry.register(RouterCollector(status, stats, openfaas=openfaas))
+    jobs = await _failed_jobs(router, status, credential)
+    registry.register(RouterCollector(status, stats, jobs=jobs, openfaas=openfaas))
     return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
 
 

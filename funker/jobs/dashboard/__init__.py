@@ -4,6 +4,7 @@ dashboard_function  the handler of `funker.page`, which dispatches to the reques
 context             dependencies and caches shared by all requests
 status_requests     requests that describe functions and the caller's key
 call_requests       requests that list and describe calls
+job_requests        the request that counts failed jobs
 tool_requests       the request that lists functions as MCP tools
 sign_in             invitations, and the handler of `funker.sign-in`
 sign_in_codes       storage of single-use sign-in codes

@@ -46,7 +46,7 @@ class DashboardContext:
         self.rollups = rollups
         self.history = history
         self.store_thread = store_thread
-        self._router = router
+        self.router = router
         #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
         self.function_lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
         #: The last list of functions for tools, which is used while the reconciler is unavailable.
@@ -74,7 +74,7 @@ class DashboardContext:
         now = time.monotonic()
         try:
             result = request.result(
-                await self._router.run_routed(request.call(deadline=FLEET_TIMEOUT_S))
+                await self.router.run_routed(request.call(deadline=FLEET_TIMEOUT_S))
             )
         except CallError:
             result = None

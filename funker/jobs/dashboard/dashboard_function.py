@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from funker.jobs.api.responses import accepts_gzip, dashboard_response, json_response
 from funker.jobs.dashboard.call_requests import Calls, NoSuchCall, OneCall
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
+from funker.jobs.dashboard.job_requests import FailedJobs
 from funker.jobs.dashboard.sign_in import Invite, InviteToApp
 from funker.jobs.dashboard.status_requests import Function, Functions, Me
 from funker.jobs.dashboard.tool_requests import Tools
@@ -23,7 +24,7 @@ from funker.service.builtin_request import read_request
 #: The request classes by operation name (the request's `do` field).
 REQUESTS: Mapping[str, type[DashboardRequest]] = {
     request_class.do: request_class
-    for request_class in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall)
+    for request_class in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall, FailedJobs)
 }
 
 

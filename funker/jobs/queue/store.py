@@ -634,19 +634,26 @@ class Store(Database):
         return {state: counts.get(state, 0) for state in State}
 
     def failed_by_function(self, created: Mapping[str, float]) -> Counter[str]:
-        """Count the latest `SCAN_BATCH_SIZE` failed jobs by function.
-
-        `created` maps functions to their creation times. Older jobs belong to a removed function
-        with the same name, and are ignored.
-        """
+        """Count the `latest_failures` by function."""
         # Unauthorized jobs don't reflect the function's health.
+        return Counter(name for name, _ in self.latest_failures(created, unauthorized=False))
+
+    def latest_failures(
+        self, created: Mapping[str, float], *, unauthorized: bool
+    ) -> list[tuple[str, float]]:
+        """Return the function and end time of the latest `SCAN_BATCH_SIZE` failed jobs.
+
+        `unauthorized` selects either the jobs that were refused because of their key, or the
+        others. `created` maps functions to their creation times. Older jobs belong to a removed
+        function with the same name, and are ignored.
+        """
         latest_failed = sa.select(_c.function, _c.ended_at).where(
-            IS_DEAD, ANY_END_TIME, ~IS_UNAUTHORIZED
+            IS_DEAD, ANY_END_TIME, IS_UNAUTHORIZED if unauthorized else ~IS_UNAUTHORIZED
         )
         latest_failed = latest_failed.order_by(_c.ended_at.desc())
         with self.transaction() as connection:
             rows = connection.execute(latest_failed.limit(SCAN_BATCH_SIZE))
-            return Counter(name for name, ended_at in rows if ended_at >= created.get(name, 0.0))
+            return [(name, at) for name, at in rows if at >= created.get(name, 0.0)]
 
     def _select(self, query: sa.Select[Any]) -> list[Job]:
         with self.transaction() as connection:

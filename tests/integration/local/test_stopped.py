@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from collections.abc import Iterator
 from typing import NamedTuple
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
 
+from funker.admin import dashboard_api
 from funker.client.call_encoding import decode_result
 from funker.client.jobs import build_jobs_call
 from funker.jobs.queue.runner import MAX_IN_FLIGHT_BYTES
@@ -41,12 +44,12 @@ class Told(NamedTuple):
         done = self.machine.funker.ok("ls", "--backend", "local")
         return done.stdout + done.stderr
 
-    def metrics(self) -> str:
+    def metrics(self, name: str = "funker_problem") -> str:
         headers = {"authorization": f"Bearer {self.token}"}
         address = f"http://127.0.0.1:{self.port}/metrics"
         with urlopen(Request(address, headers=headers)) as answer:
             text: str = answer.read().decode()
-        return "".join(line for line in text.splitlines(True) if line.startswith("funker_problem{"))
+        return "".join(line for line in text.splitlines(True) if line.startswith(name + "{"))
 
 
 @pytest.fixture(scope="module")
@@ -106,6 +109,40 @@ def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
     until(lambda: words not in told.ls(), "the end")
     for name in shut:
         machine.backend.remove(name)
+
+
+def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(told: Told) -> None:
+    machine = told.machine
+    code = "def handle(): raise OSError('no room')"
+    machine.deploy(code, "nightly", isolation="process", triggers=Triggers(schedule="@daily"))
+    series = 'funker_failed_jobs{function="nightly"}'
+    until(lambda: f"{series} 0.0" in told.metrics("funker_failed_jobs"), "the series")
+    job = machine.funker.ok("jobs", "run", "nightly").stdout.strip()
+    until(lambda: f"{series} 1.0" in told.metrics("funker_failed_jobs"), "the failure")
+
+    other = machine.funker.ok("keys", "create", "other", "--call", "other", "--json").json
+    with machine.backend.controller() as router:
+        request = dashboard_api.failed_jobs()
+        assert [*request.result(router.run(request.call()))["failed"]] == ["nightly"]
+    answer = until(lambda: failed_jobs_for(told.port, other["token"]), "the key")
+    assert answer == {"failed": {}, "unauthorized": {}}
+
+    machine.funker.ok("jobs", "rm", job)
+    assert f"{series} 0.0" in told.metrics("funker_failed_jobs")
+    machine.backend.remove("nightly")
+
+
+def failed_jobs_for(port: int, token: str) -> object:
+    """Return the counts that a token may see, or None while the router doesn't know it."""
+    headers = {"authorization": f"Bearer {token}", "content-type": "application/json"}
+    address = f"http://127.0.0.1:{port}/function/funker.page"
+    try:
+        with urlopen(Request(address, b'{"do": "failed_jobs"}', headers)) as answer:
+            return json.load(answer)
+    except HTTPError as error:
+        error.close()
+        assert error.code in (401, 403)
+        return None
 
 
 def test_functions_that_wait_for_each_other_are_told_of(told: Told) -> None:

@@ -39,10 +39,16 @@ STATUS = RouterStatus(
 )
 
 
-def samples(*, openfaas: bool = False) -> dict[tuple[str, ...], float]:
+JOBS: Any = {
+    "failed": {"add": {"count": 2, "last_at": 9.0}},
+    "unauthorized": {"web": {"count": 1, "last_at": 9.0}},
+}
+
+
+def samples(*, jobs: Any = JOBS, openfaas: bool = False) -> dict[tuple[str, ...], float]:
     """The value of each sample by name and sorted labels."""
     registry = CollectorRegistry()
-    registry.register(RouterCollector(STATUS, FIGURES, openfaas=openfaas))
+    registry.register(RouterCollector(STATUS, FIGURES, jobs=jobs, openfaas=openfaas))
     text = generate_latest(registry).decode()
     return {
         (sample.name, *sorted(sample.labels.values())): sample.value
@@ -74,6 +80,13 @@ def test_crashes_are_counted_and_a_crash_loop_is_a_problem() -> None:
     told = samples()
     assert (told["funker_crashes_total", "add"], told["funker_crashes_total", "web"]) == (0, 7)
     assert told["funker_problem", "In a crash loop: the process exited", "crash", "web"] == 1
+
+
+def test_failed_jobs_are_counted_for_each_function_unless_they_are_unknown() -> None:
+    told = samples()
+    assert (told["funker_failed_jobs", "add"], told["funker_failed_jobs", "web"]) == (2, 0)
+    assert told["funker_unauthorized_jobs", "web"] == 1
+    assert not any(name.endswith("_jobs") for name, *_ in samples(jobs=None))
 
 
 def test_metrics_for_openfaas_are_optional() -> None:

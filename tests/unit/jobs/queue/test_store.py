@@ -121,6 +121,7 @@ def test_failed_jobs_are_counted_since_their_function_exists(store: Store) -> No
     (job,) = begun(store, NOW + 9)
     store.end(job, Transition(State.DEAD, error={"code": "unauthorized"}), NOW + 9)
     assert store.failed_by_function({"add": NOW + 5}) == {"add": 1, "old": 2}
+    assert store.latest_failures({}, unauthorized=True) == [("add", NOW + 9)]
     assert store.count(function="add") == {**dict.fromkeys(State, 0), "dead": 3}
     assert store.count(caller="ann")["dead"] == 0
 
