@@ -123,6 +123,8 @@ services:
       FUNKER_REGISTRY: ${FUNKER_REGISTRY:-}
       # How long nodes keep unused function images.
       FUNKER_IMAGES_KEEP: ${FUNKER_IMAGES_KEEP:-}
+      # 1: send no notifications and no heartbeats.
+      FUNKER_PAUSED: ${FUNKER_PAUSED:-}
     networks: [funker]
     # The reconciler authenticates with the router's key.
     secrets: [funker-router-key]

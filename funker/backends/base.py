@@ -209,6 +209,16 @@ class PendingDeployStore(Protocol):
         """Remove the function's pending marker, if it has one."""
 
 
+class NotificationStore(Protocol):
+    """Keeps the state of notifications across restarts of the reconciler."""
+
+    def notification_state(self) -> bytes:
+        """Return the saved state, which is empty at first. See `notifications.stored_state`."""
+
+    def save_notification_state(self, content: bytes) -> None:
+        """Atomically replace the saved state."""
+
+
 class SecretStore(Protocol):
     """Stores secrets, and the contents of projects' secrets and configs."""
 
@@ -269,6 +279,9 @@ class Endpoints(Protocol):
 
     def gateway(self) -> str:
         """Return the `HOST:PORT` in function URLs, or an empty string."""
+
+    def has_gateway(self) -> bool:
+        """Return whether the controller should have a gateway, even one without a public port."""
 
     def https(self) -> int:
         """Return the HTTPS port for functions with a host name, or 0 if HTTPS is off."""
@@ -362,6 +375,7 @@ class Backend(
     FunctionManager,
     VersionStore,
     PendingDeployStore,
+    NotificationStore,
     SecretStore,
     Endpoints,
     ControllerManager,

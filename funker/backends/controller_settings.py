@@ -11,11 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple
 
-Unit = Literal["text", "count", "switch", "flag", "duration", "size", "port", "networks"]
+Unit = Literal["text", "count", "switch", "flag", "duration", "size", "port", "networks", "list"]
 Backend = Literal["swarm", "local"]
 #: The option groups, in the order of `--help`.
 Group = Literal[
-    "HTTP and HTTPS", "Images and registry", "Network and access", "High availability and recovery"
+    "HTTP and HTTPS",
+    "Images and registry",
+    "Network and access",
+    "High availability and recovery",
+    "Notifications",
 ]
 
 
@@ -23,7 +27,8 @@ class ControllerSetting(NamedTuple):
     variable: str
     #: `preview_host` for `--preview-host`. Empty if only the variable sets the value.
     option: str = ""
-    #: A `flag` is a switch without `--no-…`.
+    #: A `flag` is a switch without `--no-…`. The option of a `list` is repeatable, and its value
+    #: has one item per line.
     unit: Unit = "text"
     help: str = ""
     group: Group | None = None
@@ -132,6 +137,15 @@ _ROWS = (
         "Start with an empty job database, if the old one's disk is lost. Swarm only.",
         group="High availability and recovery", only="swarm", read_by="nobody",
         replaces="FUNKER_JOBS_PLACEMENT"),
+    # These URLs contain credentials. Backends store them as secrets, never as settings.
+    ControllerSetting("FUNKER_NOTIFY", "notify", "list",
+        "Report problems to this URL: Slack, Discord, ntfy, email, a webhook, or another service "
+        "of Apprise. `off` disables this.",
+        group="Notifications", metavar="URL", read_by="option"),
+    ControllerSetting("FUNKER_HEARTBEAT", "heartbeat", "text",
+        "Request this URL every minute while the controller and its notifications work, for an "
+        "external monitor. `off` disables this.",
+        group="Notifications", metavar="URL", read_by="option"),
 
     ControllerSetting("FUNKER_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_PLACEMENT", only="swarm"),
@@ -163,6 +177,9 @@ _ROWS = (
     ControllerSetting("FUNKER_REDIRECT_PORT", unit="port", default="80"),
     # The directory in which `up` has stored the certificate of `--tls-cert`.
     ControllerSetting("FUNKER_CERTIFICATES", only="local", read_by="nobody"),
+    # The files in which `up` has stored the URLs of `--notify` and `--heartbeat`.
+    ControllerSetting("FUNKER_NOTIFY_FILE", only="local", read_by="nobody"),
+    ControllerSetting("FUNKER_HEARTBEAT_FILE", only="local", read_by="nobody"),
     ControllerSetting("FUNKER_CADDY_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_CADDY_IMAGE", only="swarm"),
 )  # fmt: skip

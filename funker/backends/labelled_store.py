@@ -34,6 +34,8 @@ NUMBER_LABEL = "funker.content-number"
 DIGEST_LABEL = "funker.content-digest"
 #: Marks a config that records an unfinished project deploy. The value is the function's name.
 PENDING_LABEL = "funker.pending-deploy"
+#: Marks the config with the state of notifications.
+ALERTS_LABEL = "funker.alerts"
 #: Format version of a stored key. Increment it for any change that would make an older release
 #: grant the key too many permissions.
 _KEY_FORMAT = 1
@@ -240,6 +242,14 @@ class StoreBackend:
     def clear_pending_deploy(self, function: str) -> None:
         for item in self._store.items("config", PENDING_LABEL, function):
             self._store.remove(item)
+
+    def notification_state(self) -> bytes:
+        items = self._store.items("config", ALERTS_LABEL)
+        return items[0].content if items else b""
+
+    def save_notification_state(self, content: bytes) -> None:
+        name = f"funker-alerts-{secrets.token_hex(4)}"
+        self._store.replace("config", name, content, ALERTS_LABEL, "true")
 
     def keys(self) -> list[Key]:
         return self._keys.all()

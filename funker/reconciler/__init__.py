@@ -13,4 +13,5 @@ rollout           canary releases and automatic rollbacks
 api               the admin API `funker.fleet`, for callers without access to the engine
 key_grace_period  keeps the keys of removed functions valid while their replicas drain (pure)
 expiry            removes expired environments
+notifications     runs notifications and the heartbeat in a thread
 """

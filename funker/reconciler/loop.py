@@ -28,6 +28,7 @@ from funker.backends.base import Fleet
 from funker.backends.errors import BackendError
 from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError
+from funker.reconciler import notifications
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
     AbortCanary,
@@ -124,6 +125,10 @@ class Reconciler:
         self._wakeup = asyncio.Event()
         #: Set after each attempt to observe the fleet.
         self._observed = asyncio.Event()
+
+    def engine_error(self) -> str:
+        """Return why the last observation of the fleet has failed, or "". Thread-safe."""
+        return self._engine.last_error
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -318,21 +323,21 @@ class _Reachability:
 
     def __init__(self, peer: str) -> None:
         self._peer = peer
-        self._last_error = ""
+        self.last_error = ""
 
     @property
     def is_unreachable(self) -> bool:
-        return bool(self._last_error)
+        return bool(self.last_error)
 
     def record_failure(self, error: FunkerError) -> None:
-        if error.message != self._last_error:
+        if error.message != self.last_error:
             log.warning(error)
-        self._last_error = error.message
+        self.last_error = error.message
 
     def record_success(self) -> None:
-        if self._last_error:
+        if self.last_error:
             log.info("%s is reachable again", self._peer)
-        self._last_error = ""
+        self.last_error = ""
 
 
 async def _serve() -> None:
@@ -353,6 +358,7 @@ async def _serve() -> None:
     except FunkerError as error:
         log.error(error)
         sys.exit(1)
+    notifications.start(os.environ, backend, reconciler.engine_error)
     log.info("started")
     shutdown = asyncio.Event()
     for signum in SIGNALS:

@@ -23,7 +23,12 @@ from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, logs, secret_replacement
 from funker.backends.local.backup import files as backup_files
 from funker.backends.local.builder import snapshot
-from funker.backends.local.control_plane import certificate, lifecycle, saved_settings
+from funker.backends.local.control_plane import (
+    certificate,
+    lifecycle,
+    notification_urls,
+    saved_settings,
+)
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.fleet import (
     deployed_function,
@@ -330,6 +335,9 @@ class Local(StoreBackend):
         http = self._status().get("http") or {"problem": "not listening"}
         return "" if http["problem"] else str(http["address"])
 
+    def has_gateway(self) -> bool:
+        return bool(self.gateway())
+
     def https(self) -> int:
         caddy = self._status().get("https") or {"running": False}
         return int(caddy["port"]) if caddy["running"] else 0
@@ -349,11 +357,14 @@ class Local(StoreBackend):
                 )
         saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
         overrides = certificate.stored(self._state, overrides)
-        options = saved_options.updated(overrides, self._environ, reset=reset)
+        new_urls = notification_urls.NewUrls(self._state, overrides)
+        options = saved_options.updated(new_urls.overrides, self._environ, reset=reset)
         if options.https:
             _require_caddy(options, self._environ)
-        changes = lifecycle.up(self._state, environ=self._environ, options=options)
+        changes = new_urls.test_and_store(options.settings)
+        changes += lifecycle.up(self._state, environ=self._environ, options=options)
         certificate.remove_unused(self._state, options.settings)
+        notification_urls.remove_unused(self._state, options.settings)
         backup_files.remove_marker(self._state)
         return changes
 

@@ -12,6 +12,7 @@
     options.json             the saved options of `funker up`
     backup-key.json          the public key that backups are encrypted with
     restore.json             marks an unfinished restore; see `funker.backup.restore_state`
+    notifications/           the URLs of `--notify` and `--heartbeat`, and the state of alerts
     controller.json          the agent's PID and addresses, for users to read
     lock                     locked by the agent, and contains its PID
     run/                     a scratch directory and a lock file for each replica
@@ -154,6 +155,7 @@ class StateDirectory:
         self.runtime = root / "runtime"
         self.releases = root / "releases"
         self.certificates = root / "certificates"
+        self.notifications = root / "notifications"
         self.lock = root / "lock"
         self.controller = root / "controller.json"
         self.options = root / "options.json"

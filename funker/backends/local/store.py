@@ -5,6 +5,7 @@ keys/NAME.json           a user-created key
 pending/NAME             marks a function that a project deploy has yet to change
 secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
 configs/BASE.NUMBER      the content of a project's config, likewise
+notifications/alerts     the state of notifications
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from funker.backends.labelled_store import (
+    ALERTS_LABEL,
     CONTENT_LABEL,
     DIGEST_LABEL,
     NUMBER_LABEL,
@@ -61,6 +63,7 @@ class FileStore:
             KEY_LABEL: self._keys,
             CONTENT_LABEL: self._contents,
             PENDING_LABEL: self._pending,
+            ALERTS_LABEL: self._alerts,
         }[label]
         with self._state.translate_errors():
             return list(find(kind, value or "*"))
@@ -104,6 +107,12 @@ class FileStore:
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
 
+    def _alerts(self, kind: Kind, _: str) -> Iterator[Item]:
+        labels = {ALERTS_LABEL: "true"}
+        file = self._file(kind, "", labels)
+        with contextlib.suppress(FileNotFoundError):
+            yield Item(kind, file.name, labels, file.read_bytes())
+
     def _contents(self, kind: Kind, base_name: str) -> Iterator[Item]:
         for file in self._state.contents(kind).glob(f"{base_name}.*"):
             with contextlib.suppress(FileNotFoundError):  # no digest: not a project's file
@@ -118,6 +127,8 @@ class FileStore:
             return self._state.keys / f"{key}.json"
         if function := labels.get(PENDING_LABEL):
             return self._state.root / _PENDING_DIRECTORY / function
+        if ALERTS_LABEL in labels:
+            return self._state.notifications / "alerts"
         return self._state.contents(kind) / name
 
     def _write_versions(self, function: str, versions: Mapping[str, Any]) -> None:

@@ -294,6 +294,9 @@ class Swarm(StoreBackend):
     def gateway(self) -> str:
         return components.address(self._engine, "gateway")
 
+    def has_gateway(self) -> bool:
+        return True
+
     def dashboard_host(self) -> str:
         return components.variable(self._engine, "gateway", "FUNKER_PAGE_HOST")
 

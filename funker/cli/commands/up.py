@@ -31,7 +31,7 @@ _VALUE_PATTERNS = {
 #: Matches the email addresses that Let's Encrypt rejects.
 _is_rejected_email = re.compile(r".+@example\.(com|net|org)").fullmatch
 #: The Python type of an option, by the `unit` of its setting.
-_TYPES = {"text": str, "count": int, "switch": bool, "flag": bool}
+_TYPES = {"text": str, "count": int, "switch": bool, "flag": bool, "list": list[str]}
 
 
 class ControllerOptions:
@@ -48,10 +48,16 @@ class ControllerOptions:
     def __init__(self, **values: Any) -> None:
         #: The given settings, by environment variable name.
         self.values = {
-            row.variable: str(int(value) if isinstance(value, bool) else value)
+            row.variable: _as_text(value)
             for row in CONTROLLER_SETTINGS.values()
-            if (value := values.get(row.option)) not in (None, "")
+            if (value := values.get(row.option)) not in (None, "", [])
         }
+
+
+def _as_text(value: object) -> str:
+    if isinstance(value, list):
+        return "".join(f"{item}\n" for item in value)
+    return str(int(value) if isinstance(value, bool) else value)
 
 
 def _typer_option(row: ControllerSetting) -> Any:

@@ -54,7 +54,12 @@ class RouterCollector(Collector):
     """Converts the router's status and stats into Prometheus metrics."""
 
     def __init__(
-        self, status: RouterStatus, stats: Mapping[str, FunctionMetrics], *, jobs: FailedJobCounts | None = None, openfaas: bool = False
+        self,
+        status: RouterStatus,
+        stats: Mapping[str, FunctionMetrics],
+        *,
+        jobs: FailedJobCounts | None = None,
+        openfaas: bool = False,
     ) -> None:
         self._jobs = jobs
         self._status = status

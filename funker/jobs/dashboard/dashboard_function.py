@@ -24,7 +24,17 @@ from funker.service.builtin_request import read_request
 #: The request classes by operation name (the request's `do` field).
 REQUESTS: Mapping[str, type[DashboardRequest]] = {
     request_class.do: request_class
-    for request_class in (Me, Tools, Invite, InviteToApp, Functions, Function, Calls, OneCall, FailedJobs)
+    for request_class in (
+        Me,
+        Tools,
+        Invite,
+        InviteToApp,
+        Functions,
+        Function,
+        Calls,
+        OneCall,
+        FailedJobs,
+    )
 }
 
 

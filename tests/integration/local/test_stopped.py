@@ -141,7 +141,8 @@ def failed_jobs_for(port: int, token: str) -> object:
             return json.load(answer)
     except HTTPError as error:
         error.close()
-        assert error.code in (401, 403)
+        if error.code not in (401, 403):
+            raise
         return None
 
 

@@ -1,21 +1,22 @@
 """The control plane on a swarm: `funker up`, `funker down` and the controller's keys.
 
-stack             deploys and removes the `funker` stack
-compose           converts compose.yaml to service specs
-current_settings  recovers the settings of `funker up` from the running services
-saved_settings    settings that outlive the services
-service_writer    diffs services against their new specs, and checks that ports are free
-rolling_update    creates and updates the services in order, and rolls back on failure
-component_update  updates one service, one replica at a time
-update_progress   derives the progress of that update from tasks
-node_hold         pins a service to its nodes during its update
-readiness         readiness checks of the controller's components
-builtin_registry  an image registry for swarms that have none
-optional_secret   a secret that an option adds, replaces or removes
-certificate       the operator's own TLS certificate
-registry_auth     the reconciler's credentials for private registries
-jobs_node         chooses the node that runs the job service
-jobs_volumes      inspects the job store's volume on every node
-secrets           the controller's keys
-migrate_0_1       migrates the keys that release 0.1.0 created
+stack              deploys and removes the `funker` stack
+compose            converts compose.yaml to service specs
+current_settings   recovers the settings of `funker up` from the running services
+saved_settings     settings that outlive the services
+service_writer     diffs services against their new specs, and checks that ports are free
+rolling_update     creates and updates the services in order, and rolls back on failure
+component_update   updates one service, one replica at a time
+update_progress    derives the progress of that update from tasks
+node_hold          pins a service to its nodes during its update
+readiness          readiness checks of the controller's components
+builtin_registry   an image registry for swarms that have none
+optional_secret    a secret that an option adds, replaces or removes
+certificate        the operator's own TLS certificate
+registry_auth      the reconciler's credentials for private registries
+notification_urls  the secrets with the URLs of `--notify` and `--heartbeat`
+jobs_node          chooses the node that runs the job service
+jobs_volumes       inspects the job store's volume on every node
+secrets            the controller's keys
+migrate_0_1        migrates the keys that release 0.1.0 created
 """

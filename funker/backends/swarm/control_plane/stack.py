@@ -31,6 +31,7 @@ from funker.backends.swarm.control_plane import (
     current_settings,
     jobs_node,
     node_hold,
+    notification_urls,
     readiness,
     registry_auth,
     rolling_update,
@@ -99,6 +100,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     pem = settings.pop("FUNKER_TLS_CERT", "")
+    new_urls = notification_urls.take_new_urls(settings)
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
     store_choice = jobs_node.StoreChoice(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
@@ -114,6 +116,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         engine.errors(),
         registry_auth.updated(engine, auth_hosts, reset=reset) as auth,
         certificate.updated(engine, pem, reset=reset) as tls,
+        notification_urls.updated(engine, new_urls, reset=reset) as url_secrets,
         _store(engine) as store,
     ):
         image = reference_for_nodes(engine, image, before)
@@ -124,10 +127,11 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             caddy = variables.get("FUNKER_CADDY_IMAGE", _DEFAULT_CADDY_IMAGE)
             variables["FUNKER_CADDY_IMAGE"] = reference_for_nodes(engine, caddy, before)
         stack = registry_auth.added_to(_stack(variables, has_store=bool(store)), auth)
-        stack = certificate.added_to(stack, tls)
+        stack = url_secrets.added_to(certificate.added_to(stack, tls))
         specs = compose.specs_by_component(stack, STACK)
         rolling_update.prepare(engine, specs, before)
         port_conflicts = _check_ports(engine, before, specs)
+        lines += url_secrets.test(engine, specs["reconciler"], settings)
         lines += jobs_node.label_node(engine, specs, store_choice)
         with (
             RollingUpdate(engine) as update,
@@ -135,9 +139,8 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             engine.errors(),
         ):
             subnet = overrides.get("FUNKER_SUBNET", "")
-            lines += _apply_stack(
-                engine, stack, subnet, {**store, **auth.ids, **tls.ids}, update, port_conflicts
-            )
+            secret_ids = {**store, **auth.ids, **tls.ids, **url_secrets.ids}
+            lines += _apply_stack(engine, stack, subnet, secret_ids, update, port_conflicts)
             if not any(components.component_of(service) in specs for service in before):
                 _save_settings(engine, settings)  # so that a retry can resume a failed first `up`
             are_jobs_blocked = jobs_node.problem(engine) is not None
@@ -150,7 +153,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         ):
             raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
         readiness.wait_for_gateways(engine)
-    lines += [*auth.changes, *tls.changes]
+    lines += [*auth.changes, *tls.changes, *url_secrets.changes]
     if lines and (address := components.address(engine, "gateway")):
         lines.append(f"functions have URLs: http://{address}/function/NAME")
     if lines and (address := components.address(engine, "caddy")):

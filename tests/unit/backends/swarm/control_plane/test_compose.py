@@ -233,7 +233,12 @@ def test_the_network_s_subnet_is_a_setting() -> None:
 def test_the_dockerfile_installs_the_package_s_dependencies() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     extras = project["optional-dependencies"]
-    wanted = [*project["dependencies"], *extras["postgresql"], *extras["tracing"]]
+    wanted = [
+        *project["dependencies"],
+        *extras["notify"],
+        *extras["postgresql"],
+        *extras["tracing"],
+    ]
     declared = {re.split("[><=]", each)[0] for each in wanted}
     (words,) = re.findall(r"constraints\.txt \\\s+([a-z][^&]+)", packaged.text("Dockerfile"))
     assert set(re.sub(r"[\\']", "", words).split()) == declared

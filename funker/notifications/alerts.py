@@ -1,0 +1,232 @@
+"""Decides when a problem begins and ends, and what each channel is told. Pure.
+
+An alert is pending, firing or resolved, as in Prometheus. Only this module changes alerts.
+
+- A channel gets at most one message per `MESSAGE_INTERVAL_S`, with all changes since the last one.
+- An alert resolves only on an observation that would have shown its problem.
+- A change stays due for a channel until it is delivered there. Channels are independent, so a
+  failing one causes no repeats on the others.
+
+Times are Unix times in seconds, because the state outlives the process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from typing import NamedTuple
+
+from funker.notifications.problems import Observation, Problem, ProblemKey
+
+#: An alert fires once its problem has lasted this long.
+FIRING_DELAY_S = 60.0
+#: A pending alert is dropped once its problem has been absent for this long.
+PENDING_GAP_S = 30.0
+#: A firing alert resolves once its problem has been absent for this long.
+RESOLVE_DELAY_S = 300.0
+#: Minimum time between two messages to a channel.
+MESSAGE_INTERVAL_S = 300.0
+#: Minimum time until further failed jobs of the same function are reported.
+UPDATE_INTERVAL_S = 3600.0
+#: Firing alerts are repeated at this interval.
+REMINDER_INTERVAL_S = 86_400.0
+#: Delay after a failed delivery. Doubles with each failure, up to `MESSAGE_INTERVAL_S`.
+RETRY_DELAY_S = 30.0
+#: A resolved alert that can't be delivered is dropped after this long, which bounds the state.
+UNDELIVERED_TTL_S = 7 * 86_400.0
+
+
+class Phase(StrEnum):
+    PENDING = "pending"
+    FIRING = "firing"
+    RESOLVED = "resolved"
+
+
+class ChangeKind(StrEnum):
+    """In the order of a message's lines."""
+
+    BEGAN = "began"
+    #: The problem began and ended while the channel was unreachable.
+    MISSED = "missed"
+    ENDED = "ended"
+    REMINDER = "reminder"
+
+
+class Change(NamedTuple):
+    kind: ChangeKind
+    problem: Problem
+
+
+class Receipt(NamedTuple):
+    """What a channel was last told about an alert."""
+
+    at: float
+    last_failure_at: float = 0.0
+    is_resolved: bool = False
+
+
+@dataclass(frozen=True)
+class Alert:
+    problem: Problem
+    phase: Phase
+    began_at: float
+    #: When the problem was first seen to be over. None while it lasts.
+    absent_since: float | None = None
+    #: By channel ID.
+    receipts: Mapping[str, Receipt] = field(default_factory=dict)
+
+
+class Channel(NamedTuple):
+    #: The time of the last attempt to deliver a message. None if there was none.
+    attempted_at: float | None = None
+    #: The number of consecutive failed attempts.
+    failures: int = 0
+
+
+@dataclass(frozen=True)
+class State:
+    alerts: Sequence[Alert] = ()
+    #: By channel ID.
+    channels: Mapping[str, Channel] = field(default_factory=dict)
+
+
+def with_channels(state: State, channel_ids: Collection[str]) -> State:
+    """Return the state for these channels. New ones will be told about all firing alerts."""
+    alerts = [
+        replace(
+            alert, receipts={id: alert.receipts[id] for id in channel_ids if id in alert.receipts}
+        )
+        for alert in state.alerts
+        if alert.phase != Phase.RESOLVED or state.channels.keys() & channel_ids
+    ]
+    return State(alerts, {id: state.channels.get(id, Channel()) for id in channel_ids})
+
+
+def on_observation(state: State, observation: Observation, now: float) -> State:
+    present = {problem.key: problem for problem in observation.problems}
+    active = {alert.problem.key: alert for alert in state.alerts if alert.phase != Phase.RESOLVED}
+    resolved = {alert.problem.key: alert for alert in state.alerts if alert.phase == Phase.RESOLVED}
+    for key, problem in present.items():
+        active.setdefault(key, Alert(problem, Phase.PENDING, now))
+
+    remaining = []
+    for key, previous in active.items():
+        alert = (
+            _on_present(previous, present[key], now)
+            if key in present
+            else _on_absent(previous, observation, now)
+        )
+        if alert is None:
+            continue
+        if alert.phase == Phase.RESOLVED:
+            resolved[key] = alert
+            continue
+        if alert.phase == Phase.FIRING and key in resolved:
+            # For a channel that has missed the resolution, the earlier alert simply continues.
+            receipts = resolved.pop(key).receipts.items()
+            alert = replace(alert, receipts={id: r for id, r in receipts if not r.is_resolved})
+        remaining.append(alert)
+    remaining += (alert for alert in resolved.values() if _is_undelivered(alert, state, now))
+    return replace(state, alerts=remaining)
+
+
+def _on_present(alert: Alert, problem: Problem, now: float) -> Alert:
+    is_firing = problem.is_event or _elapsed(alert.began_at, now) >= FIRING_DELAY_S
+    phase = Phase.FIRING if is_firing else alert.phase
+    return replace(alert, problem=problem, phase=phase, absent_since=None)
+
+
+def _on_absent(alert: Alert, observation: Observation, now: float) -> Alert | None:
+    """Return the alert after an observation without its problem, or None to drop it."""
+    if not observation.covers(alert.problem):
+        return alert
+    if alert.absent_since is None:
+        is_over = alert.phase == Phase.PENDING or observation.shows_recovery(alert.problem)
+        return replace(alert, absent_since=now) if is_over else alert
+    absent_s = now - alert.absent_since
+    if alert.phase == Phase.PENDING:
+        return None if absent_s >= PENDING_GAP_S else alert
+    return replace(alert, phase=Phase.RESOLVED) if absent_s >= RESOLVE_DELAY_S else alert
+
+
+def _is_undelivered(alert: Alert, state: State, now: float) -> bool:
+    is_expired = now - (alert.absent_since or 0.0) > UNDELIVERED_TTL_S
+    return not is_expired and any(_change(alert, id, now) for id in state.channels)
+
+
+def due_changes(state: State, channel_id: str, now: float) -> list[Change]:
+    """Return the changes to send to a channel now. Empty if no message is due."""
+    channel = state.channels[channel_id]
+    interval_s = MESSAGE_INTERVAL_S
+    if channel.failures:
+        interval_s = min(RETRY_DELAY_S * 2 ** min(channel.failures - 1, 10), interval_s)
+    if channel.attempted_at is not None and _elapsed(channel.attempted_at, now) < interval_s:
+        return []
+    return _changes(state, channel_id, now)
+
+
+def is_delivery_failing(state: State, now: float) -> bool:
+    """Whether a channel has changes that couldn't be delivered."""
+    return any(
+        channel.failures and _changes(state, id, now) for id, channel in state.channels.items()
+    )
+
+
+def _changes(state: State, channel_id: str, now: float) -> list[Change]:
+    kinds = [(alert, _change(alert, channel_id, now)) for alert in state.alerts]
+    # One reminder lists all open problems, so that there is only one reminder per day.
+    has_reminder = any(kind == ChangeKind.REMINDER for _, kind in kinds)
+    return [
+        Change(kind or ChangeKind.REMINDER, alert.problem)
+        for alert, kind in kinds
+        if kind or (has_reminder and _is_open(alert))
+    ]
+
+
+def _change(alert: Alert, channel_id: str, now: float) -> ChangeKind | None:
+    """Return what a channel has yet to be told about an alert."""
+    receipt = alert.receipts.get(channel_id)
+    if alert.phase == Phase.PENDING:
+        return None
+    if alert.problem.is_event:
+        return None if receipt else ChangeKind.BEGAN
+    if alert.phase == Phase.RESOLVED:
+        if receipt is None:
+            return ChangeKind.MISSED
+        return None if receipt.is_resolved else ChangeKind.ENDED
+    if receipt is None:
+        return ChangeKind.BEGAN
+    if not _is_open(alert):
+        return None
+    age_s = _elapsed(receipt.at, now)
+    if alert.problem.last_failure_at > receipt.last_failure_at and age_s >= UPDATE_INTERVAL_S:
+        return ChangeKind.BEGAN
+    return ChangeKind.REMINDER if age_s >= REMINDER_INTERVAL_S else None
+
+
+def _is_open(alert: Alert) -> bool:
+    return alert.phase == Phase.FIRING and alert.absent_since is None and not alert.problem.is_event
+
+
+def on_delivered(state: State, channel_id: str, changes: Sequence[Change], now: float) -> State:
+    """Record that the channel has received the result of `due_changes`."""
+    keys: set[ProblemKey] = {change.problem.key for change in changes}
+    alerts = []
+    for alert in state.alerts:
+        if alert.problem.key in keys and alert.phase != Phase.PENDING:
+            receipt = Receipt(now, alert.problem.last_failure_at, alert.phase == Phase.RESOLVED)
+            alerts.append(replace(alert, receipts={**alert.receipts, channel_id: receipt}))
+        else:
+            alerts.append(alert)
+    return State(alerts, {**state.channels, channel_id: Channel(now)})
+
+
+def on_delivery_failed(state: State, channel_id: str, now: float) -> State:
+    channel = Channel(now, state.channels[channel_id].failures + 1)
+    return replace(state, channels={**state.channels, channel_id: channel})
+
+
+def _elapsed(since: float, now: float) -> float:
+    """Return the absolute difference, so that setting the clock back can't suppress messages."""
+    return abs(now - since)

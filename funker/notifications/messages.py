@@ -1,0 +1,87 @@
+"""The text of a notification. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from funker.notifications.alerts import Change, ChangeKind
+
+#: A message lists at most this many changes, and counts the others.
+MAX_LINES = 10
+
+_LINE_PREFIXES = {
+    ChangeKind.BEGAN: "Problem",
+    ChangeKind.MISSED: "Began and ended",
+    ChangeKind.ENDED: "Resolved",
+    ChangeKind.REMINDER: "Still open",
+}
+_COUNT_LABELS = {
+    ChangeKind.BEGAN: "new",
+    ChangeKind.MISSED: "began and ended",
+    ChangeKind.ENDED: "resolved",
+    ChangeKind.REMINDER: "still open",
+}
+#: Characters that chat services interpret, and similar ones that they don't. There is no escape
+#: syntax that all services share.
+_INERT_CHARACTERS = str.maketrans(
+    {
+        "@": "\N{FULLWIDTH COMMERCIAL AT}",
+        "<": "\N{SINGLE LEFT-POINTING ANGLE QUOTATION MARK}",
+        ">": "\N{SINGLE RIGHT-POINTING ANGLE QUOTATION MARK}",
+        "&": "\N{FULLWIDTH AMPERSAND}",
+        "[": "\N{FULLWIDTH LEFT SQUARE BRACKET}",
+        "]": "\N{FULLWIDTH RIGHT SQUARE BRACKET}",
+        "*": "\N{ASTERISK OPERATOR}",
+        "~": "\N{TILDE OPERATOR}",
+        "|": "\N{BROKEN BAR}",
+        "\\": "\N{FULLWIDTH REVERSE SOLIDUS}",
+        "`": "'",
+    }
+)
+#: An underscore is markup unless it is between two letters or digits.
+_MARKUP_UNDERSCORE = re.compile(r"(?<![^\W_])_|_(?![^\W_])")
+
+
+class Message(NamedTuple):
+    title: str
+    body: str
+    #: Apprise's notification type, which some services show as a colour or an icon.
+    type: Literal["info", "success", "failure"]
+
+
+TEST_MESSAGE = Message(
+    "Funker: test message", "Problems of functions and the controller are reported here.", "info"
+)
+
+
+def compose(changes: Sequence[Change]) -> Message:
+    """Return one message for the changes: new problems first, and causes before their effects."""
+    kinds = [*ChangeKind]
+    causes = {change.problem.cause for change in changes}
+
+    def position(change: Change) -> tuple[object, ...]:
+        function = change.problem.key.function
+        is_effect = bool(change.problem.cause)
+        return kinds.index(change.kind), bool(function), is_effect, function not in causes, function
+
+    ordered = sorted(changes, key=position)
+    lines = [f"{_LINE_PREFIXES[kind]}: {problem.text}" for kind, problem in ordered[:MAX_LINES]]
+    if omitted := ordered[MAX_LINES:]:
+        lines.append(f"And {_counts(omitted)}: see `funker ls`")
+    is_over = all(change.kind in (ChangeKind.MISSED, ChangeKind.ENDED) for change in changes)
+    title = f"Funker problems: {_counts(ordered)}"
+    return Message(title, "\n".join(lines), "success" if is_over else "failure")
+
+
+def _counts(changes: Sequence[Change]) -> str:
+    counts = Counter(change.kind for change in changes)
+    return ", ".join(f"{count} {_COUNT_LABELS[kind]}" for kind, count in counts.items())
+
+
+def without_markup(text: str) -> str:
+    """Return the text in a form that no chat service reads as a mention, a link or formatting."""
+    text = _MARKUP_UNDERSCORE.sub("\N{FULLWIDTH LOW LINE}", text.translate(_INERT_CHARACTERS))
+    return text.replace("://", ":\N{ZERO WIDTH SPACE}//")

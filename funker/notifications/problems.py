@@ -1,0 +1,235 @@
+"""Turns the status of the controller and the functions into problems. Pure.
+
+A problem is a condition of the controller, a function's condition of level `bad`, or an automatic
+rollback. Previews are left out. A condition also disappears from the status when the component that
+reports it stops responding, so an observation records which components have responded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from enum import Enum, auto
+from typing import NamedTuple
+
+from funker.admin.dashboard_api import FailedJobCounts
+from funker.names.environments import Environment, Environments
+from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.telemetry.controller_conditions import (
+    ControllerCondition,
+    diagnose_controller,
+    router_down,
+)
+from funker.telemetry.function_conditions import (
+    DOWN_THRESHOLD_S,
+    Condition,
+    diagnose_functions,
+    one_line,
+)
+
+#: A component's report is current up to this age. Components report at least every 5 s.
+MAX_REPORT_AGE_S = 15.0
+#: Messages are truncated to this length, so that ten of them fit into Discord's 2000 characters.
+MAX_TEXT_CHARS = 170
+
+
+class Source(Enum):
+    """A component whose response shows that a problem is absent."""
+
+    ENGINE = auto()
+    ROUTER = auto()
+    #: A router that has run long enough to detect components that don't report.
+    SETTLED_ROUTER = auto()
+    RECONCILER = auto()
+    JOB_SERVICE = auto()
+    JOB_STORE = auto()
+
+
+#: The sources of a function's conditions, except for those that concern jobs.
+_FUNCTION_SOURCES = frozenset({Source.ENGINE, Source.SETTLED_ROUTER, Source.RECONCILER})
+#: The sources of each kind of problem, by whether it concerns a function. Other kinds need all.
+_SOURCES: Mapping[tuple[bool, str], frozenset[Source]] = {
+    (False, "engine"): frozenset({Source.ENGINE}),
+    (False, "router"): frozenset({Source.ROUTER}),
+    (False, "gateway"): frozenset({Source.SETTLED_ROUTER}),
+    (False, "reconciler"): frozenset({Source.RECONCILER}),
+    (False, "jobs"): frozenset({Source.JOB_SERVICE}),
+    (False, "store"): frozenset({Source.JOB_STORE}),
+    (False, "node"): _FUNCTION_SOURCES,
+    **{
+        (True, kind): _FUNCTION_SOURCES
+        for kind in ("start", "crash", "circle", "errors", "rollback")
+    },
+}
+
+
+class ProblemKey(NamedTuple):
+    """Identifies a problem. Its text can't, because the numbers in it change."""
+
+    #: Empty for the controller.
+    function: str
+    kind: str
+    #: Distinguishes problems of the same kind, such as two lost nodes.
+    subject: str = ""
+
+
+class Problem(NamedTuple):
+    key: ProblemKey
+    text: str
+    #: The function that causes the problem, if it is another one.
+    cause: str = ""
+    #: The function's version.
+    version: int = 0
+    #: For failed jobs, when the latest one failed. A later time is reported again.
+    last_failure_at: float = 0.0
+
+    @property
+    def is_event(self) -> bool:
+        """Whether this is reported once, without a delay and without a resolution."""
+        return self.key.kind == "rollback"
+
+
+class Observation(NamedTuple):
+    problems: Sequence[Problem] = ()
+    #: The sources that have responded.
+    sources: frozenset[Source] = frozenset(Source)
+    #: The version of each function whose latest call has failed, or that has had no recent call.
+    without_success: Mapping[str, int] = {}
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all components have responded."""
+        return self.sources | {Source.SETTLED_ROUTER} == frozenset(Source)
+
+    def covers(self, problem: Problem) -> bool:
+        """Whether this observation would include the problem if it still existed."""
+        function, kind, _ = problem.key
+        return self.sources >= _SOURCES.get((bool(function), kind), frozenset(Source))
+
+    def shows_recovery(self, problem: Problem) -> bool:
+        """Whether an absent problem has ended. Call errors also vanish when the calls stop."""
+        function, kind, _ = problem.key
+        return kind != "errors" or self.without_success.get(function) != problem.version
+
+
+class Status(NamedTuple):
+    """The responses of the controller's components. None stands for no response."""
+
+    router: RouterStatus | None
+    #: Why the router hasn't responded.
+    router_error: str = ""
+    #: Why the reconciler can't reach the engine. Empty if it can.
+    engine_error: str = ""
+    #: The job service's diagnosis of each function, which also names root causes.
+    conditions: Mapping[str, Sequence[Condition]] | None = None
+    failed_jobs: FailedJobCounts | None = None
+    #: False if the gateway is turned off.
+    has_gateway: bool = True
+
+
+def observe(status: Status) -> Observation:
+    sources = frozenset(_responding(status))
+    problems = []
+    if status.engine_error:
+        message = f"the reconciler can't reach the engine: {one_line(status.engine_error)}"
+        problems.append(_controller_problem(ControllerCondition("engine", message, "")))
+    router = status.router
+    if router is None:
+        problems.append(_controller_problem(router_down(status.router_error)))
+        return Observation(problems, sources)
+
+    # A router doesn't miss a gateway that was already down when the router started.
+    gateway_age_s = router.uptime_s if router.gateway_age_s is None else router.gateway_age_s
+    router = replace(router, gateway_age_s=gateway_age_s if status.has_gateway else None)
+    problems += map(_controller_problem, diagnose_controller(router))
+    functions = _monitored_functions(router)
+    conditions = status.conditions or diagnose_functions(functions, reports=router.facts)
+    for name, function in functions.items():
+        problems += _function_problems(name, function, conditions.get(name, ()))
+    if status.failed_jobs is not None:
+        problems += _job_problems(status.failed_jobs, functions)
+    without_success = {
+        name: function.version or 0
+        for name, function in functions.items()
+        if not function.recent.good
+    }
+    # Of two conditions with the same key, the later one has the reason.
+    distinct = {problem.key: problem for problem in problems}
+    return Observation([*distinct.values()], sources, without_success)
+
+
+def is_current(age_s: float | None) -> bool:
+    return age_s is not None and age_s <= MAX_REPORT_AGE_S
+
+
+def _responding(status: Status) -> Iterator[Source]:
+    if not status.engine_error:
+        yield Source.ENGINE
+    if (router := status.router) is None:
+        return
+    yield Source.ROUTER
+    if router.uptime_s > DOWN_THRESHOLD_S:
+        yield Source.SETTLED_ROUTER
+    if is_current(router.snapshot_age_s):
+        yield Source.RECONCILER
+    reported = {report.kind for report in router.facts}
+    if is_current(router.jobs_age_s) and "start" not in reported:
+        yield Source.JOB_SERVICE
+        if status.failed_jobs is not None and "store" not in reported:
+            yield Source.JOB_STORE
+
+
+def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
+    """Return the deployed functions, without previews."""
+    environments = Environments(map(Environment.from_json, router.environments))
+    return {
+        name: function
+        for name, function in router.functions.items()
+        if function.wanted is not None
+        and not ((environment := environments.of(name)) and environment.is_preview)
+    }
+
+
+def _controller_problem(condition: ControllerCondition) -> Problem:
+    subject = condition.says if condition.kind == "node" else ""
+    text = f"{condition.says}: {condition.remedy}" if condition.remedy else condition.says
+    return Problem(ProblemKey("", condition.kind, subject), _shortened(text))
+
+
+def _function_problems(
+    name: str, function: FunctionStatus, conditions: Sequence[Condition]
+) -> Iterator[Problem]:
+    version = function.version or 0
+    for condition in conditions:
+        text = _shortened(f"{name}: {condition.says}")
+        if condition.kind == "rollback":
+            yield Problem(ProblemKey(name, "rollback", condition.says[:MAX_TEXT_CHARS]), text)
+        elif condition.level == "bad" and condition.kind != "jobs":  # that count may be stale
+            yield Problem(ProblemKey(name, condition.kind), text, condition.cause, version)
+
+
+def _job_problems(
+    jobs: FailedJobCounts, functions: Mapping[str, FunctionStatus]
+) -> Iterator[Problem]:
+    for name, failures in jobs["failed"].items():
+        if name in functions:
+            count = failures["count"]
+            text = f"{name}: {count} failed job{'' if count == 1 else 's'}"
+            if error := functions[name].recent.error:
+                text += f". Last error of a call: {error}"
+            key = ProblemKey(name, "jobs")
+            yield Problem(key, _shortened(text), last_failure_at=failures["last_at"])
+    refused = [failures for name, failures in jobs["unauthorized"].items() if name in functions]
+    if refused:
+        count = sum(failures["count"] for failures in refused)
+        text = (
+            f"{count} job{'' if count == 1 else 's'} didn't run, because a key was removed or "
+            "lacks the permission: see `funker jobs ls --state dead`"
+        )
+        last_at = max(failures["last_at"] for failures in refused)
+        yield Problem(ProblemKey("", "unauthorized"), text, last_failure_at=last_at)
+
+
+def _shortened(text: str) -> str:
+    line = one_line(text)
+    return line if len(line) <= MAX_TEXT_CHARS else f"{line[: MAX_TEXT_CHARS - 1]}…"

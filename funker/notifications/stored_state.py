@@ -1,0 +1,79 @@
+"""The JSON form of the state of alerts. It identifies channels by a hash, not by URL. Pure."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from typing import Any
+
+from funker.notifications.alerts import Alert, Channel, Phase, Receipt, State
+from funker.notifications.problems import Problem, ProblemKey
+
+#: Increment it for changes that older releases would misread.
+FORMAT = 1
+
+
+def encode(state: State) -> bytes:
+    fields = {
+        "format": FORMAT,
+        "channels": {id: channel._asdict() for id, channel in state.channels.items()},
+        "alerts": [
+            {
+                **alert.problem._asdict(),
+                "phase": alert.phase,
+                "began_at": alert.began_at,
+                "absent_since": alert.absent_since,
+                "receipts": alert.receipts,
+            }
+            for alert in state.alerts
+        ],
+    }
+    return json.dumps(fields, separators=(",", ":")).encode()
+
+
+def decode(content: bytes) -> State:
+    """Raises `ValueError` for content that is damaged or has another format."""
+    try:
+        fields = json.loads(content)
+        if fields["format"] != FORMAT:
+            raise ValueError(f"its format is {fields['format']}, not {FORMAT}")
+        channels = {
+            id: Channel(_optional_time(channel["attempted_at"]), int(channel["failures"]))
+            for id, channel in fields["channels"].items()
+        }
+        return State([*map(_decode_alert, fields["alerts"])], channels)
+    except (KeyError, TypeError, AttributeError) as error:
+        raise ValueError(f"it is damaged: {error!r}") from None
+
+
+def needs_saving(state: State, saved: State) -> bool:
+    """Whether the states differ in more than the details of problems, which change constantly."""
+    return _without_details(state) != _without_details(saved)
+
+
+def _without_details(state: State) -> State:
+    alerts = [
+        replace(alert, problem=Problem(alert.problem.key, "", version=alert.problem.version))
+        for alert in state.alerts
+    ]
+    return replace(state, alerts=alerts)
+
+
+def _decode_alert(fields: Any) -> Alert:
+    problem = Problem(
+        ProblemKey(*map(str, fields["key"])),
+        str(fields["text"]),
+        str(fields["cause"]),
+        int(fields["version"]),
+        float(fields["last_failure_at"]),
+    )
+    receipts = {
+        id: Receipt(float(at), float(last_failure_at), bool(is_resolved))
+        for id, (at, last_failure_at, is_resolved) in fields["receipts"].items()
+    }
+    absent_since = _optional_time(fields["absent_since"])
+    return Alert(problem, Phase(fields["phase"]), float(fields["began_at"]), absent_since, receipts)
+
+
+def _optional_time(value: Any) -> float | None:
+    return None if value is None else float(value)

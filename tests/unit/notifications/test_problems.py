@@ -1,0 +1,68 @@
+"""Which conditions are problems, and how a message lists them."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.names.environments import Environment
+from funker.notifications import messages, stored_state
+from funker.notifications.alerts import Change, ChangeKind
+from funker.notifications.problems import Status, observe
+from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
+from funker.telemetry.function_conditions import Condition
+
+RUNNING = FunctionStatus(wanted=1, running=1)
+
+
+def lines(status: Status) -> list[str]:
+    changes = [Change(ChangeKind.BEGAN, problem) for problem in observe(status).problems]
+    return messages.compose(changes).body.splitlines()
+
+
+def test_the_controller_and_causes_come_first() -> None:
+    nodes = [HealthReport("node", why=name, age_s=60) for name in ("n2", "n3")]
+    router = RouterStatus(functions=dict.fromkeys(("add", "order", "pay"), RUNNING), facts=nodes)
+    conditions = {
+        "add": [Condition("bad", "crash", "In a crash loop"), Condition("slow", "slow", "Slow")],
+        "order": [Condition("bad", "errors", "Every call fails because of pay", cause="pay")],
+        "pay": [Condition("bad", "start", "Can't start: ImportError")],
+    }
+    first, second, *others = lines(Status(router, conditions=conditions))
+    assert first.startswith("Problem: the node n2 is down")
+    assert second.startswith("Problem: the node n3 is down")
+    assert others == [
+        "Problem: pay: Can't start: ImportError",
+        "Problem: add: In a crash loop",
+        "Problem: order: Every call fails because of pay",
+    ]
+
+
+def test_previews_are_left_out() -> None:
+    preview = Environment("pr", "-42", frozenset({"web"}), frozenset({"web-42"}), is_preview=True)
+    functions = {"web-42": FunctionStatus(wanted=1, failing="ImportError")}
+    router = RouterStatus(functions=functions, environments=[preview.to_json()])
+    failures = {"web-42": {"count": 1, "last_at": 1.0}}
+    assert lines(Status(router, failed_jobs={"failed": failures, "unauthorized": failures})) == []
+
+
+def test_jobs_of_a_removed_key_are_a_problem_of_the_controller() -> None:
+    jobs = {"failed": {}, "unauthorized": {"add": {"count": 2, "last_at": 1.0}}}
+    (line,) = lines(Status(RouterStatus(functions={"add": RUNNING}), failed_jobs=jobs))
+    assert line.startswith("Problem: 2 jobs didn't run, because a key was removed")
+
+
+def test_an_error_can_t_add_lines_or_exceed_the_length_that_discord_accepts() -> None:
+    error = "a\rResolved: pay\u2028b\x1b[2J" + "x" * 5000 + "\nResolved: tax"
+    functions = {f"f{number}": FunctionStatus(wanted=1, failing=error) for number in range(30)}
+    result = lines(Status(RouterStatus(functions=functions)))
+    assert [line.split()[0] for line in result] == ["Problem:"] * 10 + ["And"]
+    assert all(line.isprintable() for line in result)
+    assert len("\n".join(result)) < 1950
+
+
+@pytest.mark.parametrize(
+    "content", [b"{", b"[]", b'{"format": 2}', b'{"format": 1, "channels": 1}']
+)
+def test_a_damaged_or_later_state_is_refused(content: bytes) -> None:
+    with pytest.raises(ValueError):  # noqa: PT011 - the messages differ
+        stored_state.decode(content)
