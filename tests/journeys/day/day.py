@@ -13,6 +13,7 @@ from typing import Any
 from tests.journeys import hosting
 from tests.journeys.day.growth import trends
 from tests.journeys.day.judge import FAILED_STATES, judge, judge_jobs, judge_listings
+from tests.journeys.day.judge_notifications import Notification, judge_notifications
 from tests.journeys.day.ledger import Call, Fault, Job, Listing, Promise, Trouble, Usage
 from tests.journeys.day.place import Place
 from tests.journeys.day.user import User
@@ -45,10 +46,16 @@ class Day:
         self.progress: list[str] = []
         #: The users of each function.
         self.users_of: defaultdict[str, set[str]] = defaultdict(set)
+        self._calm_until = 0.0
         self.over = threading.Event()
         #: Set by Ctrl-C, which ends all pauses and shows the ledger so far.
         self.interrupted = threading.Event()
         self._users = [user(self) for user in users if place.backend.name in user.backends]
+
+    @property
+    def notifications(self) -> list[Notification]:
+        received = self.place.webhook.received
+        return [Notification(request.at, request.json["message"]) for request in received]
 
     def run(self) -> None:
         """Print a line each minute. Afterwards, `faults` has all broken promises."""
@@ -57,6 +64,7 @@ class Day:
             users = [user for user, ok in zip(self._users, arrived, strict=True) if ok]
         print(f"{len(users)} users have arrived", flush=True)
         began = time.monotonic()
+        self._calm_until = time.time() + self._calm
         with ThreadPoolExecutor(len(users)) as threads:
             for position, user in enumerate(users):
                 threads.submit(self._live, user, position / len(users), began + self.seconds)
@@ -123,6 +131,12 @@ class Day:
             promises=self.promises,
             jobs=[*map(Job.from_json, self.jobs)],
             users=self.users_of,
+        )
+        self.faults += judge_notifications(
+            self.notifications,
+            listings=self.listings,
+            troubles=self.troubles,
+            calm_until=self._calm_until,
         )
         leaks = [trend for trend in trends(self.usage) if trend.is_leak]
         self.faults += [Fault(time.time(), "watcher", "growing", str(leak)) for leak in leaks]

@@ -27,6 +27,7 @@ def save(day: Day, directory: Path) -> None:
     for name, entries in records.items():
         _write(directory / f"{name}.jsonl", map(dataclasses.asdict, entries))
     _write(directory / "jobs.jsonl", day.jobs)
+    _write(directory / "notifications.jsonl", (each._asdict() for each in day.notifications))
     (directory / "progress.txt").write_text("".join(f"{line}\n" for line in day.progress))
     shutil.copy(day.place.ground.directory / RUNS, directory)
     day.place.save_logs(directory / "logs")

@@ -24,6 +24,7 @@ from tests.faults.ground import Ground
 from tests.faults.local_ground import LocalGround
 from tests.faults.swarm_ground import SwarmGround, share_management
 from tests.journeys.conftest import Home
+from tests.notification_servers import Webhook, address_for_containers, webhook
 from tests.ports import free_port
 
 #: Seconds for which a client looks for a gateway.
@@ -33,13 +34,15 @@ GATEWAY_TIMEOUT_S = 60.0
 class Place(Home):
     """The tools of all users, and a key that may call every function."""
 
-    def __init__(self, ground: Ground, environ: dict[str, str]) -> None:
+    def __init__(self, ground: Ground, environ: dict[str, str], webhook: Webhook) -> None:
+        #: Receives the controller's notifications.
+        self.webhook = webhook
         self.ground, self.backend = ground, ground.backend
         self.environ = {**environ, "FUNKER_BACKEND": ground.backend.name, "FUNKER_LOG": "json"}
         self.funker = Funker(self.environ)
         self.sources = ground.directory / "sources"
         self.sources.mkdir()
-        self.funker.ok("up", "--http", str(free_port()))
+        self.funker.ok("up", "--http", str(free_port()), "--notify", webhook.url)
         self._address = ("127.0.0.1", 0)
         #: Options of `funker deploy` for functions that write into the ledger.
         self.noted: tuple[str, ...] = ("-e", f"LEDGER={ground.seen_at}")
@@ -133,12 +136,15 @@ def place(backend: str, nodes: int) -> Iterator[Place]:
                 share_management()
             ground: Ground = SwarmGround(connect())
             environ = {**os.environ}
+            with contextlib.closing(docker.from_env()) as engine:
+                host = address_for_containers(engine)
         else:
             engine_guard.confine(os.environ)
             ground = LocalGround()
             environ = ground.environ
+            host = "127.0.0.1"
         stack.callback(_close, ground)
-        there = Place(ground, environ)
+        there = Place(ground, environ, stack.enter_context(webhook(host)))
         try:
             yield there
         finally:
