@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from funker.notifications.alerts import Change, ChangeKind
@@ -67,13 +67,26 @@ def compose(changes: Sequence[Change]) -> Message:
         is_effect = bool(change.problem.cause)
         return kinds.index(change.kind), bool(function), is_effect, function not in causes, function
 
-    ordered = sorted(changes, key=position)
+    ordered = sorted(_with_merged_events(changes), key=position)
     lines = [f"{_LINE_PREFIXES[kind]}: {problem.text}" for kind, problem in ordered[:MAX_LINES]]
     if omitted := ordered[MAX_LINES:]:
         lines.append(f"And {_counts(omitted)}: see `funker ls`")
     is_over = all(change.kind in (ChangeKind.MISSED, ChangeKind.ENDED) for change in changes)
     title = f"Funker problems: {_counts(ordered)}"
     return Message(title, "\n".join(lines), "success" if is_over else "failure")
+
+
+def _with_merged_events(changes: Sequence[Change]) -> Iterator[Change]:
+    """Keep only the latest event of each function, so that repeats can't displace other lines."""
+    events: dict[str, list[Change]] = {}
+    for change in changes:
+        if change.problem.is_event:
+            events.setdefault(change.problem.key.function, []).append(change)
+        else:
+            yield change
+    for *earlier, (kind, latest) in events.values():
+        text = f"{latest.text} (+{len(earlier)} earlier)" if earlier else latest.text
+        yield Change(kind, latest._replace(text=text))
 
 
 def _counts(changes: Sequence[Change]) -> str:

@@ -30,7 +30,7 @@ from funker.telemetry.function_conditions import (
 #: A component's report is current up to this age. Components report at least every 5 s.
 MAX_REPORT_AGE_S = 15.0
 #: Messages are truncated to this length, so that ten of them fit into Discord's 2000 characters.
-MAX_TEXT_CHARS = 170
+MAX_TEXT_CHARS = 165
 
 
 class Source(Enum):

@@ -37,6 +37,16 @@ def test_the_controller_and_causes_come_first() -> None:
     ]
 
 
+def test_repeated_rollbacks_of_a_function_take_one_line() -> None:
+    rollbacks = [Condition("note", "rollback", f"Rolled back from {n}") for n in range(12)]
+    conditions = {"add": rollbacks, "pay": [Condition("bad", "start", "Can't start")]}
+    router = RouterStatus(functions=dict.fromkeys(conditions, RUNNING))
+    assert lines(Status(router, conditions=conditions)) == [
+        "Problem: add: Rolled back from 11 (+11 earlier)",
+        "Problem: pay: Can't start",
+    ]
+
+
 def test_previews_are_left_out() -> None:
     preview = Environment("pr", "-42", frozenset({"web"}), frozenset({"web-42"}), is_preview=True)
     functions = {"web-42": FunctionStatus(wanted=1, failing="ImportError")}
