@@ -18,6 +18,7 @@ import plots
 from texts import shortened
 
 _FILE_NAME = "code.py"
+_OWN_MODULES = [file.stem for file in Path(__file__).parent.glob("*.py")]
 #: The number of the code's innermost frames in an error.
 _TRACEBACK_FRAMES = 5
 #: What an error number means in the sandbox.
@@ -54,10 +55,8 @@ def run(code: str, directory: Path) -> dict[str, str]:
 
 def _replace_main_module(code: str) -> types.ModuleType:
     """Return a new `__main__`, in which unittest, doctest, pickle and inspect find the code."""
-    for name, module in list(sys.modules.items()):  # the code may have its own `results.py`
-        file = getattr(module, "__dict__", {}).get("__file__")
-        if file == str(Path(__file__).with_name(f"{name}.py")):
-            del sys.modules[name]
+    for name in _OWN_MODULES:  # the code may have its own `results.py`
+        sys.modules.pop(name, None)
     main = sys.modules["__main__"] = types.ModuleType("__main__")
     main.__file__ = _FILE_NAME
     sys.argv = [_FILE_NAME]

@@ -71,6 +71,14 @@ def test_a_run_that_is_stopped_changes_nothing(sandbox):
     assert sandbox.run(LIST, session=handle)["value"] == "['a']"
 
 
+def test_a_run_that_is_cancelled_changes_nothing(sandbox, home: Home):
+    handle, _ = sandbox.new_session()
+    code = "code=import time; open('a', 'w').close(); time.sleep(15)"
+    assert home.funker("call", "analyst", code, f"session={handle}", "--deadline=2s").code
+    until_status(home, "analyst", lambda status: not status.inflight)
+    assert sandbox.run(LIST, session=handle)["value"] == "[]"
+
+
 def test_concurrent_runs_and_uploads_on_all_replicas_keep_their_files(sandbox):
     handle, url = sandbox.new_session()
 
