@@ -241,6 +241,18 @@ def caddy_image(manager: docker.DockerClient) -> str:
     return "test/caddy:1"
 
 
+def remove_containers(manager: docker.DockerClient) -> int:
+    """Start removing all containers, and return how many there were."""
+    containers = manager.api.containers(all=True)
+    for container in containers:
+        try:
+            manager.api.remove_container(container["Id"], force=True)
+        except docker.errors.APIError as error:
+            if error.status_code not in (404, 409):  # the engine is removing it, too
+                raise
+    return len(containers)
+
+
 def interrupt_restore(site: Site, shop: Shop, at: str) -> None:
     """Kill a restore when it reports this step."""
     with site.funker.started(*shop.restore, env=site.variables) as process:
@@ -263,8 +275,7 @@ def test_a_wiped_node_comes_back(engine: docker.DockerClient, tmp_path: Path) ->
             with contextlib.suppress(docker.errors.APIError):  # it has ended
                 container.kill()
         manager.swarm.leave(force=True)
-        for container in manager.containers.list(all=True, ignore_removed=True):
-            container.remove(force=True)
+        until(lambda: not remove_containers(manager), "a node without containers")
         for volume in manager.volumes.list():
             volume.remove()
         for name in ("funker/pay", "funker/order", "funker/web", "test/caddy"):
