@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from funker.images.source.handler_arguments import missing_without_a_body
 from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
+from funker.mcp.tool_schema import provider_warnings
 from funker.spec import FunctionConfig, FunctionSpec
 from funker.spec.signature import Signature
 from funker.spec.signature import read as read_signature
@@ -20,7 +21,7 @@ def warnings_of(
         return ()
     name = config.name or source.name
     signature = read_signature(built.labels)
-    warnings = [*_annotation_warnings(name, source)]
+    warnings = [*_annotation_warnings(name, source), *provider_warnings(name, signature)]
     if config.triggers.schedule:
         warnings += _schedule_warnings(name, source, signature)
     if signature.is_typed and not signature.schema and not config.parameters:

@@ -9,13 +9,16 @@ import http.server
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
 
+from funker.gateway.api.tool_list import CACHE_TTL_S
 from tests.command_line import COMMAND_TIMEOUT
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
@@ -467,3 +470,25 @@ def test_the_official_scenarios_for_a_server_of_tools_pass(local_home, told, tmp
             command = ["npx", "conformance", "server", "--url", url, "--scenario", scenario]
             subprocess.run(command, cwd=tmp_path, check=True)
         proxy.shutdown()
+
+
+@pytest.mark.parametrize("component", ["reconciler", "jobs"])
+def test_a_known_tool_works_while_a_component_does_not_respond(local_home, told, component):
+    params = {"name": "weather", "arguments": {"city": "Oslo"}}
+    message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
+    # One connection, so that both calls reach the same process of the gateway.
+    connection = http.client.HTTPConnection(told["url"].split("/")[2], timeout=60)
+
+    def call() -> str:
+        connection.request("POST", "/mcp", message, {"Authorization": f"Bearer {told['token']}"})
+        return connection.getresponse().read().decode()
+
+    assert "degrees" in call()
+    pid = local_home.controller()[component]
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        time.sleep(CACHE_TTL_S + 0.1)
+        assert "degrees" in call()
+    finally:
+        os.kill(pid, signal.SIGCONT)
+        connection.close()

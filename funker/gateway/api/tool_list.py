@@ -9,11 +9,14 @@ from funker.admin import dashboard_api
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.builtin_calls import CALL_TIMEOUT_S
 from funker.mcp import tool_schema
+from funker.protocol.errors import CallError, Unauthorized
 from funker.spec import signature as parameters
 from funker.spec.signature_schema import Schema
 
 #: How long a token's tool list is reused.
 CACHE_TTL_S = 5.0
+#: How long a call waits for a new list before it uses the expired one.
+REFRESH_TIMEOUT_S = 2.0
 #: Maximum number of cached tool lists. The cache is cleared when it is full.
 MAX_CACHE_ENTRIES = 256
 
@@ -36,16 +39,26 @@ class ToolCache:
         """Return the tools by name. Raises `CallError`, also for an unknown token."""
         fetched_at, tools = self._entries.get(credential, (-CACHE_TTL_S, {}))
         if bypass_cache or time.monotonic() > fetched_at + CACHE_TTL_S:
-            request = dashboard_api.tools(bypass_cache=bypass_cache)
-            call = request.call(deadline=CALL_TIMEOUT_S).replace(credential=credential)
-            listed = [
-                _tool(**fields) for fields in request.result(await self._router.run_routed(call))
-            ]
-            tools = {tool.definition["name"]: tool for tool in listed}
+            has_fallback = bool(tools) and not bypass_cache
+            timeout_s = REFRESH_TIMEOUT_S if has_fallback else CALL_TIMEOUT_S
+            try:
+                tools = await self._fetch(credential, timeout_s, bypass_cache=bypass_cache)
+            except CallError as error:
+                # Known tools stay callable while the job service or the reconciler is down.
+                if not has_fallback or isinstance(error, Unauthorized):
+                    raise
             if len(self._entries) >= MAX_CACHE_ENTRIES:
                 self._entries = {}
             self._entries[credential] = time.monotonic(), tools
         return tools
+
+    async def _fetch(
+        self, credential: str, timeout_s: float, *, bypass_cache: bool
+    ) -> dict[str, Tool]:
+        request = dashboard_api.tools(bypass_cache=bypass_cache)
+        call = request.call(deadline=timeout_s).replace(credential=credential)
+        listed = [_tool(**fields) for fields in request.result(await self._router.run_routed(call))]
+        return {tool.definition["name"]: tool for tool in listed}
 
 
 def _tool(name: str, label: str, is_idempotent: bool, **_: object) -> Tool:

@@ -101,3 +101,11 @@ def test_a_typed_function_without_a_schema_is_reported(source_with):
     built = CONFIG.changed(labels=signature_of(source, CONFIG).label())
     (warning,) = warnings_of(CONFIG, source, built)
     assert "approximate schema" in warning
+
+
+def test_a_schema_that_a_provider_rejects_is_reported(source_with):
+    source = source_with("def handle(options: dict): ...")
+    built = CONFIG.changed(labels=signature_of(source, CONFIG).label())
+    (warning,) = warnings_of(CONFIG, source, built)
+    assert warning.startswith("f as an MCP tool: ")
+    assert "options" in warning
