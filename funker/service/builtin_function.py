@@ -24,6 +24,7 @@ from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.heartbeat import Connected
 from funker.protocol.key_files import Keys
 from funker.protocol.messages import MAX_BODY, Call, Error, Result
+from funker.service.builtin_request import text_error
 from funker.service.builtin_session import (
     Action,
     BuiltinFunctionSession,
@@ -31,6 +32,8 @@ from funker.service.builtin_session import (
     Redial,
     StartHandler,
 )
+from funker.spec.parse.values import SpecError
+from funker.util.elision import elide_middle
 
 log = logging.getLogger(__name__)
 
@@ -157,20 +160,24 @@ class BuiltinFunction:
                     return value.replace(id=call.id)
                 content_type, body = encode_value(value)
         except CallError as error:
-            return Error(**error.fields() | {"id": call.id, "retry_safe": False})
+            # A name from the request could make the message too large to send.
+            texts = {name: elide_middle(getattr(error, name)) for name in ("message", "function")}
+            return Error(**error.fields() | texts | {"id": call.id, "retry_safe": False})
         except Exception as error:
             if isinstance(error, TimeoutError) and timeout.expired():
                 message = f"the call exceeded its time limit of {min(limits):g} s"
                 return Error(id=call.id, code="deadline_exceeded", message=message)
-            is_bug = not isinstance(error, FunkerError)
+            cause = text_error(call, error) or error
+            is_bug = not isinstance(cause, FunkerError)
             if is_bug:
                 log.exception("%s: a call has failed", self._function)
             return Error(
                 id=call.id,
                 code="function_error",
-                message=str(error),
-                hint=getattr(error, "hint", ""),
-                exception_type=type(error).__name__,
+                message=str(cause),
+                hint=getattr(cause, "hint", ""),
+                exception_type=type(cause).__name__,
+                invalid_arguments=getattr(cause, "exit_code", None) == SpecError.exit_code,
                 traceback=traceback.format_exc() if is_bug else "",
             )
         return Result(id=call.id, content_type=content_type, body=body)

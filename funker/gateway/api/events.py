@@ -24,7 +24,7 @@ from starlette.routing import Route
 from funker.client import jobs_api
 from funker.gateway.api.builtin_calls import call_builtin, cross_site_error, read_body, status_of
 from funker.protocol.errors import CallError
-from funker.protocol.messages import BYTES, media_type
+from funker.protocol.messages import BYTES, JSON, media_type
 
 
 def read_events(headers: Mapping[str, str], body: bytes, *, type: str = "") -> list[dict[str, Any]]:
@@ -93,12 +93,16 @@ async def publish(request: Request) -> Response:
         return JSONResponse(result, 202)
     except ValueError as error:
         return _error_response(400, "bad_event", str(error))
+    except RecursionError:
+        return _error_response(400, "bad_event", "the JSON is nested too deeply")
     except CallError as error:
         return _error_response(status_of(error), error.code, error.message, error.hint)
 
 
 def _error_response(status: int, error: str, message: str, hint: str = "") -> Response:
-    return JSONResponse({"error": error, "message": message, "hint": hint}, status)
+    # Unlike `JSONResponse`, this escapes a lone surrogate that the message quotes.
+    body = json.dumps({"error": error, "message": message, "hint": hint}, separators=(",", ":"))
+    return Response(body, status, media_type=JSON)
 
 
 ROUTES = [

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
+from funker.client.call_encoding import encode_value
 from funker.client.caller_settings import max_body
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.queue import anonymous_keys, callbacks
@@ -31,9 +32,13 @@ from funker.spec.parse.values import SpecError
 class NoSuchJob(FunkerError):
     """Raised when no job has this ID, or the job belongs to another caller."""
 
+    exit_code = 2
+
 
 class KeyReused(FunkerError):
     """Raised when an idempotency key is reused with a different input."""
+
+    exit_code = 2
 
 
 class JobsContext:
@@ -163,6 +168,15 @@ class JobsRequest(Request):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError
+
+
+def encode_field(value: object) -> tuple[str, bytes]:
+    """Return the content type and body for a request's field `value`. Raises `SpecError`."""
+    try:
+        return encode_value(value)
+    except (TypeError, RecursionError):
+        problem = "it has a number that isn't finite, or is nested too deeply"
+        raise SpecError("value", problem, hint="Send it as `body`, in base64.") from None
 
 
 def check_function(name: str) -> None:

@@ -16,8 +16,7 @@ from pydantic import (
     model_validator,
 )
 
-from funker.client.call_encoding import encode_value
-from funker.jobs.api.context import JobsContext, JobsRequest, SingleJobRequest
+from funker.jobs.api.context import JobsContext, JobsRequest, SingleJobRequest, encode_field
 from funker.jobs.queue import callbacks, serialize
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
@@ -110,7 +109,7 @@ class Submit(JobsRequest):
         content_type = self.content_type
         body = self.body
         if body is None:
-            content_type, body = encode_value(self.value)
+            content_type, body = encode_field(self.value)
         job = NewJob(
             self.function,
             body,

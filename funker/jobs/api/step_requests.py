@@ -13,8 +13,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Base64Bytes, BeforeValidator, Field
 
-from funker.client.call_encoding import encode_value
-from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob
+from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob, encode_field
 from funker.jobs.queue import journal, retries, serialize, step_rows, steps
 from funker.jobs.queue.store import Job, State, Store
 from funker.names.canaries import canary_of
@@ -217,7 +216,7 @@ class Answer(JobsRequest):
         if job.state in (State.DONE, State.CANCELLED):
             raise SpecError("id", f"the job is {job.state}, and no longer accepts signals")
         content_type, body = (
-            encode_value(self.value) if self.body is None else (self.content_type, self.body)
+            encode_field(self.value) if self.body is None else (self.content_type, self.body)
         )
         step, is_new = steps.complete(
             store, job, now, name=self.name, content_type=content_type, body=body

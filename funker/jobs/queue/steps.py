@@ -48,6 +48,8 @@ MAX_RESULT_BYTES = 8 * 1024 * 1024
 class StepRefused(FunkerError):
     """Raised when a step must not run. The job then needs manual intervention."""
 
+    exit_code = 2
+
 
 def with_defaults(job: Job, policy: CallPolicy | None) -> Job:
     """Return the job with the options for its steps: its own, or else its idempotent function's."""
