@@ -10,6 +10,7 @@ session           selects and connects the backend
 router_address    direct connections to a router (`--router`)
 options           options shared by several commands
 function_options  options generated from the table of function settings
+given_values      warnings about repeated options, and flag names in errors
 grouped_help      `--help` with option groups and examples
 output            output formats, messages, prompts and progress
 progress_bar      progress of long transfers

@@ -8,6 +8,8 @@ import socket
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from funker.cli import output
+
 if TYPE_CHECKING:
     from funker.spec.versions import DeployInfo
 
@@ -24,5 +26,5 @@ def deploy_metadata(message: str | None, source_path: Path | None = None) -> Dep
     return DeployInfo(
         by=f"{user}@{socket.gethostname()}",
         message=message or "",
-        commit=commit_of(source_path) if source_path else "",
+        commit=commit_of(source_path, warn=output.warn) if source_path else "",
     )

@@ -12,12 +12,14 @@ from __future__ import annotations
 
 import json
 import mimetypes
+import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
 from funker.cli.exit_codes import UsageError
 from funker.protocol import arguments
+from funker.protocol.errors import PayloadTooLarge
 from funker.protocol.messages import BYTES, JSON, TEXT
 
 
@@ -34,7 +36,6 @@ class Payload(NamedTuple):
         if self.chunks is None:
             return self
         from funker.client.caller_settings import max_body
-        from funker.protocol.errors import PayloadTooLarge
 
         raise PayloadTooLarge(
             f"the body has more than {max_body()} bytes",
@@ -58,11 +59,13 @@ def from_arguments(words: Sequence[str]) -> Payload:
             )
         if name in values:
             raise UsageError(f"the argument {name!r} is given twice")
+        _require_utf8(name if text.startswith("@") else word)  # a path may be in any encoding
         values[name] = _parse_value(name, text)
-    return Payload(json.dumps(values, ensure_ascii=False).encode(), JSON)
+    # A lone surrogate from an escape in a JSON value becomes that escape again.
+    return Payload(json.dumps(values, ensure_ascii=False).encode(errors="backslashreplace"), JSON)
 
 
-def from_data(data: str, *, content_type: str | None = None) -> Payload:
+def from_data(data: str, *, content_type: str | None = None, flag: str = "--data") -> Payload:
     """Return the body for `-d DATA` or `-d @FILE`. Raises `UsageError` for an unreadable file."""
     if not data.startswith("@"):
         return from_bytes(data.encode("utf-8", "surrogateescape"), content_type=content_type)
@@ -70,7 +73,7 @@ def from_data(data: str, *, content_type: str | None = None) -> Payload:
     try:
         return from_body(_chunks(path), content_type=content_type or _guess_content_type(path))
     except OSError as error:
-        hint = "`-d @FILE` reads a file; `-d DATA` sends the text itself."
+        hint = f"`{flag} @FILE` reads a file; `{flag} DATA` sends the text itself."
         raise _read_error(path, error, hint) from error
 
 
@@ -98,7 +101,7 @@ def sniff_content_type(body: bytes) -> str:
         return BYTES
     try:
         arguments.parse_json(text)
-    except ValueError:
+    except (ValueError, RecursionError):
         return TEXT
     return JSON
 
@@ -112,12 +115,14 @@ def parse_content_type(value: str) -> str:
         content_type = header_value.strip()
     else:
         raise UsageError(
-            f"the header {name.strip()!r} can't be sent: calls only have a content type",
+            f"--content-type: the header {name.strip()!r} can't be sent: "
+            "calls only have a content type",
             hint="Write -H image/png, or -H 'Content-Type: image/png'.",
         )
     if "/" not in content_type:
         raise UsageError(
-            f"{content_type!r} isn't a content type", hint="Write it like -H text/plain."
+            f"--content-type: {content_type!r} isn't a content type",
+            hint="Write it like -H text/plain.",
         )
     return content_type
 
@@ -159,6 +164,17 @@ def as_value(body: bytes, content_type: str) -> object:
         ) from None
 
 
+def _require_utf8(word: str) -> None:
+    try:
+        word.encode()
+    except UnicodeEncodeError as error:
+        byte = os.fsencode(word[error.start]).hex()
+        raise UsageError(
+            f"the argument {word.partition('=')[0]!r}: the byte 0x{byte} isn't valid UTF-8",
+            hint="Convert the value to UTF-8, or send bytes as the raw body with -d.",
+        ) from None
+
+
 def _parse_value(name: str, text: str) -> object:
     if text.startswith("@"):
         literal = json.dumps(text, ensure_ascii=False)
@@ -176,15 +192,22 @@ def _parse_value(name: str, text: str) -> object:
 def _pretty(text: str) -> str:
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
-    except ValueError:
+    except (ValueError, RecursionError):
         return text
 
 
 def _read(path: Path, *, hint: str) -> bytes:
+    from funker.client.caller_settings import max_body
+
     try:
-        return path.read_bytes()
+        with path.open("rb") as file:
+            content = file.read(max_body() + 1)
     except OSError as error:
         raise _read_error(path, error, hint) from error
+    if len(content) > max_body():
+        message = f"{path} has more than {max_body()} bytes"
+        raise PayloadTooLarge(message, hint=f"Send it as the raw body: -d @{path}")
+    return content
 
 
 def _chunks(path: Path) -> Iterator[bytes]:

@@ -170,17 +170,19 @@ class History:
             if calls
         ]
 
-    def find(self, id: str) -> CallRecord:
+    def find(self, id: str, *, flag: str) -> CallRecord:
         """Return the call with this id or id prefix, or the latest call of the job with this id.
 
         The call may still be running. Raises `Forgotten`, or `UsageError` if the id is
-        malformed, ambiguous, or belongs to another function.
+        malformed, ambiguous, or belongs to another function. `flag` is the option with the id.
         """
         id_prefix = id.lower()
         name = self.function
         list_command = f"`funker calls {name}`".replace(" `", "`")
         if not re.fullmatch(r"[0-9a-f]{1,32}", id_prefix):
-            raise UsageError(f"{id!r} isn't the id of a call", hint=f"{list_command} lists them.")
+            raise UsageError(
+                f"{flag}: {id!r} isn't the id of a call", hint=f"{list_command} lists them."
+            )
         if len(id_prefix) < 32:
             matches = self.calls(id=id_prefix, limit=_SEARCH_LIMIT)
         elif (record := self._router.query("call", id=id_prefix)) is not None:
@@ -195,18 +197,18 @@ class History:
         if not matches:
             self.report_gaps()
             raise self._not_found or Forgotten(
-                f"call {id} of {name or 'any function'} isn't on record",
+                f"{flag}: call {id} of {name or 'any function'} isn't on record",
                 hint=f"{list_command} lists the calls on record.",
             )
         if len(matches) > 1:
             examples = ", ".join(record.id[:SHORT_ID_LENGTH] for record in matches[:5])
             raise UsageError(
-                f"{id} matches {len(matches)} calls: {examples}", hint="Give more digits."
+                f"{flag}: {id} matches {len(matches)} calls: {examples}", hint="Give more digits."
             )
         (call,) = matches
         if name and call.function != name:
             raise UsageError(
-                f"the call {id} belongs to {call.function}, not to {name}",
+                f"{flag}: the call {id} belongs to {call.function}, not to {name}",
                 hint=f"`funker logs {call.function} --call {id}`",
             )
         return call

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 from funker.protocol.call_record import SERVER_ERROR
 from funker.protocol.errors import CODES, CallError, FunkerError
+from funker.util.elision import elide_middle
 
 #: The command succeeded, or the call returned a result.
 OK = 0
@@ -83,19 +84,20 @@ def outcome_code(code: str) -> int:
 def describe(error: FunkerError) -> Iterator[tuple[str, str]]:
     """Yield an error's lines as (kind, text): one "error", any "detail", at most one "hint"."""
     first, *details = error.message.splitlines() or [""]
+    # Not only call errors have these attributes: a failed deploy does too.
+    traceback = getattr(error, "traceback", "")
+    output = getattr(error, "output_tail", "")
+    first = first if traceback else elide_middle(first)  # a handler's message is shown in full
     yield "error", f"{error.code}: {first}" if isinstance(error, CallError) else first
     for line in details:
         yield "detail", line
     if isinstance(error, CallError) and error.replica:
         yield "detail", f"replica: {error.replica}"
-    # Not only call errors have these attributes: a failed deploy does too.
-    traceback = getattr(error, "traceback", "")
-    output = getattr(error, "output_tail", "")
     yield from _detail_lines("", traceback)
     # A handler that failed to load has also printed the traceback. Don't show it twice.
     yield from _detail_lines("last output:", output.replace(traceback.strip(), "").lstrip("\n"))
     if hint := " ".join([*_fix_hints(error), *error.hint.split()]):
-        yield "hint", hint
+        yield "hint", elide_middle(hint)
 
 
 def _fix_hints(error: FunkerError) -> Iterator[str]:

@@ -76,6 +76,7 @@ class FunctionOptions:
         Raises `UsageError` or `SpecError`.
         """
         from funker.spec import parse_pair
+        from funker.spec.policies.schedule import join_schedules
 
         fields: dict[str, Any] = {}
         for name, value in self.values.items():
@@ -91,6 +92,8 @@ class FunctionOptions:
             raise UsageError(f"--replicas and {flags} exclude each other", hint=hint)
         if "env" in self.values or self.variables:
             fields["env"] = self.variables
+        if "schedule" in self.values:
+            fields["triggers"]["schedule"] = join_schedules(self.values["schedule"])
         if "labels" in fields:
             fields["labels"] = dict(parse_pair(text, field="label") for text in fields["labels"])
         return fields

@@ -12,7 +12,7 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from types import FrameType
-from typing import Annotated, NoReturn
+from typing import Annotated, Any, NoReturn
 
 import typer
 
@@ -47,6 +47,13 @@ from funker.cli.commands.jobs import steps  # noqa: F401 - adds commands to `job
 from funker.cli.commands.run import run as run_source
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import expand_options
+from funker.cli.given_values import (
+    Given,
+    as_usage_error,
+    given_values,
+    overridden_values,
+    with_flag,
+)
 from funker.cli.grouped_help import EXAMPLES, GroupedCommand
 from funker.cli.session import BackendName, Session
 from funker.protocol.errors import FunkerError
@@ -172,6 +179,11 @@ def parser(name: str = "") -> typer.Typer:
     return app
 
 
+def root_command(name: str = "") -> Any:
+    """Return the command tree of `parser(name)`. Typer has no public name for its class."""
+    return typer.main.get_command(parser(name))
+
+
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit. Tracebacks are shown only with `--debug`."""
     argv = hoist_global_options(sys.argv[1:] if arguments is None else arguments)
@@ -185,9 +197,13 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
 def run(argv: Sequence[str]) -> int:
     """Run one command, print any error, and return the exit code."""
     debug = "--debug" in argv or os.environ.get("FUNKER_DEBUG", "") not in ("", "0", "false")
+    given: list[Given] = []
     try:
-        app = parser(_command_name(argv))
-        result = app(list(argv) or ["--help"], prog_name="funker", standalone_mode=False)
+        command = root_command(_command_name(argv))
+        given += given_values(command, argv)
+        for warning in overridden_values(given):
+            output.warn(warning)
+        result = command(list(argv) or ["--help"], prog_name="funker", standalone_mode=False)
     except (KeyboardInterrupt, typer.Abort):
         return exit_codes.INTERRUPTED
     except (BrokenPipeError, SystemExit) as error:
@@ -203,8 +219,10 @@ def run(argv: Sequence[str]) -> int:
             return exit_codes.OK
         return _report_error(_usage_error(error), error, debug=debug, code=error.exit_code)
     except FunkerError as error:
-        return _report_error(error, error, debug=debug, code=error.exit_code)
+        return _report_error(with_flag(error, given), error, debug=debug, code=error.exit_code)
     except Exception as error:  # noqa: BLE001  # last resort: report a bug in one line too
+        if usage_error := as_usage_error(error, given):
+            return _report_error(usage_error, error, debug=debug, code=exit_codes.USAGE)
         bug = FunkerError(
             f"unexpected {type(error).__name__}: {error}", hint="`--debug` shows the traceback."
         )

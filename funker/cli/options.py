@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
@@ -193,7 +194,7 @@ def parse_since(text: str, *, now: float) -> float:
     """
     from funker.spec.parse.values import SpecError, parse_duration
 
-    if text.replace(".", "", 1).isdecimal():
+    if text.replace(".", "", 1).isdecimal() and math.isfinite(float(text)):
         return float(text)
     try:
         return now - parse_duration(text, field="since")
@@ -201,7 +202,7 @@ def parse_since(text: str, *, now: float) -> float:
         pass
     try:
         return datetime.fromisoformat(text).astimezone(UTC).timestamp()
-    except ValueError:
+    except (ValueError, OverflowError):
         raise UsageError(
             f"--since: {text!r} isn't a time",
             hint="Write how long ago (`10m`, `1h30m`), or a time (`2026-01-31T12:00:00`).",

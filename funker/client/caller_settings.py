@@ -113,7 +113,8 @@ def _address(text: str, setting: str) -> str:
 def is_host_and_port(text: str) -> bool:
     """Whether the text has the form HOST:PORT."""
     host, _, port = text.rpartition(":")
-    return bool(host) and port.isascii() and port.isdecimal() and 0 < int(port) < 65536
+    is_number = port.isascii() and port.isdecimal() and len(port) <= 5
+    return bool(host) and is_number and 0 < int(port) < 65536
 
 
 def router_wait(environ: Mapping[str, str], default: float) -> float:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import re
 import threading
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -18,6 +20,9 @@ F = TypeVar("F", Secret, Config)
 
 #: The keys that specify where the content comes from. An entry has exactly one.
 _KEYS = ("file", "environment", "external")
+#: Matches what the operating system can take as a name: no NUL, and no lone surrogate other than
+#: those that stand for undecodable bytes.
+_is_name = re.compile(r"[^\0\ud800-\udc7f\udd00-\udfff]+").fullmatch
 
 
 class StoreContent(Protocol):
@@ -42,12 +47,13 @@ class Content(NamedTuple):
     def read(self) -> bytes:
         """Return the content. Raises `FileError`."""
         limit = MAX_CONTENT_BYTES[self.kind]
-        if variable := self.origin.get("environment"):
+        if "environment" in self.origin:
+            variable = self._name("environment")
             if variable not in self.environ:
                 error_path = (*self.path, "environment")
                 hint = "Set the variable, or use a `file`."
                 raise self.document.error_at(error_path, f"{variable} isn't set", hint=hint)
-            content = self.environ[variable].encode()
+            content = os.fsencode(self.environ[variable])
         else:
             file = self._file()
             try:
@@ -74,7 +80,14 @@ class Content(NamedTuple):
             raise self.document.error_at((*self.path, "file"), problem, hint=hint)
 
     def _file(self) -> Path:
-        return self.document.path.parent / str(self.origin["file"])
+        return self.document.path.parent / self._name("file")
+
+    def _name(self, key: str) -> str:
+        name = self.origin[key]
+        if not (isinstance(name, str) and _is_name(name)):
+            hint = "Write it like `file: ./token` or `environment: TOKEN`."
+            raise self.document.error_at((*self.path, key), "expected a name", hint=hint)
+        return name
 
 
 class ContentCache:

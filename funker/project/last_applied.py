@@ -3,36 +3,46 @@
 Each deploy starts from the defaults. `dropped_options` finds the options to warn about, and
 `merge_with_previous` adds the earlier options for `--keep`.
 
-The label is JSON, nested by field path. It holds only the names of environment variables, because
-the service has their values.
+The label is JSON, nested by field path. It holds no labels, and only the names of environment
+variables, because the service has their values.
 """
 
 from __future__ import annotations
 
+import functools
 import json
+import os
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from funker.project.merge import Fields, merged
 from funker.spec.export import differences
+from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.settings_table import SETTINGS
 
 #: The last-applied label. Looks like a user's label, so that earlier releases leave it alone.
 LABEL = "io.funker.said"
-#: Fields that don't affect how the function runs, and aren't recorded.
-_UNRECORDED_FIELDS = ("source", "image", "name", "base", "registry", "labels", "checks")
+#: Fields that apply to a single deploy, and aren't recorded.
+_UNRECORDED_FIELDS = ("source", "image", "name", "checks")
+#: Options that aren't recorded if their value is from their environment variable. Otherwise each
+#: deploy from another machine would change the label.
+_MACHINE_DEFAULTS = ("base", "registry")
 _FLAGS = {setting.field: setting.flag for setting in SETTINGS.values()}
-_ORDERED_FIELDS = {setting.field for setting in SETTINGS.values() if setting.is_ordered}
+_REPLACED_FIELDS = {setting.field for setting in SETTINGS.values() if setting.is_replaced_by_keep}
 
 
-def label(settings: Fields) -> dict[str, str]:
+def label(settings: Fields, environ: Mapping[str, str] = os.environ) -> dict[str, str]:
     """Return the label for these settings, if there are any."""
     recorded = {name: value for name, value in settings.items() if name not in _UNRECORDED_FIELDS}
+    for option in _MACHINE_DEFAULTS:
+        if recorded.get(option) == environ.get(SETTINGS[option].envvar or ""):
+            recorded.pop(option, None)
+    has_labels = bool(recorded.pop("labels", None))
     if "env" in recorded:
         recorded["env"] = dict.fromkeys(sorted(recorded["env"]))
     text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)
-    return {LABEL: text} if recorded else {}
+    return {LABEL: text} if recorded or has_labels else {}
 
 
 def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
@@ -44,7 +54,7 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
     except (ValueError, TypeError):  # edited by hand
         return {}
     user_labels = {name: text for name, text in labels.items() if not is_internal_label(name)}
-    return settings | ({"labels": user_labels} if user_labels and settings else {})
+    return settings | ({"labels": user_labels} if user_labels and LABEL in labels else {})
 
 
 def dropped_options(before: Fields, current: Fields) -> list[str]:
@@ -53,7 +63,10 @@ def dropped_options(before: Fields, current: Fields) -> list[str]:
     for path, old, new in differences(before, current):
         if isinstance(old, list):
             options += [f"{_flag(path)} {item}" for item in old if item not in (new or ())]
-        elif new is None and old is not None and old is not False:
+        elif new is None and old is False:
+            if _default_of(path) is not False:
+                options.append(_flag(path).replace("--", "--no-", 1))
+        elif new is None and old is not None:
             field, _, entry = path.partition(".")
             if field == "env":
                 options.append(f"--env {entry}")
@@ -67,14 +80,33 @@ def dropped_options(before: Fields, current: Fields) -> list[str]:
 def merge_with_previous(before: Fields, current: Fields) -> dict[str, Any]:
     """Return the current settings, plus earlier ones that don't conflict.
 
-    Lists are joined, unless their order matters.
+    Lists are joined, except those of settings that are marked `is_replaced_by_keep`.
     """
-    result = merged(before, current)
+    return merged(before, _with_joined_lists(before, current))
+
+
+def _with_joined_lists(before: Fields, current: Fields, prefix: str = "") -> dict[str, Any]:
+    result = dict(current)
     for name, value in current.items():
-        is_joined = isinstance(value, list) and name not in _ORDERED_FIELDS
-        if is_joined and isinstance(before.get(name), list):
-            result[name] = list(_unique([*before[name], *value]))
+        old = before.get(name)
+        if isinstance(value, Mapping) and isinstance(old, Mapping):
+            result[name] = _with_joined_lists(old, value, f"{prefix}{name}.")
+        elif isinstance(value, list) and old and prefix + name not in _REPLACED_FIELDS:
+            result[name] = list(_unique([*_as_list(old), *value]))
     return result
+
+
+def _as_list(value: Any) -> list[Any]:
+    """Return a setting as flags give it. In a file, it may also be a mapping or a single text."""
+    if isinstance(value, Mapping):
+        return [f"{name}={item}" for name, item in value.items()]
+    return value if isinstance(value, list) else [value]
+
+
+def _default_of(path: str) -> Any:
+    return functools.reduce(
+        lambda value, name: getattr(value, name, None), path.split("."), FunctionSettings()
+    )
 
 
 def _unique(values: list[Any]) -> Iterator[Any]:

@@ -9,7 +9,7 @@ from typing import Any
 from funker.project.merge import Fields
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, covers, preview_grants
 from funker.spec.export import with_implied_defaults
-from funker.spec.parse.values import parse_patterns
+from funker.spec.parse.values import is_whole_number, parse_patterns
 
 #: Default replica limit of a function in a preview. Many previews share production's nodes.
 MAX_PREVIEW_REPLICAS = 5
@@ -33,7 +33,7 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
         | {
             "min": 0,
             "max": min(int(max_replicas), MAX_PREVIEW_REPLICAS)
-            if max_replicas.isdecimal()
+            if is_whole_number(max_replicas)
             else MAX_PREVIEW_REPLICAS,
         },
         "triggers": {"subscribe": triggers.get("subscribe")},

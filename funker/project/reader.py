@@ -51,7 +51,7 @@ from funker.spec.export import with_implied_defaults
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
-from funker.spec.parse.values import MAX_TTL_S, check_name, parse_duration
+from funker.spec.parse.values import MAX_TTL_S, as_texts, check_name, parse_duration
 from funker.spec.route import Address
 from funker.spec.settings_table import SETTINGS, field_of
 
@@ -234,7 +234,11 @@ def function_settings_file(source: str) -> Path | None:
 def read_project(
     path: Path, environ: Mapping[str, str], *, environment: str = "", flags: Fields | None = None
 ) -> Project:
-    """Read a project, optionally in an environment. Raises `FileError`, `TextError`."""
+    """Read a project, optionally in an environment.
+
+    Raises `FileError`, `TextError`, or `SpecError` for an invalid value in `flags`.
+    """
+    flags = flags or {}
     entry, branch = _entry_and_branch(environment, path)
     slug = previews.slug(branch) if branch else ""
     document, variables = _open(path, {**environ, "FUNKER_PREVIEW": slug})
@@ -310,15 +314,15 @@ def read_project(
             layers.insert(1, _Layer(function_document, ()))
             settings.insert(1, layers[1].settings(function_variables))
             warnings += _warnings(function_document, function_variables)
-        fields = merged(*settings, flags or {})
+        fields = merged(*settings, flags)
         if branch:
             first_override = len(settings) - (2 if environment_path else 0)
             production = merged(*settings[:first_override])
-            preview_overrides = [*settings[first_override:], flags or {}]
+            preview_overrides = [*settings[first_override:], flags]
             warnings += _check_inherited_settings(
                 key, production, preview_overrides, layers[:first_override]
             )
-            _validated_config(key, merged(production, *preview_overrides), layers)
+            _validated_config(key, merged(production, *preview_overrides), layers, flags)
             base = preview_settings.in_preview(production, (*names.names, *names.shared))
             fields = merged(base, *preview_overrides)
             fields |= previews.host_setting(
@@ -326,7 +330,7 @@ def read_project(
             )
         _check_name_at(document, ("functions", key), key)
         _check_name_at(document, (*environment_path, "suffix"), key + env_config.suffix)
-        config = _validated_config(key + env_config.suffix, fields, layers)
+        config = _validated_config(key + env_config.suffix, fields, layers, flags)
         for address in config.addresses:
             if (other := addresses.setdefault(address, key)) != key:
                 hint = "Give each function another `--http-host` or `--http-path`."
@@ -335,7 +339,9 @@ def read_project(
         if env_config.suffix:
             config = config.changed(labels=config.labels | names.label())
         functions.append(
-            DesiredFunction(key, config, fields, owner_label, contents, partial(_located, layers))
+            DesiredFunction(
+                key, config, fields, owner_label, contents, partial(_located, layers, flags)
+            )
         )
     return Project(
         path,
@@ -409,7 +415,7 @@ def _environment(document: Document, file: _File, entry: str) -> _Environment:
     """Return the settings of an environment. Raises `FileError`."""
     if entry not in file.environments:
         hint = _did_you_mean(entry, file.environments)
-        raise FileError(f"{document.path} has no environment {entry}", hint=hint)
+        raise FileError(f"--environment: {document.path} has no environment {entry}", hint=hint)
     environment_path = ("environments", entry)
     env_config = _model(document, _Environment, environment_path)
     for key in env_config.functions:
@@ -518,8 +524,9 @@ class _Layer(NamedTuple):
 
     def _origin(self, text: str) -> str:
         path = os.path.normpath(self.document.path.parent / text)
-        if Path(path).exists() or not is_git(text):
-            if not Path(path).exists():
+        exists = os.path.exists(path)  # noqa: PTH110  # `Path.exists` raises for a long name
+        if exists or not is_git(text):
+            if not exists:
                 error_path = (*self.path, "source")
                 hint = "Write the path relative to the file."
                 if "\\" in text:
@@ -535,12 +542,12 @@ class _Layer(NamedTuple):
         """
         variables: dict[str, str] = {}
         files = settings.get("env_file") or []
-        for file in [files] if isinstance(files, str) else files:
-            try:
+        try:
+            for file in as_texts(files, field="env-file"):
                 env_file = self.document.path.parent / file
                 variables |= parse_env_file(env_file, environ, warn=self.document.warnings.append)
-            except SpecError as error:
-                raise _error_at(error, [self], ("env_file",)) from None
+        except SpecError as error:
+            raise _error_at(error, [self], ("env_file",)) from None
         inline_variables = settings.get("env") or {}
         if not isinstance(inline_variables, dict):
             raise self.document.error_at((*self.path, "env"), "expected variables, like `A: text`")
@@ -557,8 +564,10 @@ class _Layer(NamedTuple):
         return variables
 
 
-def _validated_config(name: str, fields: Fields, layers: list[_Layer]) -> FunctionConfig:
-    """Validate the settings and return the config. Raises `FileError` with the error's position."""
+def _validated_config(
+    name: str, fields: Fields, layers: list[_Layer], flags: Fields | None = None
+) -> FunctionConfig:
+    """Validate the settings and return the config. Raises the errors of `_error_at`."""
     for section, kind in _SECTIONS.items():
         if section in fields:
             try:
@@ -566,14 +575,14 @@ def _validated_config(name: str, fields: Fields, layers: list[_Layer]) -> Functi
             except SpecError as error:
                 inner = field_of(_key(error)).rpartition(".")[2]
                 error_path = (section,) if inner == kind.__name__.lower() else (section, inner)
-                raise _error_at(error, layers, error_path) from None
+                raise _error_at(error, layers, error_path, flags) from None
     for list_field, kind in _LISTS.items():
         items = fields.get(list_field)
         for index, item in enumerate(items if isinstance(items, list) else ()):
             try:
                 kind.model_validate(item)
             except SpecError as error:
-                raise _error_at(error, layers, (list_field, index)) from None
+                raise _error_at(error, layers, (list_field, index), flags) from None
     if "source" not in fields and "image" not in fields:
         problem = "a function needs a `source` or an `image`"
         hint = "Name the directory with the handler: `source: functions/thumb`."
@@ -581,16 +590,23 @@ def _validated_config(name: str, fields: Fields, layers: list[_Layer]) -> Functi
     try:
         return FunctionConfig(name=name, **with_implied_defaults(fields))
     except SpecError as error:
-        raise _located(layers, error) from None
+        raise _located(layers, flags, error) from None
 
 
-def _located(layers: list[_Layer], error: SpecError) -> FileError:
+def _located(layers: list[_Layer], flags: Fields, error: SpecError) -> FunkerError:
     """Return the error with the position of the setting that it refers to."""
-    return _error_at(error, layers, tuple(field_of(_key(error)).split(".")))
+    return _error_at(error, layers, tuple(field_of(_key(error)).split(".")), flags)
 
 
-def _error_at(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
-    """Return the error at the setting's last position. Flags in the hint become field names."""
+def _error_at(
+    error: SpecError, layers: list[_Layer], path: Path_, flags: Fields | None = None
+) -> FunkerError:
+    """Return a `FileError` at the setting's last position. Flags in the hint become field names.
+
+    If the value is from `flags`, the error is returned unchanged.
+    """
+    if flags and _is_from_flags(error, path, flags):
+        return error
     defining_layers = [layer for layer in layers if layer.document.has((*layer.path, *path))]
     defining_layers = defining_layers or [
         layer for layer in layers if layer.document.has((*layer.path, *path[:1]))
@@ -601,6 +617,14 @@ def _error_at(error: SpecError, layers: list[_Layer], path: Path_) -> FileError:
     return defining_layers[-1].document.error_at(
         (*defining_layers[-1].path, *path), error.problem, hint=hint
     )
+
+
+def _is_from_flags(error: SpecError, path: Path_, flags: Fields) -> bool:
+    value = flags.get(str(path[0]))
+    if not isinstance(value, Mapping):
+        return value is not None
+    # Mappings are merged with those of the file, so the entry decides.
+    return path[1] in value if len(path) > 1 else any(name in error.message for name in value)
 
 
 def _entry(layers: list[_Layer]) -> Path_:

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from funker.images.source.reader import name_of
-from funker.spec import FunctionSpec, SpecError, check_name
+from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import export_settings
+from funker.spec.parse.values import similar_name
 
 #: File names that identify a function's directory.
 _HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
@@ -22,12 +23,15 @@ _MAX_SEARCH_DEPTH = 3
 _SKIPPED_DIRECTORIES = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
 
 
-def scaffold_project(directory: Path, running: Mapping[str, FunctionSpec]) -> dict[str, Any]:
+def scaffold_project(
+    directory: Path, running: Mapping[str, FunctionSpec], *, warn: Callable[[str], object] = str
+) -> dict[str, Any]:
     """Return the file's content: the functions by name, with the settings of the deployed ones.
 
-    Functions of other projects and canaries are left out.
+    Functions of other projects and canaries are left out. `warn` is called for each directory that
+    can't be included.
     """
-    sources = {name: path for path in _functions(directory) if (name := _name_of(path))}
+    sources = _sources(directory, warn)
     functions: dict[str, Any] = {}
     unowned = {
         name for name, spec in running.items() if not {*spec.labels} & {PROJECT_LABEL, LABEL}
@@ -48,6 +52,19 @@ def scaffold_project(directory: Path, running: Mapping[str, FunctionSpec]) -> di
     return {"name": name, "functions": functions}
 
 
+def _sources(directory: Path, warn: Callable[[str], object]) -> dict[str, Path]:
+    """Return the directories of functions by name. Of two similar names, the exact one wins."""
+    sources: dict[str, Path] = {}
+    for path in sorted(_functions(directory), key=lambda path: _name_of(path) != name_of(path)):
+        name = _name_of(path)
+        if name and name not in sources:
+            sources[name] = path
+            continue
+        reason = f"{sources[name]} is already called {name}" if name else "its name isn't valid"
+        warn(f"{path} is left out, because {reason}. Add it to the file under another name")
+    return sources
+
+
 def _functions(directory: Path, depth: int = _MAX_SEARCH_DEPTH) -> Iterator[Path]:
     """Yield the directories of functions, without searching inside them."""
     if any((directory / name).is_file() for name in _HANDLERS):
@@ -60,8 +77,5 @@ def _functions(directory: Path, depth: int = _MAX_SEARCH_DEPTH) -> Iterator[Path
 
 
 def _name_of(directory: Path) -> str:
-    """Return the function name for a directory, or "" if that name is invalid."""
-    try:
-        return check_name(name_of(directory))
-    except SpecError:
-        return ""
+    """Return the function name for a directory, or "" if no valid name resembles it."""
+    return similar_name(name_of(directory))

@@ -17,6 +17,7 @@ from ruamel.yaml.nodes import MappingNode, Node, ScalarNode
 from ruamel.yaml.scanner import Scanner
 
 from funker.protocol.errors import FunkerError
+from funker.spec.parse.interpolation import check_expansion
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import SpecError
 
@@ -70,6 +71,7 @@ class Document:
         self._key_positions: dict[Path_, Position] = {}
         self._transform = transform
         self._remaining_values = MAX_VALUES
+        self._expanded_chars = 0
         text = read_text(path, limit=MAX_SETTINGS_BYTES)
         yaml = YAML(typ="safe", pure=True)
         yaml.Scanner = _Scanner
@@ -132,6 +134,8 @@ class Document:
                 return None
             try:
                 text = self._transform(node.value)
+                self._expanded_chars += len(text)
+                check_expansion(self._expanded_chars, field="value")
             except SpecError as error:
                 raise self.error_at(path, error.message, hint=error.hint) from None
             if text != node.value:

@@ -36,6 +36,8 @@ ROUTER_PORT = 5571
 CONTROL_PORT = 5572
 #: The length of a Z85-encoded key, in characters.
 KEY_LENGTH = 40
+#: How much of a key file is read. A real one has a few hundred characters.
+_MAX_FILE_CHARS = 1024 * 1024
 #: Where swarm mounts the router's secret.
 ROUTER_FILE = "/run/secrets/funker-router-key"
 #: Where swarm mounts the secret of callers and replicas.
@@ -141,7 +143,7 @@ def read(path: str, *names: str) -> dict[str, str]:
     hint = "`funker up` creates the key files; set FUNKER_KEY_FILE to use a different file"
     try:
         with open(path, encoding="ascii") as file:
-            fields = parse(file.read())
+            fields = parse(file.read(_MAX_FILE_CHARS))
     except PermissionError as error:
         hint = "mount the secret with mode 0444, or run as a user who may read it"
         raise Unauthorized(f"{path} can't be read: {error.strerror}", hint=hint) from None

@@ -96,7 +96,15 @@ class Attachment(Value):
     @model_validator(mode="wrap")
     @classmethod
     def _parse_strings(cls, data: Any, handler: ValidatorFunctionWrapHandler) -> Any:
-        return cls.parse(data) if isinstance(data, str) else handler(data)
+        if not isinstance(data, str):
+            return handler(data)
+        flag = cls.__name__.lower()
+        try:
+            return cls.parse(data)
+        except SpecError as error:
+            if error.field.startswith(flag):
+                raise
+            raise SpecError(flag, error.message, hint=error.hint) from None
 
     @classmethod
     def parse(cls, text: str) -> Self:
@@ -116,7 +124,8 @@ def _mode_validator(field: str) -> BeforeValidator:
 class _File(Attachment):
     _prefix: ClassVar[str] = ""
 
-    source: str = Field(min_length=1)
+    #: The local backend uses it as a file name, which limits its length.
+    source: str = Field(min_length=1, max_length=255)
     #: An absolute path. For a secret, it may also be a file name in /run/secrets.
     target: str = Field(min_length=1)
     uid: str = "0"

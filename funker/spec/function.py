@@ -6,6 +6,8 @@ hint, before anything is built or deployed.
 
 from __future__ import annotations
 
+import contextlib
+import json
 import re
 from typing import Annotated, Any, Self
 
@@ -183,8 +185,8 @@ class FunctionSettings(Value):
     networks: tuple[Network, ...] = ()
     constraints: tuple[str, ...] = ()
     #: In CPUs, such as 0.5.
-    limit_cpu: float | None = Field(default=None, gt=0)
-    reserve_cpu: float | None = Field(default=None, gt=0)
+    limit_cpu: float | None = Field(default=None, gt=0, allow_inf_nan=False)
+    reserve_cpu: float | None = Field(default=None, gt=0, allow_inf_nan=False)
     #: In bytes.
     limit_memory: Size = None
     reserve_memory: Size = None
@@ -392,6 +394,16 @@ class FunctionConfig(FunctionSettings):
             check_name(self.name)
         if (self.source is None) == (self.image is None):
             raise SpecError("source", "a function needs either a source or an existing image")
+        return self
+
+    @model_validator(mode="after")
+    def _check_command_depth(self) -> Self:
+        try:
+            with contextlib.suppress(ValueError):  # a command line, which the build checks
+                json.loads(self.command or "")
+        except RecursionError:
+            hint = 'Write a command line, or a flat JSON array like `["sh", "-c", "ls"]`.'
+            raise SpecError("command", "the JSON is nested too deeply", hint=hint) from None
         return self
 
     @model_validator(mode="after")

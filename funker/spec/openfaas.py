@@ -180,7 +180,7 @@ StringList = Annotated[
 class _Function(Value):
     """A function in a stack file, without the fields for building its image."""
 
-    image: str = ""
+    image: str = Field(default="", min_length=1)
     fprocess: str = ""
     environment: StringMap
     environment_file: StringList

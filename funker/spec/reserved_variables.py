@@ -30,5 +30,8 @@ def check_variables(variables: Mapping[str, str]) -> None:
     for name, value in variables.items():
         if name in RESERVED_VARIABLES:
             raise SpecError("env", f"{name} is reserved", hint=RESERVED_VARIABLES[name])
-        if not name or "=" in name or "\0" in name + value:
+        if "\0" in value:
+            hint = "Remove it, or encode the value, for example in base64."
+            raise SpecError("env", f"the value of {name} has a NUL character", hint=hint)
+        if not name or "=" in name or "\0" in name:
             raise SpecError("env", f"{name!r} can't be the name of a variable")

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Literal, get_args
 
-from funker.spec.parse.values import SpecError, parse_duration, parse_pair, parse_size
+from funker.spec.parse.values import (
+    SpecError,
+    is_whole_number,
+    parse_duration,
+    parse_pair,
+    parse_size,
+)
 
 #: Docker's ulimit names: address space in bytes, CPU time in seconds, file size in bytes, number of
 #: open files, and number of processes.
@@ -36,7 +42,7 @@ def parse_generic_resources(items: Iterable[str] | Mapping[str, int]) -> dict[st
     if not isinstance(items, Mapping):
         pairs = [parse_pair(item, field=field) for item in items]
         for name, text in pairs:
-            if not (text.isascii() and text.isdecimal() and int(text)):
+            if not (is_whole_number(text) and int(text)):
                 hint = f"Write it like `--{field} gpu=1`."
                 raise SpecError(field, f'{name}: "{text}" isn\'t a number of units', hint=hint)
         items = {name: int(text) for name, text in pairs}
@@ -57,7 +63,7 @@ def _limit(name: str, text: str) -> int:
             value = round(seconds)
             if value != seconds:
                 raise SpecError(field, f'"{text}" isn\'t a whole number of seconds')
-        case _ if text.isascii() and text.isdigit():
+        case _ if is_whole_number(text):
             value = int(text)
         case _:
             raise SpecError(field, f'"{text}" isn\'t a number', hint=f"Write `--ulimit {name}=64`.")

@@ -66,8 +66,8 @@ class Setting(NamedTuple):
     swarm_only_hint: str = ""
     #: Whether funker.yaml takes both a string and a list.
     is_text_or_list: bool = False
-    #: Whether the order of a list matters, so that `--keep` replaces it instead of adding to it.
-    is_ordered: bool = False
+    #: Whether new values of a repeatable option replace the kept ones, instead of adding to them.
+    is_replaced_by_keep: bool = False
 
     @property
     def flag(self) -> str:
@@ -174,10 +174,10 @@ _ROWS = (
         group="Timeouts, retries and calls", field="calls.record", label="funker.record",
         deployers="keep"),
 
-    Setting("schedule", "text",
+    Setting("schedule", "texts",
         "Call the function on a cron schedule, such as '*/5 * * * *', @daily or '@every 30s'.",
         group="Schedules and events", metavar="WHEN", field="triggers.schedule",
-        label="funker.schedule", foreign_name="cron", deployers="keep"),
+        label="funker.schedule", foreign_name="cron", is_replaced_by_keep=True, deployers="keep"),
     Setting("schedule_overlap", "switch",
         "Start a scheduled run even if the previous one hasn't finished.",
         group="Schedules and events", field="triggers.overlap", label="funker.schedule-overlap",
@@ -280,7 +280,7 @@ _ROWS = (
         "Serve the function on a custom domain, such as shop.example.com. If there are several, "
         "the first is the main one.",
         group="HTTP and web apps", metavar="HOST", label="funker.http.host",
-        is_text_or_list=True, is_ordered=True, deployers="keep"),
+        is_text_or_list=True, is_replaced_by_keep=True, deployers="keep"),
     Setting("http_redirect", "switch", "Redirect the other domains to the main one.",
         group="HTTP and web apps", label="funker.http.redirect", deployers="set"),
     Setting("http_path", "text", "Serve only this path prefix of the domain, such as /cart.",

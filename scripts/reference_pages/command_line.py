@@ -97,6 +97,8 @@ def page() -> str:
         "The command line",
         "All commands and their options. `funker COMMAND --help` has a shorter form. See also the "
         "[exit statuses](errors.md#exit-statuses).",
+        "If an option that takes a single value is given twice, the last value counts, and Funker "
+        "prints a warning.",
         markdown.table(("Command", "What it does"), ((c.link, c.summary) for c in commands)),
         "## Global options",
         f"{_listed(f'`{option}`' for option in sources.ANYWHERE)} may stand before or after the "

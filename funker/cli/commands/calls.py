@@ -123,7 +123,7 @@ def calls(
         output.data(render(minutes, output_format, columns=_ROLLUP_COLUMNS, key="at"))
         return
     with open_history(ctx.obj, name, router) as history:
-        id = after and history.find(after).id
+        id = after and history.find(after, flag="--after").id
         slowest = sort is Order.DURATION
         history_records = history.calls(
             since=start, failed=failed, limit=last, slowest=slowest, after=id or ""
@@ -148,7 +148,7 @@ def _show_tree(
     session: Session, name: str | None, id: str, router: str | None, output_format: Format
 ) -> None:
     with open_history(session, name, router) as history:
-        call = history.find(id)
+        call = history.find(id, flag="--tree")
         records = history.tree(call.id) or [call]
         payload_sample = history.payload_sample(call.id) if output_format is Format.TABLE else {}
     if output_format is not Format.TABLE:

@@ -140,6 +140,8 @@ def deploy(
     from funker.yaml.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
+    if image == "":
+        raise UsageError("--image is empty", hint="Name an image, or leave out the option.")
     session: Session = ctx.obj
     arguments = [word for word in (path, *(name or ())) if word is not None]
     reject_environment_as_variable(flags.bare_variables, file)

@@ -222,7 +222,7 @@ def _remove_by_key(key: str, environment_name: str, session: Session) -> None:
 
     if environment_name.count("/") < 2:
         hint = "Name one like `--environment shop/preview/42`."
-        raise UsageError("a key can only remove entire previews", hint=hint)
+        raise UsageError("--key can only remove entire previews", hint=hint)
     key_deployer = KeyDeployer(key, open_builder=session.build_backend, environ=session.environ)
     with contextlib.closing(key_deployer):
         result = key_deployer.remove_preview(environment_name)

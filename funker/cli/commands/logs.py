@@ -87,7 +87,7 @@ def _show_call(
     lookup_error: FunkerError | None = None
     try:
         with call_history.open_history(session, name, router) as history:
-            record = history.find(id)
+            record = history.find(id, flag="--call")
     except (NoController, RouterUnavailable, call_history.Forgotten) as error:
         if router_address.address(router):
             raise
@@ -186,8 +186,10 @@ def one_line(line: LogLine, *, timestamps: bool) -> str:
 
 def parse_tail(text: str) -> int | None:
     """Parse `--tail`. None means all lines."""
+    from funker.spec.parse.values import is_whole_number
+
     if text == "all":
         return None
-    if text.isascii() and text.isdigit():
+    if is_whole_number(text):
         return int(text)
     raise UsageError(f"--tail: {text!r} isn't a number", hint="Write a number of lines, or `all`.")

@@ -99,6 +99,8 @@ def init(
     from funker.project.scaffold import scaffold_project
 
     file = directory / "funker.yaml"
+    if not directory.is_dir():
+        raise UsageError(f"no such directory: {directory}", hint="Give the project's directory.")
     if file.exists():
         raise UsageError(f"{file} exists", hint="`funker config` shows its content.")
     try:
@@ -106,7 +108,7 @@ def init(
     except FunkerError as error:
         output.note(f"deployed functions are left out: {error.message}")
         running = {}
-    content = scaffold_project(directory, running)
+    content = scaffold_project(directory, running, warn=output.warn)
     if not content["functions"]:
         hint = "`funker new hello` creates one."
         raise UsageError(f"there are no functions in {directory.absolute()}", hint=hint)

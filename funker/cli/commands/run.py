@@ -49,7 +49,9 @@ def run(
     """
     if restart and data is not None:
         raise UsageError("--call and -r exclude each other", hint="--call makes only one call.")
-    request_body = None if data is None else call_body.from_data(data).require_single_message()
+    request_body = (
+        None if data is None else call_body.from_data(data, flag="--call").require_single_message()
+    )
     config = foreground.config(src, name, flags)
     source = build.fetch_source(config, update=update)
     with foreground.temporary_functions(ctx.obj, [config], [source], join=False) as (function,):

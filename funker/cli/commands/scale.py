@@ -71,6 +71,8 @@ def _summary(function: DeployedFunction, count: int | None) -> str:
 
 def parse_counts(arguments: list[str]) -> list[tuple[str, int | None]]:
     """Parse `add=3 sub=auto` or `add 3`. A count of None means auto. Raises `UsageError`."""
+    from funker.spec.parse.values import is_whole_number
+
     if len(arguments) == 2 and "=" not in arguments[0] and "=" not in arguments[1]:
         arguments = ["=".join(arguments)]
     counts: dict[str, int | None] = {}
@@ -78,7 +80,7 @@ def parse_counts(arguments: list[str]) -> list[tuple[str, int | None]]:
         name, equals, text = argument.partition("=")
         if not name or not equals:
             raise UsageError(f"{argument!r} has no number of replicas", hint=_USAGE)
-        if text != _AUTO and not (text.isascii() and text.isdigit()):
+        if text != _AUTO and not is_whole_number(text):
             raise UsageError(f"{name}: {text!r} isn't a number of replicas", hint=_USAGE)
         if name in counts:
             raise UsageError(f"{name} is given twice", hint=_USAGE)

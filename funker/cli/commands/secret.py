@@ -43,18 +43,22 @@ def create(
 
     The value can't be an argument, because other users of this machine could see it there.
     """
+    from funker.spec.parse.text_files import read_bytes, read_stdin
+
     if force and not replace:
         raise UsageError("--force needs --replace", hint="Add `--replace`, or leave out `--force`.")
     if file == "-" and sys.stdin.isatty():
         output.note("Type the secret, then press Ctrl-D:")
-    try:
-        value = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
-    except OSError as error:
-        raise UsageError(f"can't read {file}: {error.strerror}") from None
+    value = read_stdin() if file == "-" else read_bytes(Path(file))
     if not value:
         raise UsageError("the secret is empty", hint="Give a file, or type the secret on stdin.")
     with output.progress():
         backend_of(ctx).set_secret(name, value, replace=replace, force=force)
+    if value.endswith(b"\n") and value.count(b"\n") == 1:  # one is usual after several lines
+        output.warn(
+            "the secret ends with a line break, which functions get too. To store it without: "
+            f"printf %s 'VALUE' | funker secret create --replace {name}"
+        )
     output.data(f"{name}\n")
 
 

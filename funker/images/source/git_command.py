@@ -11,7 +11,7 @@ import os
 import re
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from funker.images.source.address import PROTOCOLS, Git
@@ -54,6 +54,8 @@ _NO_ACCESS = re.compile(
     re.IGNORECASE,
 )
 _HOST_KEY = re.compile(r"host key verification failed", re.IGNORECASE)
+#: Matches the command that git suggests, in any language, for a repository of another user.
+_TRUST_COMMAND = re.compile(r"git config --global --add safe\.directory .+")
 #: Boilerplate lines in git's error output, which don't describe the cause.
 _BOILERPLATE = re.compile(
     r"fatal: Could not read from remote repository|Please make sure you have|and the repository "
@@ -176,10 +178,11 @@ def _failure(address: Git, errors: str) -> FetchError:
     return FetchError(message)
 
 
-def commit_of(path: Path) -> str:
+def commit_of(path: Path, *, warn: Callable[[str], object] = str) -> str:
     """Return the commit of a directory, like `9f3c2a1`, or "" outside of a repository.
 
-    A trailing `+` marks uncommitted changes.
+    A trailing `+` marks uncommitted changes. `warn` is called if git distrusts the repository. That
+    isn't overridden, because a repository's configuration can make git run programs.
     """
     directory = path if path.is_dir() else path.parent
     command = ["git", "describe", "--always", "--abbrev=7", "--dirty=+", "--exclude=*"]
@@ -189,9 +192,15 @@ def commit_of(path: Path) -> str:
             cwd=directory,
             capture_output=True,
             text=True,
+            errors="replace",
             timeout=_DESCRIBE_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
+    if remedy := _TRUST_COMMAND.search(process.stderr):
+        warn(
+            "the version gets no commit, because git doesn't read a repository of another user. "
+            f"If you trust it, run `{remedy[0]}`"
+        )
     return process.stdout.strip() if process.returncode == 0 else ""

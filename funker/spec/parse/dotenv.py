@@ -16,7 +16,7 @@ import re
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 
-from funker.spec.parse.interpolation import interpolate_variables
+from funker.spec.parse.interpolation import check_expansion, interpolate_variables
 from funker.spec.parse.values import SpecError
 
 _BLANKS_AND_COMMENTS = re.compile(r"(?:\s+|#[^\n]*)*")
@@ -43,6 +43,7 @@ def parse_dotenv(
     """
     variables: dict[str, str] = {}
     scope = ChainMap(dict(environ), variables)
+    expanded_chars = 0
     position = _match_end(_BLANKS_AND_COMMENTS, text, 0)
     while position < len(text):
         start = position
@@ -56,6 +57,8 @@ def parse_dotenv(
             if name[2]:  # a bare name takes its value from `environ`, so there is nothing to add
                 template, position = _value(text, position)
                 variables[name[1]] = interpolate_variables(template, scope, missing=missing)
+                expanded_chars += len(variables[name[1]])
+                check_expansion(expanded_chars, field=name[1])
         except SpecError as error:
             line = text.count("\n", 0, start) + 1
             raise SpecError(f"{where}:{line}", error.message, hint=error.hint) from None

@@ -14,6 +14,10 @@ from collections.abc import Callable, Mapping
 
 from funker.spec.parse.values import SpecError
 
+#: Limit on the text that a file's variables and aliases expand to, in characters. Stops exponential
+#: growth, as in `B=$A$A`, `C=$B$B` and so on.
+MAX_EXPANDED_CHARS = 16 * 1024 * 1024
+
 #: Matches `$$`, `${...}`, `$NAME` or an unclosed `${`, with one group for each.
 _EXPRESSION = re.compile(r"\$(?:(\$)|\{([^{}]*(?:\{[^{}]*\}[^{}]*)*)\}|([A-Za-z_]\w*)|(\{))", re.A)
 #: Splits the inside of `${NAME:-default}` into name, optional colon, operator and operand.
@@ -69,4 +73,22 @@ def interpolate_variables(
     def expand(operand: str) -> str:
         return interpolate_variables(operand, variables, bare=bare, missing=missing)
 
-    return _EXPRESSION.sub(replacement, text)
+    expanded_chars = 0
+
+    def counted_replacement(match: re.Match[str]) -> str:
+        nonlocal expanded_chars
+        value = replacement(match)
+        expanded_chars += len(value)
+        check_expansion(expanded_chars, field=match[0])
+        return value
+
+    return _EXPRESSION.sub(counted_replacement, text)
+
+
+def check_expansion(chars: int, *, field: str) -> None:
+    """Raise `SpecError` if so many characters exceed `MAX_EXPANDED_CHARS`."""
+    if chars > MAX_EXPANDED_CHARS:
+        problem = f"the file expands to more than {MAX_EXPANDED_CHARS:,} characters"
+        raise SpecError(
+            field, problem, hint="Look for variables or aliases that repeat each other."
+        )

@@ -7,7 +7,9 @@ lines with CR LF.
 from __future__ import annotations
 
 import codecs
+import sys
 from pathlib import Path
+from typing import BinaryIO
 
 from funker.protocol.errors import FunkerError
 
@@ -57,9 +59,23 @@ def read_bytes(path: Path, *, limit: int = MAX_PARSED_BYTES) -> bytes:
     """Read a file of at most `limit` bytes. Raises `TextError`."""
     try:
         with path.open("rb") as file:
-            content = file.read(limit + 1)
+            return _read_at_most(file, limit, path)
     except OSError as error:
         raise TextError(f"can't read {path}: {error.strerror}") from error
+    except ValueError:  # a NUL or a lone surrogate
+        raise TextError(f"{str(path)!r} isn't a valid path") from None
+
+
+def read_stdin(*, limit: int = MAX_PARSED_BYTES) -> bytes:
+    """Read standard input, which may have at most `limit` bytes. Raises `TextError`."""
+    try:
+        return _read_at_most(sys.stdin.buffer, limit, "stdin")
+    except OSError as error:
+        raise TextError(f"can't read stdin: {error.strerror}") from error
+
+
+def _read_at_most(file: BinaryIO, limit: int, where: object) -> bytes:
+    content = file.read(limit + 1)
     if len(content) > limit:
-        raise TextError(f"{path} has more than {limit // _MIB} MiB")
+        raise TextError(f"{where} has more than {limit // _MIB} MiB")
     return content

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from funker.protocol.errors import FunkerError
+from funker.util.elision import elide_middle
 
 if TYPE_CHECKING:
     from ipaddress import IPv4Network, IPv6Network
@@ -25,6 +26,9 @@ YEAR_S = 365.25 * 86400
 MAX_WAIT_S = 50 * YEAR_S
 #: Longest time until a key, invitation or environment expires.
 MAX_TTL_S = 1000 * YEAR_S
+
+#: Python's default for `sys.set_int_max_str_digits`.
+_MAX_DIGITS = 4300
 
 #: Matches a valid function name.
 _NAME = re.compile(r"[a-z0-9](?:[-_]*[a-z0-9])*")
@@ -62,7 +66,8 @@ class SpecError(FunkerError):
     exit_code = 2
 
     def __init__(self, field: str, problem: str, *, hint: str = "") -> None:
-        super().__init__(f"{field}: {problem}", hint=hint)
+        problem = elide_middle(problem)  # it may quote a huge value
+        super().__init__(f"{elide_middle(field)}: {problem}", hint=hint)
         self.field = field
         self.problem = problem
 
@@ -80,15 +85,28 @@ def check_name(name: str) -> str:
         problem = f'"{name}" has {len(name)} characters; at most {MAX_NAME_CHARS} are allowed'
     else:
         problem = f'"{name}" can\'t be the name of a function'
-    suggestion = re.sub(r"[^a-z0-9_-]+", "-", name.lower())[:MAX_NAME_CHARS].strip("-_")
+    suggestion = similar_name(name)
     rule = "Use lower-case letters, digits, - and _; begin and end with a letter or digit"
     hint = f"{rule}, like `{suggestion}`." if suggestion else f"{rule}."
     raise SpecError("name", problem, hint=hint)
 
 
+def similar_name(text: str) -> str:
+    """Return a valid function name that resembles the text, or "" if there is none."""
+    return re.sub(r"[^a-z0-9_-]+", "-", text.lower())[:MAX_NAME_CHARS].strip("-_")
+
+
+def as_texts(value: object, *, field: str) -> list[str]:
+    """Return one text, or a list of texts, as a list. Raises `SpecError` for anything else."""
+    items = [*value] if isinstance(value, Iterable) and not isinstance(value, str) else [value]
+    if not all(isinstance(item, str) for item in items):
+        raise SpecError(field, "expected a text or a list of texts", hint="Write it like `[a, b]`.")
+    return [str(item) for item in items]
+
+
 def parse_patterns(patterns: str | Iterable[str], *, field: str) -> tuple[str, ...]:
     """Parse comma-separated patterns of function names, such as `add,shop_*`."""
-    texts = [patterns] if isinstance(patterns, str) else patterns
+    texts = as_texts(patterns, field=field)
     parsed = [word.strip() for text in texts for word in text.split(",") if word.strip()]
     for pattern in parsed:
         if not _PATTERN.fullmatch(pattern):
@@ -171,8 +189,13 @@ def parse_networks(text: str, *, field: str) -> list[IPv4Network | IPv6Network]:
         raise SpecError(field, str(error), hint=hint) from None
 
 
+def is_whole_number(text: str) -> bool:
+    """Whether the text consists of ASCII digits, and not of more than `int` accepts."""
+    return text.isascii() and text.isdecimal() and len(text) <= _MAX_DIGITS
+
+
 def parse_count(text: str, *, field: str) -> int:
-    if not re.fullmatch(r"\d+", text, re.ASCII) or not int(text):
+    if not is_whole_number(text) or not int(text):
         raise SpecError(field, f'"{text}" isn\'t a number above 0', hint="Write it like `1000`.")
     return int(text)
 
@@ -198,13 +221,16 @@ def parse_size(text: str | int, *, field: str = "size") -> int:
             hint="Write bytes or a number with a unit, like `64m` or `1.5g`.",
         )
     number, unit = match.groups()
-    return int(float(number) * 1024.0 ** " kmgtp".index((unit or " ").lower()))
+    size = float(number) * 1024.0 ** " kmgtp".index((unit or " ").lower())
+    if math.isinf(size):
+        raise SpecError(field, f'"{stripped}" is too large', hint="Write it like `64m` or `1.5g`.")
+    return int(size)
 
 
 def parse_capabilities(items: Iterable[str]) -> tuple[str, ...]:
     """Normalize `NET_RAW` or `cap_net_raw` to `CAP_NET_RAW`. `ALL` gets no prefix."""
     names = []
-    for item in items:
+    for item in as_texts(items, field="cap-add"):
         name = item.upper().removeprefix("CAP_")
         if not re.fullmatch(r"[A-Z_]+", name):
             raise SpecError(

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, tzinfo
 from zoneinfo import ZoneInfo
 
@@ -64,6 +64,22 @@ class Schedule:
     def latest(self, moment: float) -> int | None:
         """Return the last tick at or before the Unix time `moment`, or None."""
         return max((tick for entry in self._parts if (tick := entry.latest(moment))), default=None)
+
+
+def join_schedules(texts: Iterable[str]) -> str:
+    """Return one schedule with the ticks of all. An empty text discards the ones before it.
+
+    A time zone applies only to the text that names it.
+    """
+    joined = ""
+    for text in texts:
+        if not (joined and text):
+            joined = text
+        elif _ZONE.search(joined) and not _ZONE.match(text.lstrip()):
+            joined += f"; CRON_TZ=UTC {text.lstrip()}"
+        else:
+            joined += f"; {text}"
+    return joined
 
 
 class _Every:

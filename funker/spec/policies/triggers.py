@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import AfterValidator, BeforeValidator
 
 from funker.spec.attachments import Value
+from funker.spec.parse.values import as_texts
 from funker.spec.policies.schedule import Schedule
 from funker.spec.settings_table import Missed
 
@@ -20,7 +21,7 @@ def _check_schedule(text: str) -> str:
 
 def _split(texts: str | Iterable[str]) -> tuple[str, ...]:
     """Split comma-separated patterns, such as `orders.*,users.created`, and drop duplicates."""
-    texts = [texts] if isinstance(texts, str) else texts
+    texts = as_texts(texts, field="subscribe")
     words = (word.strip() for text in texts for word in text.split(","))
     return tuple(dict.fromkeys(filter(None, words)))
 

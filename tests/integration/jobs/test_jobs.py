@@ -182,7 +182,7 @@ def test_all_failed_jobs_of_a_function_are_removed(up: Machine) -> None:
 
 def test_invalid_commands_are_explained(up: Machine, place: Path) -> None:
     for words, told in {
-        ("submit", "note", "--at", "soon"): 'error: at: "soon" isn\'t a time',
+        ("submit", "note", "--at", "soon"): 'error: --at: "soon" isn\'t a time',
         (
             "submit",
             "note",
@@ -190,11 +190,11 @@ def test_invalid_commands_are_explained(up: Machine, place: Path) -> None:
             "2100-01-01",
             "--delay",
             "1h",
-        ): "error: at: there is also a delay",
+        ): "error: --at: there is also a delay",
         ("submit", "note", "--delay", "1798000000000"): "delay: 1798000000000 is 56,975 years",
         ("submit", "note", "--timeout", "1798000000000"): "timeout: 1798000000000 is 56,975 years",
         ("submit", "note", "--callback", "notte"): "hint: Did you mean note?",
-        ("submit", "note", "--callback", "ftp://a"): "error: callback: 'ftp://a' can't be called",
+        ("submit", "note", "--callback", "ftp://a"): "error: --callback: 'ftp://a' can't be called",
         ("jobs", "result", "1d"): "error: there is no job 1d",
         ("jobs", "ls", "notte"): "hint: Did you mean note?",
         ("jobs", "ls", "--schedules", "notte"): "hint: Did you mean note?",

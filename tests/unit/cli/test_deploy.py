@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
 from funker.cli.commands import build
@@ -102,3 +104,32 @@ def test_an_image_goes_to_the_controllers_registry_unless_it_is_in_one(memory, m
         asked.clear()
     build_spec(FunctionConfig(name="job", image="job:1", registry=""), None, memory)
     assert asked == [None], "an empty one means none"
+
+
+def test_a_repository_that_git_distrusts_is_reported(
+    typed, memory, write_function, monkeypatch
+) -> None:
+    source = write_function("def handle(): pass")
+    subprocess.run(["git", "init", "-q", source], check=True)
+    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", "/dev/null")
+    monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
+    code, _, err = typed("deploy", str(source))
+    assert (code, memory.versions("function")[0].about.commit) == (0, "")
+    assert f"run `git config --global --add safe.directory {source}`" in err
+
+
+@pytest.mark.parametrize(
+    ("value", "is_reported"),
+    [(b"s3cret\n", True), (b"s3cret\r\n", True), (b"s3cret", False), (b"two\nlines\n", False)],
+)
+def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
+    typed, memory, tmp_path, monkeypatch, value: bytes, is_reported: bool
+) -> None:
+    stored = []
+    monkeypatch.setattr(
+        memory, "set_secret", lambda _, value, **__: stored.append(value), raising=False
+    )
+    (tmp_path / "token").write_bytes(value)
+    _, _, err = typed("secret", "create", "token", str(tmp_path / "token"))
+    assert (stored, "ends with a line break" in err) == ([value], is_reported)

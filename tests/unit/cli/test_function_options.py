@@ -50,7 +50,7 @@ def test_options_become_the_fields_of_a_config(tmp_path):
     (tmp_path / "env").write_text("A=file\nB=file\n")
     given = FunctionOptions(
         env=["B=flag"], env_file=[tmp_path / "env"], secret=["db"], min=0, max=3, retries=2,
-        schedule="@daily", label=["team=blue"], isolation="process",
+        schedule=["@daily"], label=["team=blue"], isolation="process",
     )  # fmt: skip
     config = FunctionConfig(image="x", name="x", **given.fields())
     assert config.env == {"A": "file", "B": "flag"}

@@ -158,4 +158,4 @@ def test_an_id_that_means_no_call_of_the_function_is_told(typed, tell, id, error
     tell(records=[record(), record(id="f" * 32, function="echo")])
     code, out, err = typed("logs", "add", "--call", id)
     assert (code, out) == (2, "")
-    assert err == f"error: {error}\nhint: {hint}\n"
+    assert err == f"error: --call: {error}\nhint: {hint}\n"

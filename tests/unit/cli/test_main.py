@@ -93,7 +93,7 @@ def test_the_version_is_one_line(typed):
         ),
         (["call", "add", "x=1", "-d", "2"], "'x=1' and -d exclude each other", ""),
         (["call", "add", "1", "2"], "the argument '1' isn't NAME=VALUE", ""),
-        (["call", "add", "--timeout", "soon"], 'timeout: "soon" isn\'t a duration', ""),
+        (["call", "add", "--timeout", "soon"], '--timeout: "soon" isn\'t a duration', ""),
         (["call", "add", "--json", "-o", "yaml"], "--json and -o yaml exclude each other", ""),
         (["logs", "add", "--tail", "many"], "--tail: 'many' isn't a number", ""),
         (

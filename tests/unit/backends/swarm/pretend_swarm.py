@@ -111,7 +111,12 @@ class PretendSwarm:
                 if body["Name"] in {config["Spec"]["Name"] for config in self.configs.values()}:
                     return HTTPStatus.CONFLICT
                 identity = f"config-{next(self._numbers)}"
-                self.configs[identity] = {"ID": identity, "CreatedAt": CREATED, "Spec": body}
+                self.configs[identity] = {
+                    "ID": identity,
+                    "Version": {"Index": 1},
+                    "CreatedAt": CREATED,
+                    "Spec": body,
+                }
                 return {"ID": identity}
             case "DELETE", ["configs", identity] if identity in self.configs:
                 del self.configs[identity]
@@ -165,6 +170,7 @@ def _fits(item: Mapping[str, Any], filters: Mapping[str, Any]) -> bool:
 def _handler(answer: Callable[..., Any]) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
+        disable_nagle_algorithm = True  # or each response takes 40 ms
 
         def do_GET(self) -> None:
             sent = self.rfile.read(int(self.headers.get("content-length") or 0))

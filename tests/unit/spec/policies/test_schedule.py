@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.spec import SpecError
-from funker.spec.policies.schedule import Schedule
+from funker.spec.policies.schedule import Schedule, join_schedules
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SCHEDULES = st.sampled_from(
@@ -90,3 +90,16 @@ def test_what_is_no_schedule_is_refused(text: str, said: str) -> None:
     with pytest.raises(SpecError, match=said) as caught:
         Schedule(text)
     assert caught.value.field == "schedule"
+
+
+@pytest.mark.parametrize(
+    ("texts", "joined"),
+    [
+        (["0 8 * * *", "0 20 * * *"], "0 8 * * *; 0 20 * * *"),
+        (["TZ=Asia/Tokyo @daily", "@weekly"], "TZ=Asia/Tokyo @daily; CRON_TZ=UTC @weekly"),
+        (["TZ=Asia/Tokyo @daily", "TZ=CET @daily"], "TZ=Asia/Tokyo @daily; TZ=CET @daily"),
+        (["@daily", ""], ""),
+    ],
+)
+def test_joined_schedules_keep_their_own_time_zones(texts: list[str], joined: str) -> None:
+    assert join_schedules(texts) == joined

@@ -1,0 +1,190 @@
+"""Every function setting survives `deploy --keep`, `rollback` and `rebuild`.
+
+The cases are those of `tests/vectors/function_settings.json`, which has to contain every row of the
+table of settings.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from funker.backends.labelled_store import VersionStore
+from funker.backends.swarm.rollout import runtime_upgrade
+from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.services.service_reader import spec_of
+from funker.backends.swarm.services.service_spec import service_spec
+from funker.backends.swarm.services.store import SwarmStore
+from funker.images.builder import Image
+from funker.images.source import git_command
+from funker.spec import FunctionSpec
+from funker.spec.settings_table import SETTINGS
+from funker.spec.versions import without_version_labels
+from tests import command_tree
+from tests.unit.backends.swarm.pretend_swarm import PretendSwarm
+from tests.unit.cli.conftest import Typed
+from tests.unit.cli.fake_backend import FakeBackend
+from tests.unit.cli.test_given_values import REPEATABLE
+from tests.unit.spec.test_settings_table import CASES, FILE, SWARM
+
+NETWORK_NAMES = {identity: name for name, identity in SWARM.networks.items()}
+
+every_setting = pytest.mark.parametrize(
+    "options", [case["options"] for case in CASES if case["options"]]
+)
+
+
+class Function:
+    """The function `shop` on a backend in memory."""
+
+    def __init__(self, typed: Typed, backend: FakeBackend, source: Path) -> None:
+        self._typed = typed
+        self._backend = backend
+        self.origin = [str(source)]
+        #: What the last deploy has asked the backend to build.
+        self.build: dict[str, Any] = {}
+
+    @property
+    def spec(self) -> FunctionSpec:
+        return self._backend.deployed()["shop"]
+
+    def deploy(self, options: str = "") -> str:
+        """Deploy the function, and return the warnings."""
+        code, _, err = self._typed("deploy", *self.origin, "shop", *shlex.split(options))
+        assert code == 0, err
+        return "\n".join(line for line in err.splitlines() if line.startswith("warning: "))
+
+
+@pytest.fixture
+def shop(typed: Typed, memory: FakeBackend, write_function, monkeypatch, request) -> Function:
+    files = {
+        "app.py": "def run(): pass",
+        "convert": "",
+        "handler.mjs": "export function handle() {}",
+    }
+    source = write_function("def handle(): pass", files=files)
+    (source / "convert").chmod(0o755)
+    function = Function(typed, memory, source)
+    if "--port" in request.node.callspec.params.get("options", ""):
+        function.origin = ["--image", "nginx"]
+    prepare = memory.prepare
+
+    def record_build(source: Any, **options: Any) -> Any:
+        function.build = {"source": repr(source), **options}
+        return prepare(source, **options)
+
+    command_tree.reuse_parser(monkeypatch)
+    monkeypatch.setattr(memory, "prepare", record_build)
+    monkeypatch.setattr(git_command, "commit_of", lambda *_, **__: "")  # saves a process per deploy
+    monkeypatch.chdir(FILE.parent)
+    for row in SETTINGS.values():
+        if row.envvar:
+            monkeypatch.delenv(row.envvar, raising=False)
+    return function
+
+
+@every_setting
+def test_keep_deploys_the_same_function(shop: Function, options: str) -> None:
+    shop.deploy(options)
+    first = (shop.spec, shop.build)
+    assert "loses" not in shop.deploy("--keep")
+    assert (shop.spec, shop.build) == first
+
+
+@every_setting
+def test_a_lost_setting_is_reported_and_a_rollback_restores_it(
+    shop: Function, typed: Typed, options: str
+) -> None:
+    def behaviour() -> tuple[FunctionSpec, dict[str, Any]]:
+        labels = {name: text for name, text in shop.spec.labels.items() if name != "io.funker.said"}
+        return shop.spec.changed(labels=labels), shop.build
+
+    shop.deploy(options)
+    first = shop.spec
+    with_options = behaviour()
+    warnings = shop.deploy()
+    assert "loses options" in warnings or behaviour() == with_options
+    shop.deploy("--env LATER=1")
+    assert typed("rollback", "shop", "1")[0] == 0
+    assert shop.spec == first
+
+
+@pytest.mark.parametrize(
+    "option", [option for option, row in SETTINGS.items() if row.unit == "texts"]
+)
+def test_keep_adds_to_a_repeatable_setting_like_a_second_flag(shop: Function, option: str) -> None:
+    row = SETTINGS[option]
+    template = REPEATABLE[option]
+    values = [template.format(11), template.format(22)] if isinstance(template, str) else template
+    first, second = (f"--isolation process {row.flag} {shlex.quote(value)}" for value in values)
+    shop.deploy(second if row.is_replaced_by_keep else f"{first} {second}")
+    expected = shop.spec
+    shop.deploy(first)
+    shop.deploy(f"--keep {second}")
+    assert shop.spec == expected
+
+
+def test_keep_adds_to_the_settings_that_a_file_has_written_differently(shop: Function) -> None:
+    file = Path(shop.origin[0]) / "funker.yaml"
+    file.write_text("ulimits: {nofile: 64}\npublic_paths: /a\n")
+    shop.deploy()
+    file.unlink()
+    shop.deploy("--keep --ulimit nproc=8 --public-path /b")
+    assert (shop.spec.ulimits, shop.spec.public_paths) == ({"nofile": 64, "nproc": 8}, ("/a", "/b"))
+
+
+def test_a_base_image_from_the_shell_s_variable_is_not_an_option_of_the_deploy(
+    shop: Function, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FUNKER_BASE", "python:3")
+    shop.deploy()
+    monkeypatch.delenv("FUNKER_BASE")
+    assert shop.deploy() == ""
+
+
+class UpdatableSwarm(PretendSwarm):
+    def answer(self, method: str, path: str, filters: Any, body: Any) -> Any:
+        match method, path.strip("/").split("/"):
+            case "GET", ["info"]:
+                return {"Swarm": {"LocalNodeState": "active", "ControlAvailable": True}}
+            case "GET", ["networks"]:
+                return [{"Id": identity, "Name": name} for identity, name in NETWORK_NAMES.items()]
+            case "POST", ["services", identity, "update"]:
+                self.services[identity]["Spec"] = body
+                return {}
+        return super().answer(method, path, filters, body)
+
+
+@pytest.fixture(scope="module")
+def swarm() -> Iterator[UpdatableSwarm]:
+    pretend = UpdatableSwarm()
+    yield pretend
+    pretend.close()
+
+
+@every_setting
+def test_a_rebuild_changes_only_the_image_of_the_service_and_of_its_stored_version(
+    shop: Function, swarm: UpdatableSwarm, options: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    image = Image("sha256:" + "b" * 64, "shop:rebuilt", "shop", "")
+    monkeypatch.setattr(runtime_upgrade, "renew", lambda *_, **__: image)
+    for step in ("verify", "wait"):  # both need replicas
+        monkeypatch.setattr(ServiceEdit, step, lambda *_, **__: None)
+    monkeypatch.setattr(runtime_upgrade, "running_version", lambda *_: None)
+    shop.deploy(options)
+    swarm.services.clear()
+    swarm.configs.clear()
+    before = shop.spec.changed(timeout=f"{shop.spec.timeout:g}")  # a service stores six digits
+    swarm.add(service_spec(before, SWARM))
+    (service,) = swarm.services.values()
+    expected = service_spec(before.changed(image=image.id, image_name=image.tag), SWARM)
+
+    runtime_upgrade.upgrade_runtime(swarm.engine, "shop", registry=None)
+
+    (version,) = VersionStore(SwarmStore(swarm.engine)).history("shop")
+    for spec in (spec_of(service, NETWORK_NAMES), version.spec):
+        assert service_spec(without_version_labels(spec), SWARM) == expected
