@@ -113,6 +113,9 @@ class NetworkUnusable(BackendError):
 class MissingResource(BackendError):
     """Raised when a secret, config or network of the function doesn't exist."""
 
+    #: Over HTTP, a request to `funker.fleet` that fails like this gets the status 400.
+    is_callers_error = True
+
 
 class DeployFailed(BackendError):
     """Raised when the new replicas fail to start.

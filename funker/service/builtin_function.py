@@ -177,7 +177,7 @@ class BuiltinFunction:
                 message=str(cause),
                 hint=getattr(cause, "hint", ""),
                 exception_type=type(cause).__name__,
-                invalid_arguments=getattr(cause, "exit_code", None) == SpecError.exit_code,
+                invalid_arguments=_is_callers_error(cause),
                 traceback=traceback.format_exc() if is_bug else "",
             )
         return Result(id=call.id, content_type=content_type, body=body)
@@ -186,3 +186,9 @@ class BuiltinFunction:
         if reason and reason != self._last_warning:
             log.warning("%s isn't served: %s", self._function, reason)
         self._last_warning = reason or self._last_warning
+
+
+def _is_callers_error(error: Exception) -> bool:
+    """Whether the request was invalid: a usage error, or one marked `is_callers_error`."""
+    is_usage_error = isinstance(error, FunkerError) and error.exit_code == SpecError.exit_code
+    return is_usage_error or getattr(error, "is_callers_error", False)
