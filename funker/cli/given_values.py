@@ -10,7 +10,7 @@ import copy
 import errno
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -49,10 +49,11 @@ class Given(NamedTuple):
 
 
 def given_values(
-    command: Any, arguments: Sequence[str], environ: Mapping[str, str] = os.environ
+    command: Any, arguments: Sequence[str], parent: typer.Context | None = None
 ) -> Iterator[Given]:
     """Yield the options and arguments of a command and its subcommand, without validating them."""
-    context = typer.Context(command, resilient_parsing=True)
+    # A command caches the names of its help option, so the context needs the real settings.
+    context = typer.Context(command, parent, resilient_parsing=True, **command.context_settings)
     parser = command.make_parser(context)
     for parameter in command.params:
         if isinstance(parameter, TyperOption):
@@ -63,10 +64,10 @@ def given_values(
     for parameter in command.params:
         if (value := values.get(parameter.name)) is not None:
             yield Given(parameter, [value] if isinstance(value, str) else value)
-        elif parameter.envvar and environ.get(parameter.envvar):
-            yield Given(parameter, [environ[parameter.envvar]], is_from_variable=True)
+        elif parameter.envvar and os.environ.get(parameter.envvar):
+            yield Given(parameter, [os.environ[parameter.envvar]], is_from_variable=True)
     if isinstance(command, TyperGroup) and remaining and remaining[0] in command.commands:
-        yield from given_values(command.commands[remaining[0]], remaining[1:], environ)
+        yield from given_values(command.commands[remaining[0]], remaining[1:], context)
 
 
 def overridden_values(given: Sequence[Given]) -> Iterator[str]:

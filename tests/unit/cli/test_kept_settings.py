@@ -69,7 +69,7 @@ def shop(typed: Typed, memory: FakeBackend, write_function, monkeypatch, request
     source = write_function("def handle(): pass", files=files)
     (source / "convert").chmod(0o755)
     function = Function(typed, memory, source)
-    if "--port" in request.node.callspec.params.get("options", ""):
+    if "options" in request.fixturenames and "--port" in request.getfixturevalue("options"):
         function.origin = ["--image", "nginx"]
     prepare = memory.prepare
 
