@@ -92,13 +92,19 @@ def overridden_values(given: Sequence[Given]) -> Iterator[str]:
 
 
 def with_flag(error: FunkerError, given: Sequence[Given]) -> FunkerError:
-    """Return the error with the flag in place of a setting's name at the start of its message."""
-    prefix = re.match(r"([\w-]+)(?:\.\S+)?(?=(?: \w+)?: )", error.message)
-    if prefix is None or error.exit_code != USAGE or isinstance(error, CallError):
+    """Return a usage error with the flag first, if it starts with a flag's setting or file."""
+    if error.exit_code != USAGE or isinstance(error, CallError):
         return error
+    setting = re.match(r"([\w-]+)(?:\.\S+)?(?=(?: \w+)?: )", error.message)
     for option in given:
-        if isinstance(option.parameter, TyperOption) and _is_named(option.parameter, prefix[1]):
-            return UsageError(option.label + error.message[prefix.end() :], hint=error.hint)
+        if not isinstance(option.parameter, TyperOption):
+            continue
+        if setting and _is_named(option.parameter, setting[1]):
+            return UsageError(option.label + error.message[setting.end() :], hint=error.hint)
+        path = Path(str(option.values[-1]))
+        problems = (f"can't read {path}: ", f"can't write {path}: ", f"{path} already exists")
+        if error.message.startswith(problems):
+            return UsageError(f"{option.label}: {error.message}", hint=error.hint)
     return error
 
 

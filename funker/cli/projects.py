@@ -30,11 +30,7 @@ def project_of(
     `FileError`.
     """
     from funker.project import reader
-    from funker.spec import SpecError
 
-    if file is not None and (file.is_dir() or not file.exists()):
-        problem = "is a directory" if file.is_dir() else "doesn't exist"
-        raise SpecError("file", f"{file} {problem}", hint="Give the path of a funker.yaml.")
     path = file or reader.find(Path())
     if path is None:
         return None

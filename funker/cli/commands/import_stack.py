@@ -81,7 +81,7 @@ def import_stack(
     try:
         out.write_text(text, "utf-8")
     except OSError as error:
-        raise UsageError(f"--output: can't write {out}: {error.strerror}") from None
+        raise UsageError(f"can't write {out}: {error.strerror}") from None
 
 
 def _with_runtime(function: FunctionConfig, adopt: Callable[..., PreparedImage]) -> FunctionConfig:
