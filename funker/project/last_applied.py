@@ -9,7 +9,6 @@ variables, because the service has their values.
 
 from __future__ import annotations
 
-import functools
 import json
 import os
 from collections.abc import Iterator, Mapping
@@ -104,9 +103,10 @@ def _as_list(value: Any) -> list[Any]:
 
 
 def _default_of(path: str) -> Any:
-    return functools.reduce(
-        lambda value, name: getattr(value, name, None), path.split("."), FunctionSettings()
-    )
+    value: Any = FunctionSettings()
+    for name in path.split("."):
+        value = getattr(value, name, None)
+    return value
 
 
 def _unique(values: list[Any]) -> Iterator[Any]:

@@ -593,7 +593,7 @@ def _validated_config(
         raise _located(layers, flags, error) from None
 
 
-def _located(layers: list[_Layer], flags: Fields, error: SpecError) -> FunkerError:
+def _located(layers: list[_Layer], flags: Fields | None, error: SpecError) -> FunkerError:
     """Return the error with the position of the setting that it refers to."""
     return _error_at(error, layers, tuple(field_of(_key(error)).split(".")), flags)
 
