@@ -57,13 +57,18 @@ def test_a_signal_under_either_name_is_recorded_and_only_the_first_counts():
         "--concurrency-key acme --concurrency-limit 3",
         "--share acme --at-once 3",
         "--share acme --concurrency-limit 3",
-        # As with any repeated option, the last one wins.
+        # As with any repeated option, the last one wins with a warning.
         "--share other --concurrency-key acme --at-once 9 --concurrency-limit 3",
         "--concurrency-key other --share acme --concurrency-limit 9 --at-once 3",
     ],
 )
 def test_concurrency_flags_set_the_same_fields(typed, requests, flags):
-    assert typed("submit", "add", *flags.split()) == (0, f"{JOB}\n", "")
+    warnings = (
+        "warning: --concurrency-key is given more than once. The last value counts: 'acme'\n"
+        "warning: --concurrency-limit is given more than once. The last value counts: '3'\n"
+    )
+    stderr = warnings if "other" in flags else ""
+    assert typed("submit", "add", *flags.split()) == (0, f"{JOB}\n", stderr)
     (request,) = requests
     assert (request["share"], request["at_once"]) == ("acme", 3)
     assert not [name for name in request if "concurrency" in name]
