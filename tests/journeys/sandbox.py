@@ -9,7 +9,7 @@ import secrets
 import shutil
 from contextlib import closing
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Self
 from urllib.parse import urlsplit
 
 from tests.command_line import COMMAND_TIMEOUT
@@ -61,7 +61,15 @@ class Sandbox:
         source = copy_example(home.sources / name, with_packages=with_packages)
         self._deploy = ("deploy", source, "--no-internet", *options)
         self.deploy()
-        self._token = home.funker.ok("mcp", name, "--json").json["token"]
+        key = home.funker.ok("mcp", name, "--json").json
+        self._key_name = key["name"]
+        self.token = key["token"]
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.home.funker.ok("keys", "rm", self._key_name)
 
     def deploy(self, *options: str) -> None:
         self.home.funker.ok(*self._deploy, *options, timeout=10 * COMMAND_TIMEOUT)
@@ -69,7 +77,7 @@ class Sandbox:
     def run(self, code: str, **arguments: object) -> dict:
         body = json.dumps({"code": code, **arguments})
         path = f"/function/{self.name}"
-        status, text = self.home.ask(path, body, "application/json", token=self._token)
+        status, text = self.home.ask(path, body, "application/json", token=self.token)
         assert status == 200, text
         return json.loads(text)
 

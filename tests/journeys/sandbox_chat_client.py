@@ -1,7 +1,7 @@
 """Relays tool calls through the official MCP client, for a scripted chat.
 
-The argument is the output of `funker mcp --json`. Prints the list of tools. Then calls the first
-tool with each line of stdin as its arguments, and prints the result.
+The argument is JSON with `url` and `token`. Prints the list of tools. Then calls the first tool
+with each line of stdin as its arguments, and prints the result.
 """
 
 import asyncio

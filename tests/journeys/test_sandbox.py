@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -109,9 +109,9 @@ export const handle = () => new Promise((tell) => {
 
 
 @pytest.fixture(scope="module")
-def run(home: Home) -> Callable[..., dict]:
-    sandbox = Sandbox(home, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4")
-    return lambda code, **files: sandbox.run(code, files=files)
+def run(home: Home) -> Iterator[Callable[..., dict]]:
+    with Sandbox(home, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4") as sandbox:
+        yield lambda code, **files: sandbox.run(code, files=files)
 
 
 @pytest.mark.smoke

@@ -66,8 +66,9 @@ class Chat:
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Sandbox:
-    return Sandbox(home, "sandbox", with_sessions=True, with_packages=True)
+def sandbox(home: Home) -> Iterator[Sandbox]:
+    with Sandbox(home, "sandbox", with_sessions=True, with_packages=True) as deployed:
+        yield deployed
 
 
 @pytest.fixture(scope="module")
@@ -81,8 +82,8 @@ def client_environment(tmp_path_factory) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def connect(home: Home, environment: dict[str, str]) -> Iterator[Chat]:
-    settings = home.funker.ok("mcp", "sandbox", "--json").stdout
+def connect(sandbox: Sandbox, environment: dict[str, str]) -> Iterator[Chat]:
+    settings = json.dumps({"url": f"{sandbox.home.url}/mcp", "token": sandbox.token})
     command = [sys.executable, "-P", HERE / "sandbox_chat_client.py", settings]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(command, env=environment, encoding="utf-8", **pipes) as client:
@@ -100,11 +101,14 @@ def sales() -> tuple[bytes, int, Counter[str]]:
 
 
 def test_a_chat_turns_a_csv_file_into_two_charts_and_a_spreadsheet(
-    home: Home, sandbox, client_environment, tmp_path
+    sandbox, client_environment, tmp_path
 ):
     csv, row_count, totals = sales()
     assert len(csv) >= 5_000_000
-    with connect(home, client_environment) as chat, connect(home, client_environment) as other:
+    with (
+        connect(sandbox, client_environment) as chat,
+        connect(sandbox, client_environment) as other,
+    ):
         assert chat.tool["inputSchema"]["required"] == ["code"]
         assert [*chat.tool["inputSchema"]["properties"]] == ["code", "files", "session"]
         started = chat.call("", "new")
@@ -150,8 +154,8 @@ def test_a_chat_turns_a_csv_file_into_two_charts_and_a_spreadsheet(
             assert "PermissionError" in denied["error"]
 
 
-def test_the_model_is_told_which_packages_exist(home: Home, sandbox, client_environment):
-    with connect(home, client_environment) as chat:
+def test_the_model_is_told_which_packages_exist(sandbox, client_environment):
+    with connect(sandbox, client_environment) as chat:
         listed = re.search(r"Installed: the standard library, (.+)\.", chat.tool["description"])
     packages = re.split(r", | and ", listed[1])
     assert {*packages} >= {"pandas", "matplotlib", "openpyxl"}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -87,8 +88,9 @@ CHANGES = (
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Sandbox:
-    return Sandbox(home, "limited", with_sessions=True)
+def sandbox(home: Home) -> Iterator[Sandbox]:
+    with Sandbox(home, "limited", with_sessions=True) as deployed:
+        yield deployed
 
 
 @pytest.mark.parametrize(("row", "code", "error"), USES.values(), ids=USES)

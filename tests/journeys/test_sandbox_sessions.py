@@ -7,6 +7,7 @@ import os
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -22,8 +23,9 @@ DAY_S = 24 * 3600
 
 
 @pytest.fixture(scope="module")
-def sandbox(home: Home) -> Sandbox:
-    return Sandbox(home, "analyst", "--replicas=2", "--slots=2", with_sessions=True)
+def sandbox(home: Home) -> Iterator[Sandbox]:
+    with Sandbox(home, "analyst", "--replicas=2", "--slots=2", with_sessions=True) as deployed:
+        yield deployed
 
 
 @pytest.mark.smoke
@@ -197,8 +199,8 @@ def test_a_download_cant_become_a_call_through_the_callback_of_a_job(sandbox, ho
 
 
 def test_a_session_outlives_a_deploy_and_scaling_to_zero(home: Home):
-    sandbox = Sandbox(home, "sleeper", with_sessions=True)
-    url = sandbox.run("open('a', 'w').write('kept')", session="new")["downloads"]["a"]
+    with Sandbox(home, "sleeper", with_sessions=True) as sandbox:
+        url = sandbox.run("open('a', 'w').write('kept')", session="new")["downloads"]["a"]
     sandbox.deploy("--min=0", "--idle=2s", "-e", "VERSION=2")
     until_status(home, "sleeper", lambda status: not status.free + status.busy + status.leaving)
     assert send("GET", url).body == b"kept"
