@@ -11,6 +11,7 @@ DELETE /files/HANDLE/NAME    deletes a file
 import html
 import mimetypes
 import os
+import unicodedata
 from urllib.parse import quote, unquote
 
 import sessions
@@ -97,13 +98,19 @@ def _uploads(form_files: object) -> dict[str, bytes]:
     for file in form_files if isinstance(form_files, list) else [form_files]:
         if not isinstance(file, bytes) or not hasattr(file, "name"):
             raise ValueError("Send a form with the field `files`, or PUT each file to its URL.")
-        uploads[workspace.checked_name(file.name)] = file
+        uploads[_upload_name(file.name)] = file
     return uploads
+
+
+def _upload_name(name: str) -> str:
+    """Return the name as code would spell it. macOS sends `ä` as two characters."""
+    return workspace.checked_name(unicodedata.normalize("NFC", name))
 
 
 def _file(request: funker.Request, session: sessions.Session, name: str) -> funker.Response:
     name = workspace.checked_name(name)
     if request.method == "PUT":
+        name = _upload_name(name)
         session.upload({name: request.body})
         return _text(f"Saved {name} ({len(request.body):,} bytes).", 201)
     try:

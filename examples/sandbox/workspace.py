@@ -104,4 +104,4 @@ def create_files(directory: Path, files: Mapping[str, str]) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         prefix, is_encoded, data = content.partition(";base64,")
         is_url = is_encoded and prefix.startswith("data:")
-        path.write_bytes(base64.b64decode(data) if is_url else content.encode())
+        path.write_bytes(base64.b64decode(f"{data}==") if is_url else content.encode())

@@ -241,3 +241,9 @@ def test_a_session_of_another_format_is_refused(small):
     assert "has format 2" in small.run("1", session=handle)["error"]
     assert send("PUT", f"{url}a", b"a").status == 409
     age(small, handle, DAY_S + 1)
+
+
+def test_a_name_from_macos_is_found_as_code_spells_it(sandbox):
+    handle, url = sandbox.new_session()
+    assert send("PUT", f"{url}Ma%CC%88rz.csv", b"1").status == 201
+    assert sandbox.run("open('M\\xe4rz.csv').read()", session=handle)["value"] == "'1'"

@@ -10,12 +10,17 @@ import binascii
 import re
 from collections.abc import Iterator, Sequence
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
 from funker.protocol.arguments import value as parse_text
+from funker_runtime.codec.errors import InvalidArguments
 
 Schema = dict[str, Any]
 
-_DATA_URL = re.compile(r"data:[^,\s]*;base64,([A-Za-z0-9+/]*={0,2})")
+#: Matches the head of a data URL: base64 with any media type, or else with an explicit one.
+_DATA_URL_HEAD = re.compile(r"data:[^,\s]*(?P<base64>;base64),|data:[\w.+-]+/[^,\s]+,")
+#: The formats of `bytes` and of pydantic's `Base64Bytes`.
+BYTES_FORMATS = ("binary", "base64", "base64url")
 _NULL = {"type": "null"}
 
 
@@ -39,12 +44,18 @@ class Schemas:
         else:
             yield schema
 
-    def takes_any_text(self, schema: Schema) -> bool:
-        """Whether the schema is that of `str` or `Any`, rather than of a number, date or enum."""
-        return any(
+    def ignores_blank(self, schema: Schema) -> bool:
+        """Whether an empty text means "not given", as for a number, a date or an enum.
+
+        For a `bool` it doesn't: `?dry_run` is refused, because its sender doesn't mean false.
+        """
+        options = self.options(schema)
+        if options == [schema] and schema.get("type") == "boolean":
+            return False
+        return not any(
             option.get("type", "string") == "string"
             and option.keys().isdisjoint({"format", "enum", "const"})
-            for option in self.options(schema)
+            for option in options
         )
 
     def from_text(self, values: Sequence[Any], schema: Schema) -> Any:
@@ -68,7 +79,7 @@ class Schemas:
         """Return the value with each data URL decoded where the schema expects bytes."""
         options = self.options(schema)
         if isinstance(value, str):
-            is_binary = any(option.get("format") == "binary" for option in options)
+            is_binary = any(option.get("format") in BYTES_FORMATS for option in options)
             return decode_data_url(value) if is_binary else value
         for option in options:
             if isinstance(value, list) and option.get("type") == "array":
@@ -91,10 +102,20 @@ def field_schema(schema: Schema, name: str) -> Schema:
 
 
 def decode_data_url(text: str) -> bytes | str:
-    """Return the bytes of a data URL. Any other text is returned unchanged."""
-    if (match := _DATA_URL.fullmatch(text)) and len(match[1]) % 4 == 0:
-        return binascii.a2b_base64(match[1])
-    return text
+    """Return the bytes of a data URL. Any other text is returned unchanged.
+
+    Raises `InvalidArguments` for invalid base64.
+    """
+    if (head := _DATA_URL_HEAD.match(text)) is None:
+        return text
+    data = unquote_to_bytes(text[head.end() :].encode(errors="replace"))
+    if not head["base64"]:
+        return data
+    digits = b"".join(data.split()).rstrip(b"=")
+    try:
+        return binascii.a2b_base64(digits + b"=" * (-len(digits) % 4), strict_mode=True)
+    except binascii.Error:
+        raise InvalidArguments("a data URL isn't valid base64") from None
 
 
 def _item_schema(array: Schema, index: int) -> Schema:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from funker_runtime.codec.parameters import Parameters
@@ -14,22 +14,27 @@ class TypedParameters(Parameters):
     """The parameters as callers see them: by their aliases, and with the types of the schema."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
-        super().__init__(function, injected="request")
+        super().__init__(function)
         self.validator = ArgumentValidator(function, files=self.files)
         self.schema = self.validator.schema
         self.schemas = Schemas(self.schema)
         self.names = tuple(self.schema["properties"])  # in the order of the signature
         self.required = [*self.schema.get("required", ())]
         self.first = self.names[0] if self.names else ""
+        self.takes_text = self.first in self.texts
         #: The only required parameter if it is a model or a dict, or else "". A call may have its
         #: fields at the top level.
         self.model = ""
         self._model_schema: Schema = {}
+        self._model_may_be_empty = False
         if len(self.required) == 1 and not self.takes_kwargs:
             options = self.schemas.options(field_schema(self.schema, self.required[0]))
             if options and all(option.get("type") == "object" for option in options):
                 self.model = self.required[0]
                 self._model_schema = _merged(options)
+                self._model_may_be_empty = all(
+                    option.get("properties") and not option.get("required") for option in options
+                )
         takes_one = bool(self.first) and {*self.required} <= {self.first}
         self.takes_positional = takes_one and not self.model
 
@@ -37,11 +42,27 @@ class TypedParameters(Parameters):
     def sole_required(self) -> str:
         return "" if self.model else super().sole_required  # a body needn't name the model
 
+    def accepts_fields(self, fields: Collection[str]) -> bool:  # noqa: ARG002
+        return True  # a form without the file is refused, instead of becoming the file
+
+    def with_query(self, arguments: dict[str, Any], query: list[tuple[str, str]]) -> dict[str, Any]:
+        """Return a body's arguments, with those that only the query has."""
+        known_names = {*self.names, *self._model_schema.get("properties", ())}
+        added = self.from_fields(field for field in query if field[0] in known_names)
+        merged = added | arguments
+        if isinstance(added.get(self.model), dict) and isinstance(merged[self.model], dict):
+            merged[self.model] = added[self.model] | merged[self.model]
+        return merged
+
     def from_object(self, fields: dict[str, Any]) -> dict[str, Any]:
         """Return the arguments in a JSON object."""
         if not self._is_flat(fields, is_object=isinstance(fields.get(self.model), dict)):
             return fields
         others, model_fields = self._split(fields)
+        if len(self.names) > 1 and not self._model_schema["additionalProperties"]:
+            # The model would ignore a misspelt name of another parameter.
+            unknown = model_fields.keys() - self._model_schema["properties"].keys()
+            others |= {name: model_fields.pop(name) for name in sorted(unknown)}
         return others | {self.model: model_fields}
 
     def from_fields(self, fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
@@ -67,7 +88,7 @@ class TypedParameters(Parameters):
             return False
         if self.model in fields:
             return not is_object and self.model in self._model_schema["properties"]
-        return bool(self._split(fields)[1])
+        return self._model_may_be_empty or bool(self._split(fields)[1])
 
     def _split(self, fields: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
         """Return the fields of the other parameters, and those of the model."""
@@ -83,7 +104,7 @@ class TypedParameters(Parameters):
             field = field_schema(schema, name)
             is_known = name in schema["properties"] or schema.get("additionalProperties")
             # A browser sends an empty text for each input that the user has left blank.
-            if is_known and (values != [""] or self.schemas.takes_any_text(field)):
+            if is_known and not (values == [""] and self.schemas.ignores_blank(field)):
                 arguments[name] = self.schemas.from_text(values, field)
         return arguments
 

@@ -8,27 +8,30 @@ from __future__ import annotations
 import inspect
 import types
 import typing
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Annotated, Any
 
-from pydantic import PydanticUserError, TypeAdapter, ValidationError, WithJsonSchema
+from pydantic import Field, PydanticUserError, TypeAdapter, ValidationError, WithJsonSchema
 from pydantic.json_schema import GenerateJsonSchema
 
 from funker_runtime.codec.annotations import raw_annotations
 from funker_runtime.codec.errors import InvalidArguments, UnsupportedSignature
 from funker_runtime.codec.parameters import unwrapped
+from funker_runtime.sdk.http import Request
 from funker_runtime.sdk.validation.by_schema import Schema
 
 #: How many invalid fields an error message lists.
 MAX_REPORTED_ERRORS = 10
 #: Stands in for `BinaryIO`. The runtime opens these arguments itself.
 _FILE = Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})]
+#: The markers of FastAPI that work as a plain `Field`.
+_FASTAPI_FIELDS = ("Query", "Body", "Form", "File", "Path")
 _MISSING_ERRORS = ("missing", "missing_argument", "missing_keyword_only_argument")
 _UNKNOWN_ERRORS = ("unexpected_keyword_argument", "extra_forbidden")
 
 
 class ArgumentValidator:
-    """Validates the keyword arguments of `function`, except `request`.
+    """Validates the keyword arguments of `function`, except the `request` of the runtime.
 
     `files` are the parameters that take open files. Raises `UnsupportedSignature`.
     """
@@ -37,14 +40,18 @@ class ArgumentValidator:
         function, is_bound = unwrapped(function)
         self._function_name: str = function.__name__
         declared = [*_signature(function).parameters.values()][is_bound:]
+        #: Whether a parameter gets the `funker.Request`.
+        self.takes_request = any(_is_request(function, parameter) for parameter in declared)
         parameters = [
             parameter.replace(
                 annotation=_FILE if parameter.name in files else _annotation(function, parameter),
                 kind=max(parameter.kind, parameter.KEYWORD_ONLY),
             )
             for parameter in declared
-            if parameter.name != "request" and parameter.kind != parameter.VAR_POSITIONAL
+            if not _is_request(function, parameter) and parameter.kind != parameter.VAR_POSITIONAL
         ]
+        for parameter in parameters:
+            self._refuse_fastapi(parameter)
         self._adapter = self._adapter_for(parameters)
         #: The JSON schema of the arguments, as an object.
         self.schema: Schema = self._adapter.json_schema(schema_generator=_SchemaGenerator)
@@ -75,6 +82,18 @@ class ArgumentValidator:
         if details["type"] == "string_type" and type(details["input"]) in (int, float, bool):
             return f"{path}: {details['msg']} (in JSON, text needs double quotes)"
         return f"{path}: {details['msg']}"
+
+    def _refuse_fastapi(self, parameter: inspect.Parameter) -> None:
+        """Raise for `Header()`, `Depends()` and the like, which would be ordinary arguments."""
+        for part in (parameter.default, *_parts(parameter.annotation)):
+            cls = part if isinstance(part, type) else type(part)
+            is_fastapi = cls.__module__.startswith(("fastapi.", "starlette."))
+            if is_fastapi and cls.__name__ not in _FASTAPI_FIELDS:
+                raise UnsupportedSignature(
+                    f"{self._function_name}: the parameter {parameter.name} uses FastAPI's "
+                    f"{cls.__name__}, which @funker.typed doesn't support. Use `request.headers` "
+                    "for headers and `bytes` for uploads, or deploy the app with `--port`"
+                )
 
     def _adapter_for(self, parameters: list[inspect.Parameter]) -> TypeAdapter[Any]:
         try:
@@ -123,7 +142,31 @@ def _annotation(function: Any, parameter: inspect.Parameter) -> Any:
             f"{function.__name__}: @funker.typed can't resolve the annotation of {parameter.name}: "
             f"{error}. Import the name at the top of the module, outside of `if TYPE_CHECKING`"
         ) from None
-    return hints[parameter.name]
+    return _with_description(hints[parameter.name])
+
+
+def _with_description(annotation: Any) -> Any:
+    """Turn `Annotated[int, "text"]` into a description, which pydantic would ignore."""
+    texts = [item for item in getattr(annotation, "__metadata__", ()) if isinstance(item, str)]
+    return Annotated[annotation, Field(description=texts[0])] if texts else annotation
+
+
+def _is_request(function: Any, parameter: inspect.Parameter) -> bool:
+    """Whether the parameter is `request`, and isn't annotated as something else."""
+    if parameter.name != "request":
+        return False
+    try:
+        annotation = _annotation(function, parameter)
+    except UnsupportedSignature:  # imported only for type checkers
+        return True
+    return annotation is Any or any(part is Request for part in _parts(annotation))
+
+
+def _parts(annotation: Any) -> Iterator[Any]:
+    """Yield an annotation, and all types and metadata within it."""
+    yield annotation
+    for argument in typing.get_args(annotation):
+        yield from _parts(argument)
 
 
 class _SchemaGenerator(GenerateJsonSchema):

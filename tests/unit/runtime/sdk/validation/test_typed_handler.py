@@ -8,13 +8,14 @@ import json
 import sqlite3
 import subprocess
 import sys
+import types
 import uuid
 from decimal import Decimal
 from typing import Annotated, Any, BinaryIO, Literal
 from urllib.parse import urlencode
 
 import pytest
-from pydantic import BaseModel, Field
+from pydantic import Base64Bytes, BaseModel, Field
 
 import funker
 import funker.testing
@@ -23,6 +24,7 @@ from funker_runtime.codec.arguments import FORM
 from funker_runtime.codec.error_report import describe
 from funker_runtime.codec.errors import InvalidArguments, UnsupportedSignature
 from funker_runtime.invocation.handler import invoke
+from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 from funker_runtime.sdk.wrapping import prepare_handler
 
 DAY = datetime.date(2030, 1, 2)
@@ -105,6 +107,9 @@ TEXTS = [
     (Decimal, ["1.10"], Decimal("1.10")),
     (uuid.UUID, [str(ID)], ID),
     (bytes, ["data:image/png;base64,/wA="], b"\xff\0"),
+    (bytes, ["data:image/png;base64,/wA"], b"\xff\0"),
+    (bytes, ["data:text/plain,a%20b"], b"a b"),
+    (bytes, ["data: a, b"], b"data: a, b"),
     (list[str], ["1.10"], ["1.10"]),
     (list[str], ["1.10", "true"], ["1.10", "true"]),
     (list[int], ["[1,2]"], [1, 2]),
@@ -133,7 +138,7 @@ def test_an_argument_has_its_declared_type(way, annotation, texts, value):
     assert result == repr(value)
 
 
-@pytest.mark.parametrize("annotation", [int, datetime.date | None, Level, list[int], bool])
+@pytest.mark.parametrize("annotation", [int, datetime.date | None, Level, list[int], bool | None])
 def test_a_blank_input_of_a_form_means_the_default(annotation):
     def handle(x=5):
         return repr(x)
@@ -301,3 +306,78 @@ def test_an_untyped_handler_loads_no_pydantic():
         "prepare_handler(handle); print([name for name in sys.modules if 'pydantic' in name])"
     )
     assert subprocess.check_output([sys.executable, "-c", code]) == b"[]\n"
+
+
+@pytest.mark.parametrize(
+    ("body", "content_type", "query", "expected"),
+    [
+        ({"title": "Hi"}, JSON, None, ("Hi", None)),
+        ({}, JSON, None, ("", None)),
+        (b"title=Hi", FORM, "", ("Hi", None)),
+        (b"", FORM, "title=Hi", ("Hi", None)),
+        (*multipart(("title", "Hi")), "", ("Hi", None)),
+        ({"title": "Hi", "file": None}, JSON, None, ("Hi", None)),
+        (b"a=b", FORM, "title=Hi", ("Hi", b"a=b")),
+        (b'{"a": 1}', JSON, "", ("", b'{"a": 1}')),
+    ],
+)
+def test_an_optional_file_does_not_take_the_other_arguments(body, content_type, query, expected):
+    def handle(title: str = "", file: BinaryIO | None = None):
+        return repr((title, file and file.read()))
+
+    assert run(handle, body, content_type, query=query) == repr(expected)
+
+
+def test_the_query_adds_to_the_fields_of_a_model():
+    result = run(taking(Place), {"city": "Oslo"}, query="zip=0150&city=Rome&utm_source=a")
+    assert result == repr(Place("Oslo", "0150"))
+
+
+@pytest.mark.parametrize("query", [None, ""])
+def test_a_model_with_only_defaults_needs_no_arguments(query):
+    class Page(BaseModel):
+        limit: int = 10
+
+    assert run(taking(Page), query=query) == "Page(limit=10)"
+
+
+@pytest.mark.parametrize(
+    ("annotation", "body", "content_type", "query", "message"),
+    [
+        (Place, {"city": "Oslo", "ohter": 1}, JSON, None, "ohter is unknown"),
+        (bool, b"", FORM, "x", "x: Input should be a valid boolean"),
+        (bytes, *multipart(("other", "1")), "", "x is missing"),
+        (bytes, {"x": "data:image/png;base64,a!"}, JSON, None, "x: a data URL isn't valid base64"),
+    ],
+)
+def test_input_that_would_be_lost_is_refused(annotation, body, content_type, query, message):
+    with pytest.raises(InvalidArguments, match=message):
+        run(taking(annotation), body, content_type, query=query)
+
+
+def test_base64_bytes_from_python_are_decoded_once():
+    with funker.testing.functions(f=funker.typed(taking(Base64Bytes))):
+        assert funker.call("f", x=b"aGk=") == "b'hi'"
+
+
+def test_a_request_with_another_annotation_is_an_ordinary_argument():
+    def model(request: Place):
+        return request.city
+
+    def optional(request: funker.Request | None = None):
+        return request.method
+
+    assert run(model, {"city": "Oslo"}, query="") == "Oslo"
+    assert run(optional, query="") == "POST"
+
+
+@pytest.mark.parametrize("name", ["Header", "Depends"])
+def test_a_marker_that_only_fastapi_can_fill_in_is_refused(name):
+    marker = types.new_class(name, exec_body=lambda body: body.update(__module__="fastapi.params"))
+    with pytest.raises(UnsupportedSignature, match=f"x uses FastAPI's {name}"):
+        prepare_handler(funker.typed(taking(Annotated[str, marker()] | None)))
+
+
+def test_a_text_in_annotated_describes_the_parameter():
+    schema = TypedParameters(taking(Annotated[int, "A count", Field(ge=1)])).schema
+    assert schema["properties"]["x"] == {"description": "A count", "minimum": 1, "type": "integer"}
