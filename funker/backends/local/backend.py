@@ -348,13 +348,7 @@ class Local(StoreBackend):
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
         require_complete(backup_files.read_marker(self._state))
-        for name in without_defaults(overrides):
-            row = CONTROLLER_SETTINGS[name]
-            # `base` and `registry` are also function settings, so their variables may be set.
-            if row.only == "swarm" and row.option not in SETTINGS:
-                _raise_unsupported(
-                    row.option, "Remove it: it applies only to a controller on a swarm."
-                )
+        _refuse_swarm_settings(overrides)
         saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
         overrides = certificate.stored(self._state, overrides)
         new_urls = notification_urls.NewUrls(self._state, overrides)
@@ -422,9 +416,10 @@ class Local(StoreBackend):
 
         return exporter.export(self._state, archive)
 
-    def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:  # noqa: ARG002
+    def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
         from funker.backends.local.backup import importer
 
+        _refuse_swarm_settings(overrides)
         importer.import_archive(self._state, archive)
         return []
 
@@ -477,6 +472,14 @@ def _require_caddy(options: UpOptions, environ: Mapping[str, str]) -> None:
             hint="Install it: `apt install caddy && systemctl disable --now caddy`, "
             "`brew install caddy`, or see https://caddyserver.com/docs/install.",
         )
+
+
+def _refuse_swarm_settings(overrides: Mapping[str, str]) -> None:
+    for name in without_defaults(overrides):
+        row = CONTROLLER_SETTINGS[name]
+        # `base` and `registry` are also function settings, so their variables may be set.
+        if row.only == "swarm" and row.option not in SETTINGS:
+            _raise_unsupported(row.option, "Remove it: it applies only to a controller on a swarm.")
 
 
 def _raise_unsupported(option: str, hint: str = _NO_IMAGES_HINT) -> NoReturn:

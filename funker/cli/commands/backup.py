@@ -140,9 +140,12 @@ def restore(
     if http and http != "off":
         parse_address(http, field="http")
     session: Session = ctx.obj
-    given = {"FUNKER_HTTP": http}
-    if session.backend_name() == "swarm":
-        given |= {"FUNKER_IMAGE": image, "FUNKER_BASE": base, "FUNKER_SUBNET": subnet}
+    given = {
+        "FUNKER_HTTP": http,
+        "FUNKER_IMAGE": image,
+        "FUNKER_BASE": base,
+        "FUNKER_SUBNET": subnet,
+    }
     # An override also takes precedence over FUNKER_PAUSED in the user's shell.
     overrides = {name: value for name, value in given.items() if value} | {"FUNKER_PAUSED": "1"}
     with (
