@@ -131,7 +131,8 @@ def open_shop(site: Site, place: Path, *web_options: str, with_preview: bool = T
     deploy_pay(site, place, 1)
     deploy_pay(site, place, 2)
     funker.ok("deploy", write(place, "order/handler.py", ORDER), "--isolation", "process")
-    server = ("--port", "8000", "--command", "python3 -m http.server -b 127.0.0.1 8000")
+    command = "sh -c 'exec python3 -m http.server -b 127.0.0.1 $PORT'"
+    server = ("--port", "8000", "--command", command)
     web = write(place, "web/index.html", "Open")
     funker.ok("deploy", web, *server, "--public", "--http-host", "shop.localhost", *web_options)
     if with_preview:

@@ -298,4 +298,4 @@ def test_a_broken_link_says_so(
 ) -> None:
     page = enter(shop, token, route)
     expect(page.get_by_role("alert")).to_contain_text(says)  # and no alert about the connection
-    console.refused = (404, 500)
+    console.refused = (400, 404, 500)
