@@ -55,6 +55,7 @@ from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.jobs.volume import FILE
 from funker.jobs.watchdog import StoreErrors, Watchdog
+from funker.protocol import pause
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
 from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
@@ -86,7 +87,7 @@ async def serve(environ: Mapping[str, str]) -> None:
         keys = router_keys(environ.get("FUNKER_ROUTER_KEY_FILE") or ROUTER_FILE).as_client
     retention_policy = retention.Retention.read(environ)
     router = LoopTransport(address, keys=keys)
-    is_paused = environ.get("FUNKER_PAUSED", "") not in ("", "0")
+    is_paused = pause.is_paused(environ)
     watchdog = Watchdog(router, is_paused=is_paused)
     reporting = asyncio.create_task(watchdog.report())
     try:

@@ -99,8 +99,3 @@ def read(option: UrlOption, environ: Mapping[str, str]) -> list[str]:
         f"can't read {option.description} from {path}: {reason}",
         hint=f"Run `funker up --{option.name} URL` again.",
     )
-
-
-def is_paused(variables: Mapping[str, str]) -> bool:
-    """Whether the controller is paused, as after a restore. It then sends nothing."""
-    return variables.get("FUNKER_PAUSED", "") not in ("", "0")

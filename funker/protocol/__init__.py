@@ -10,6 +10,7 @@ arguments         parses call arguments from command lines, query strings and fo
 call_ledger       a replica's admission checks and duplicate detection
 retry_policy      per-function call policy, retries and exponential backoff
 defaults          defaults and limits that several processes share
+pause             whether the controller is paused
 connection        a client's ZeroMQ connection to the router
 heartbeat         a client's heartbeat and liveness tracking of the router
 router_discovery  finds the active router among several

@@ -12,6 +12,7 @@ from funker.backends.base import Backend
 from funker.notifications import urls
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_files import ROUTER_NAME, ROUTER_PORT
+from funker.protocol.pause import is_paused
 from funker.reconciler.router_link import router_client_keys
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ def open_notifier(
     heartbeat_urls = urls.read(urls.HEARTBEAT, environ)
     if not (notify_urls or heartbeat_urls):
         return None
-    if urls.is_paused(environ):
+    if is_paused(environ):
         log.info("the controller is paused, so it sends no notifications or heartbeats")
         return None
 

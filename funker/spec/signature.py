@@ -48,7 +48,7 @@ class Signature(NamedTuple):
     tool: str = "on"
     #: Whether the handler has `@funker.typed`, and so validates and converts its own arguments.
     is_typed: bool = False
-    #: The JSON schema of a typed handler's arguments, as pydantic generates it in a replica: an
+    #: The JSON schema of a typed handler's arguments, as pydantic generates it during a deploy: an
     #: object schema, with `$defs` for models. Empty if unknown; `parameters` then has to do.
     schema: Mapping[str, Any] = {}
 

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from funker.spec.parse.python_syntax import parse_expression
+from funker.spec.parse.python_syntax import last_name, parse_expression
 
 Schema = dict[str, Any]
 #: Schemas of the classes and type aliases that a module defines, by name.
@@ -72,7 +72,9 @@ def module_types(module: ast.Module, annotations_text: Sequence[str]) -> dict[st
         match node:
             case ast.ClassDef(name, bases):
                 ancestors = [
-                    ancestor for base in bases[::-1] for ancestor in lineages.get(_name(base), ())
+                    ancestor
+                    for base in bases[::-1]
+                    for ancestor in lineages.get(last_name(base), ())
                 ]
                 lineages[name] = [*dict.fromkeys([*ancestors, node])]
                 other_types = {other: schema for other, schema in types.items() if other != name}
@@ -90,7 +92,7 @@ def _of_class(lineage: Sequence[ast.ClassDef], types: Types) -> Schema:
 
     `lineage` ends with the class, and has its base classes from the same module before it.
     """
-    bases = {_name(base) for node in lineage for base in node.bases}
+    bases = {last_name(base) for node in lineage for base in node.bases}
     if any("Enum" in base for base in bases):
         body = lineage[-1].body
         values = [statement.value for statement in body if isinstance(statement, ast.Assign)]
@@ -155,7 +157,7 @@ def _field_options(field: ast.AnnAssign) -> dict[str, ast.expr]:
     """Return the arguments of the `Field(…)` in a field's annotation or value, and its default."""
     candidates = [field.value]
     match field.annotation:
-        case ast.Subscript(generic, ast.Tuple(items)) if _name(generic) == "Annotated":
+        case ast.Subscript(generic, ast.Tuple(items)) if last_name(generic) == "Annotated":
             candidates = [*filter(_is_field, items[1:]), field.value]
     options: dict[str, ast.expr] = {}
     for candidate in candidates:
@@ -168,20 +170,20 @@ def _field_options(field: ast.AnnAssign) -> dict[str, ast.expr]:
 
 
 def _is_field(node: ast.expr | None) -> bool:
-    return isinstance(node, ast.Call) and _name(node.func).lower() == "field"
+    return isinstance(node, ast.Call) and last_name(node.func).lower() == "field"
 
 
 def _alias(name: str, options: Mapping[str, ast.expr], config: Mapping[str, ast.expr]) -> str:
     """Return the key that a field has in JSON."""
     alias = options.get("validation_alias") or options.get("alias")
-    if isinstance(alias, ast.Call) and _name(alias.func) == "AliasChoices" and alias.args:
+    if isinstance(alias, ast.Call) and last_name(alias.func) == "AliasChoices" and alias.args:
         alias = alias.args[0]
     if isinstance(key := _constant(alias), str):
         return key
-    if "alias_generator" in config and _name(config["alias_generator"]) in _ALIAS_GENERATORS:
+    if "alias_generator" in config and last_name(config["alias_generator"]) in _ALIAS_GENERATORS:
         from pydantic import alias_generators  # slow to import
 
-        return str(getattr(alias_generators, _name(config["alias_generator"]))(name))
+        return str(getattr(alias_generators, last_name(config["alias_generator"]))(name))
     return name
 
 
@@ -204,8 +206,8 @@ def _of_node(node: ast.expr, types: Types) -> Schema:
             return _any_of([_of_node(left, types), _of_node(right, types)])
         case ast.Subscript(generic, inner):
             items = inner.elts if isinstance(inner, ast.Tuple) else [inner]
-            return _of_generic(_name(generic), items, types)
-    return dict(types.get(_name(node)) or _BUILTIN_SCHEMAS.get(_name(node), {}))
+            return _of_generic(last_name(generic), items, types)
+    return dict(types.get(last_name(node)) or _BUILTIN_SCHEMAS.get(last_name(node), {}))
 
 
 def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
@@ -269,8 +271,3 @@ def _enum_of(nodes: Sequence[ast.expr]) -> Schema:
 def _any_of(schemas: Sequence[Schema]) -> Schema:
     flat = [variant for schema in schemas for variant in schema.get("anyOf", [schema])]
     return {"anyOf": flat} if all(schemas) else {}
-
-
-def _name(node: ast.expr) -> str:
-    """Return the last part of a dotted name, so that the import style doesn't matter."""
-    return ast.unparse(node).rpartition(".")[2]

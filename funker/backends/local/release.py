@@ -7,7 +7,6 @@ lock, so if a deploy is interrupted, the command can finish, and the next deploy
 from __future__ import annotations
 
 import fcntl
-import os
 import shlex
 import subprocess
 import time
@@ -67,10 +66,7 @@ def _start(
     digest = spec.image.rpartition("sha256:")[2]
     image = snapshot.load(state, digest)
     directory = copy_files(state.code / digest, image.directory, scratch)
-    variables = runtime_files.environment(
-        runtime_files.installed(state), image.interpreter, os.environ
-    )
-    del variables["PYTHONPATH"]  # only for replicas
+    variables = runtime_files.subprocess_environment(state, image.interpreter)
     variables |= {"HOME": str(scratch), "TMPDIR": str(scratch), "FUNKER_FUNCTION": function}
     # The output goes to a file, because a pipe would break if the deploy is interrupted.
     with (scratch / "output").open("wb") as output:

@@ -57,9 +57,6 @@ def _reads_raw_stdin(source: Source | None, config: FunctionConfig) -> bool:
 
 
 def _with_parameters(signature: Signature, arguments: ast.arguments) -> Signature:
-    positional = arguments.posonlyargs + arguments.args
-    missing = [None] * (len(positional) - len(arguments.defaults))
-    defaults = [*missing, *arguments.defaults, *arguments.kw_defaults]
     parameters = [
         Parameter(
             argument.arg,
@@ -67,7 +64,7 @@ def _with_parameters(signature: Signature, arguments: ast.arguments) -> Signatur
             _value(default),
             default is None,
         )
-        for argument, default in zip([*positional, *arguments.kwonlyargs], defaults, strict=True)
+        for argument, default in with_defaults(arguments)
         if argument.arg != "request"  # the runtime passes `request`
     ]
     return signature._replace(
@@ -75,6 +72,14 @@ def _with_parameters(signature: Signature, arguments: ast.arguments) -> Signatur
         takes_body=takes_body(arguments),
         takes_more=bool(arguments.kwarg),
     )
+
+
+def with_defaults(arguments: ast.arguments) -> list[tuple[ast.arg, ast.expr | None]]:
+    """Return each named parameter with its default, or with None if it is required."""
+    positional = arguments.posonlyargs + arguments.args
+    missing = [None] * (len(positional) - len(arguments.defaults))
+    defaults = [*missing, *arguments.defaults, *arguments.kw_defaults]
+    return [*zip([*positional, *arguments.kwonlyargs], defaults, strict=True)]
 
 
 def takes_body(arguments: ast.arguments) -> bool:
@@ -87,11 +92,7 @@ def takes_body(arguments: ast.arguments) -> bool:
 
 def required(arguments: ast.arguments) -> list[str]:
     """Return the names of parameters without a default."""
-    positional = arguments.posonlyargs + arguments.args
-    names = [argument.arg for argument in positional[: len(positional) - len(arguments.defaults)]]
-    for argument, default in zip(arguments.kwonlyargs, arguments.kw_defaults, strict=True):
-        if default is None:
-            names.append(argument.arg)
+    names = [argument.arg for argument, default in with_defaults(arguments) if default is None]
     return [name for name in names if name != "request"]  # the runtime passes `request`
 
 

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
-from funker.images.source.handler_arguments import parse_file
+from funker.images.source.handler_arguments import parse_file, with_defaults
 from funker.images.source.typed_usage import is_typed
-from funker.spec.parse.python_syntax import parse_expression
+from funker.spec.parse.python_syntax import last_name, parse_expression
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -54,16 +54,11 @@ def unconverted_parameters(source: Source) -> Iterator[UnconvertedParameter]:
         is_called = function.name == source.handler.partition(":")[2] or "subscriber(" in decorators
         if not is_called or is_typed(function, module) or "validate_call" in decorators:
             continue
-        arguments = function.args
-        positional = [*arguments.posonlyargs, *arguments.args]
-        defaults = [*[None] * (len(positional) - len(arguments.defaults)), *arguments.defaults]
-        for parameter, default in zip(
-            [*positional, *arguments.kwonlyargs], [*defaults, *arguments.kw_defaults], strict=True
-        ):
+        for parameter, default in with_defaults(function.args):
             if parameter.annotation and types.needs_conversion(parameter.annotation):
                 declared = ast.unparse(parameter.annotation).strip("'")
                 yield UnconvertedParameter(function.name, parameter.arg, declared)
-            elif isinstance(default, ast.Call) and _last_name(default.func) == "Field":
+            elif isinstance(default, ast.Call) and last_name(default.func) == "Field":
                 yield UnconvertedParameter(function.name, parameter.arg, "Field(…)")
 
 
@@ -85,9 +80,9 @@ class _Types:
                     return self.needs_conversion(parse_expression(text))
             case ast.BinOp(left, _, right):
                 return self.needs_conversion(left) or self.needs_conversion(right)
-            case ast.Subscript(generic, inner) if _last_name(generic) != "Literal":
+            case ast.Subscript(generic, inner) if last_name(generic) != "Literal":
                 items = inner.elts if isinstance(inner, ast.Tuple) else [inner]
-                items = items[:1] if _last_name(generic) == "Annotated" else items
+                items = items[:1] if last_name(generic) == "Annotated" else items
                 return any(map(self.needs_conversion, (generic, *items)))
             case ast.Name(name):
                 return self._name_needs_conversion(name)
@@ -129,7 +124,3 @@ class _Types:
                     module = parse_file(self._source, path)
                     return _Types(self._source, path, module, self._depth + 1)
         return None
-
-
-def _last_name(node: ast.expr) -> str:
-    return ast.unparse(node).rpartition(".")[2]

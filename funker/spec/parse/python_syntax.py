@@ -1,4 +1,4 @@
-"""Thread-safe wrappers for `ast.parse`. Use these instead of calling it directly."""
+"""Reads Python syntax. Use these thread-safe wrappers instead of calling `ast.parse` directly."""
 
 from __future__ import annotations
 
@@ -20,3 +20,8 @@ def parse_expression(source: str) -> ast.expr:
     """Raises `SyntaxError` or `ValueError`."""
     with _LOCK:
         return ast.parse(source, mode="eval").body
+
+
+def last_name(node: ast.expr) -> str:
+    """Return the last part of a dotted name, so that the import style doesn't matter."""
+    return ast.unparse(node).rpartition(".")[2]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
@@ -22,10 +21,7 @@ def run_python(
 ) -> str:
     """Return the standard output, whatever the exit status. Raises `BackendError`."""
     image = snapshot.load(state, digest)
-    runtime = runtime_files.environment(
-        runtime_files.installed(state), image.interpreter, os.environ
-    )
-    del runtime["PYTHONPATH"]  # only for replicas
+    runtime = runtime_files.subprocess_environment(state, image.interpreter)
     # The output goes to a file, because a subprocess that stays behind would keep a pipe open.
     with tempfile.TemporaryDirectory() as home, tempfile.TemporaryFile() as output:
         try:

@@ -102,6 +102,13 @@ def environment(runtime: Runtime, interpreter: str, environ: Mapping[str, str]) 
     }
 
 
+def subprocess_environment(state: StateDirectory, interpreter: str) -> dict[str, str]:
+    """Return the variables of a process that uses a function's packages, but isn't a replica."""
+    variables = environment(installed(state), interpreter, os.environ)
+    del variables["PYTHONPATH"]
+    return variables
+
+
 def _zmq() -> Iterator[Path]:
     package = Path(zmq.__file__).parent
     yield package

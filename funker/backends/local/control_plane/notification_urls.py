@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from funker.backends.local.state import StateDirectory
 from funker.notifications import urls
 from funker.progress_log import report_progress
+from funker.protocol.pause import is_paused
 
 
 class NewUrls:
@@ -39,7 +40,7 @@ class NewUrls:
         from funker.notifications import check
 
         report_progress("testing the notification URLs")
-        lines = [check.PAUSED_NOTE] if urls.is_paused(settings) else check.send_tests(self._urls)
+        lines = [check.PAUSED_NOTE] if is_paused(settings) else check.send_tests(self._urls)
         self._state.create()
         for option, new_urls in self._urls.items():
             file = self._state.root / self.overrides[option.file_variable]

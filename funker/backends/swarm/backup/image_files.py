@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import IO, Any, NamedTuple
-
-import docker.errors
+from typing import IO, NamedTuple
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backup.errors import BackupError
 from funker.backup.streams import CHUNK_BYTES, file_of
+from funker.images.builder import inspect_image
 
 
 class LocalImages(NamedTuple):
@@ -25,7 +24,7 @@ def find(engine: Engine, references: Iterable[str]) -> LocalImages:
     names = {}
     sizes = []
     for reference in sorted(references):
-        if image := _inspect(engine, reference):
+        if image := inspect_image(engine.client, reference):
             # An image ID differs between Docker's image stores, so prefer a tag.
             tags = image.get("RepoTags") if reference.startswith("sha256:") else None
             names[reference] = min(tags) if tags else reference
@@ -66,12 +65,5 @@ def loaded_ids(engine: Engine, names: Mapping[str, str]) -> dict[str, str]:
     return {
         reference: str(image["Id"])
         for reference, name in names.items()
-        if reference.startswith("sha256:") and (image := _inspect(engine, name))
+        if reference.startswith("sha256:") and (image := inspect_image(engine.client, name))
     }
-
-
-def _inspect(engine: Engine, reference: str) -> dict[str, Any]:
-    try:
-        return dict(engine.api.inspect_image(reference))
-    except docker.errors.NotFound:
-        return {}

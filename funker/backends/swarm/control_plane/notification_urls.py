@@ -17,6 +17,7 @@ from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of
 from funker.notifications import urls
 from funker.notifications.urls import UrlOption
 from funker.progress_log import report_progress
+from funker.protocol.pause import is_paused
 
 _TEST_SERVICE = "funker-notification-test"
 #: Timeout for the test, which may have to pull the controller's image first.
@@ -62,7 +63,7 @@ class UrlSecrets:
             return []
         from funker.notifications import check
 
-        if urls.is_paused(settings):
+        if is_paused(settings):
             return [check.PAUSED_NOTE]
 
         def has_ended(tasks: Sequence[Task]) -> bool:

@@ -52,9 +52,8 @@ class ArgumentValidator:
         ]
         for parameter in parameters:
             self._refuse_fastapi(parameter)
-        self._adapter = self._adapter_for(parameters)
-        #: The JSON schema of the arguments, as an object.
-        self.schema: Schema = self._adapter.json_schema(schema_generator=_SchemaGenerator)
+        #: `schema` is the JSON schema of the arguments, as an object.
+        self._adapter, self.schema = self._compile(parameters)
         self.schema.setdefault("properties", {})
 
     def validate(self, arguments: Mapping[str, Any]) -> dict[str, Any]:
@@ -95,13 +94,15 @@ class ArgumentValidator:
                     "for headers and `bytes` for uploads, or deploy the app with `--port`"
                 )
 
-    def _adapter_for(self, parameters: list[inspect.Parameter]) -> TypeAdapter[Any]:
+    def _compile(self, parameters: list[inspect.Parameter]) -> tuple[TypeAdapter[Any], Schema]:
         try:
-            return _adapter(parameters)
+            adapter = _adapter(parameters)
+            # Generating the schema also raises for undefined references.
+            return adapter, adapter.json_schema(schema_generator=_SchemaGenerator)
         except PydanticUserError as error:
             if len(parameters) > 1:
                 for parameter in parameters:  # raises for the parameter that is at fault
-                    self._adapter_for([parameter])
+                    self._compile([parameter])
             names = ", ".join(parameter.name for parameter in parameters)
             reason = error.message.partition(". Set `arbitrary_types_allowed")[0]
             raise UnsupportedSignature(
@@ -118,9 +119,7 @@ def _adapter(parameters: list[inspect.Parameter]) -> TypeAdapter[Any]:
 
     collect.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
     collect.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
-    adapter: TypeAdapter[Any] = TypeAdapter(collect)  # type: ignore[arg-type]
-    adapter.json_schema(schema_generator=_SchemaGenerator)  # raises for undefined references
-    return adapter
+    return TypeAdapter(collect)  # type: ignore[arg-type]
 
 
 def _signature(function: Any) -> inspect.Signature:
