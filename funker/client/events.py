@@ -7,9 +7,8 @@ from base64 import b64encode
 from typing import Any
 
 from funker.client import jobs_api
-from funker.client.call_encoding import NOTHING
+from funker.client.call_encoding import NOTHING, decode_value, encode_arguments
 from funker.client.jobs import send_jobs_request
-from funker.util.json_values import to_json_value
 
 #: Timeout for storing an event.
 PUBLISH_TIMEOUT_S = 60.0
@@ -43,5 +42,5 @@ def build_event(type: str, data: Any, attributes: dict[str, str]) -> dict[str, A
     if isinstance(data, bytes | bytearray | memoryview):
         event["data_base64"] = b64encode(data).decode()
     elif data is not NOTHING:
-        event["data"] = to_json_value(data)
+        event["data"] = decode_value(*encode_arguments(data))
     return event

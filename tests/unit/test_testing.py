@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import datetime
 import os
 import subprocess
 import sys
@@ -248,3 +249,14 @@ def test_a_job_may_answer_with_the_content_type_of_a_pause() -> None:
         return funker.Response(b"charge", headers={"content-type": "text/vnd.funker.pause"})
 
     assert job(handle).value == "charge"
+
+
+def test_an_event_has_the_same_values_and_errors_as_arguments() -> None:
+    circular = []
+    circular.append(circular)
+    with functions() as calls:
+        funker.publish("day.closed", {"day": datetime.date(2030, 1, 2)})
+        for data in (circular, {"at": object()}):
+            with pytest.raises(TypeError, match="can't be sent"):
+                funker.publish("day.closed", data)
+    assert [event.data for event in calls.sent.events] == [{"day": "2030-01-02"}]
