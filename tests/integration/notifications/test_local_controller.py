@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
@@ -41,7 +42,12 @@ def server() -> Iterator[Webhook]:
 
 def files_with_secret(machine: Machine) -> list[str]:
     files = [file for file in machine.root.rglob("*") if file.is_file()]
-    return sorted(file.parent.name for file in files if SECRET.encode() in file.read_bytes())
+    directories = []
+    for file in files:
+        with contextlib.suppress(FileNotFoundError):  # the controller has renamed a temporary file
+            if SECRET.encode() in file.read_bytes():
+                directories.append(file.parent.name)
+    return sorted(directories)
 
 
 @pytest.mark.smoke
