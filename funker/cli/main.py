@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import difflib
+import gc
+import importlib
 import os
 import signal
 import sys
@@ -18,33 +20,6 @@ import typer
 
 from funker import __version__
 from funker.cli import exit_codes, output
-from funker.cli.commands import (
-    backup,
-    build,
-    call,
-    calls,
-    deploy,
-    dev,
-    functions,
-    invite,
-    keys,
-    logs,
-    mcp,
-    new,
-    nodes,
-    open_dashboard,
-    project,
-    rebuild,
-    replay,
-    rollback,
-    scale,
-    secret,
-    up,
-)
-from funker.cli.commands.import_stack import import_stack
-from funker.cli.commands.jobs import group as jobs
-from funker.cli.commands.jobs import steps  # noqa: F401 - adds commands to `jobs`
-from funker.cli.commands.run import run as run_source
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import expand_options
 from funker.cli.given_values import (
@@ -59,43 +34,46 @@ from funker.cli.session import BackendName, Session
 from funker.protocol.errors import FunkerError
 from funker.util.interrupt_guard import active_warnings
 
-#: Commands and command groups, in the order in which `funker --help` lists them.
-COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
-    "new": new.new,
-    "run": run_source,
-    "dev": dev.dev,
-    "build": build.build,
-    "push": build.push,
-    "import": import_stack,
-    "init": project.init,
-    "config": project.config,
-    "deploy": deploy.deploy,
-    "versions": rollback.versions,
-    "diff": rollback.diff,
-    "rollback": rollback.rollback,
-    "rebuild": rebuild.rebuild,
-    "call": call.call,
-    "submit": jobs.submit,
-    "publish": jobs.publish,
-    "ls": functions.list_functions,
-    "inspect": functions.inspect,
-    "logs": logs.logs,
-    "calls": calls.calls,
-    "replay": replay.replay,
-    "scale": scale.scale,
-    "rm": functions.remove,
-    "nodes": nodes.nodes,
-    "open": open_dashboard.open_page,
-    "invite": invite.invite,
-    "mcp": mcp.mcp,
-    "up": up.up,
-    "down": up.down,
-    "backup": backup.backup,
-    "restore": backup.restore,
-    "secret": secret.app,
-    "jobs": jobs.app,
-    "keys": keys.app,
+#: Commands and command groups, in the order in which `funker --help` lists them. Each is a
+#: `MODULE:NAME` in `funker.cli.commands`, and is imported only when it is needed.
+COMMANDS = {
+    "new": "new:new",
+    "run": "run:run",
+    "dev": "dev:dev",
+    "build": "build:build",
+    "push": "build:push",
+    "import": "import_stack:import_stack",
+    "init": "project:init",
+    "config": "project:config",
+    "deploy": "deploy:deploy",
+    "versions": "rollback:versions",
+    "diff": "rollback:diff",
+    "rollback": "rollback:rollback",
+    "rebuild": "rebuild:rebuild",
+    "call": "call:call",
+    "submit": "jobs.group:submit",
+    "publish": "jobs.group:publish",
+    "ls": "functions:list_functions",
+    "inspect": "functions:inspect",
+    "logs": "logs:logs",
+    "calls": "calls:calls",
+    "replay": "replay:replay",
+    "scale": "scale:scale",
+    "rm": "functions:remove",
+    "nodes": "nodes:nodes",
+    "open": "open_dashboard:open_page",
+    "invite": "invite:invite",
+    "mcp": "mcp:mcp",
+    "up": "up:up",
+    "down": "up:down",
+    "backup": "backup:backup",
+    "restore": "backup:restore",
+    "secret": "secret:app",
+    "jobs": "jobs.steps:app",
+    "keys": "keys:app",
 }
+#: Net allocations between garbage collections. Imports create many objects and no garbage.
+_GC_THRESHOLD = 100_000
 
 #: Options that are accepted before or after the command name, and whether each takes a value.
 _GLOBAL_OPTIONS = {"--backend": True, "--context": True, "--debug": False}
@@ -151,10 +129,11 @@ def _global_options(
     ctx.call_on_close(session.close)
 
 
-def parser(name: str = "") -> typer.Typer:
+def parser(name: str = "", *, only_summaries: bool = False) -> typer.Typer:
     """Build the typer app with only the named command, or with all if the name is unknown.
 
-    Typer takes a few milliseconds per command. Registering all would double the startup time.
+    Typer takes a few milliseconds per command. Registering all would double the startup time. With
+    `only_summaries`, the commands can be listed, but have no options and do nothing.
     """
     app = typer.Typer(
         name="funker",
@@ -167,8 +146,11 @@ def parser(name: str = "") -> typer.Typer:
     )
     app.callback()(_global_options)
     for command_name in [name] if name in COMMANDS else COMMANDS:
-        command = COMMANDS[command_name]
-        if isinstance(command, typer.Typer):
+        command = _import_command(command_name)
+        if only_summaries:
+            summary = command.info.help if isinstance(command, typer.Typer) else command.__doc__
+            app.command(command_name, help=summary)(lambda: None)
+        elif isinstance(command, typer.Typer):
             app.add_typer(command, name=command_name)
         elif command_name in EXAMPLES:
             app.command(command_name, cls=GroupedCommand, epilog=EXAMPLES[command_name])(
@@ -179,18 +161,27 @@ def parser(name: str = "") -> typer.Typer:
     return app
 
 
-def root_command(name: str = "") -> Any:
-    """Return the command tree of `parser(name)`. Typer has no public name for its class."""
-    return typer.main.get_command(parser(name))
+def _import_command(name: str) -> Callable[..., None] | typer.Typer:
+    module, _, attribute = COMMANDS[name].partition(":")
+    command: Callable[..., None] | typer.Typer
+    command = getattr(importlib.import_module(f"funker.cli.commands.{module}"), attribute)
+    return command
+
+
+def root_command(name: str = "", *, only_summaries: bool = False) -> Any:
+    """Return the command tree of `parser`. Typer has no public name for its class."""
+    return typer.main.get_command(parser(name, only_summaries=only_summaries))
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the command line and exit. Tracebacks are shown only with `--debug`."""
     argv = hoist_global_options(sys.argv[1:] if arguments is None else arguments)
     _interrupt_on_signals()
+    gc.set_threshold(_GC_THRESHOLD)
     code = run(argv)
     with contextlib.suppress(BrokenPipeError):
         sys.stdout.flush()
+    gc.freeze()  # the collections at exit would visit every imported module's objects
     sys.exit(code)
 
 
@@ -199,7 +190,8 @@ def run(argv: Sequence[str]) -> int:
     debug = "--debug" in argv or os.environ.get("FUNKER_DEBUG", "") not in ("", "0", "false")
     given: list[Given] = []
     try:
-        command = root_command(_command_name(argv))
+        is_about_funker = len(argv) == 1 and argv[0] in ("-h", "--help", "--version")
+        command = root_command(_command_name(argv), only_summaries=is_about_funker)
         given += given_values(command, argv)
         for warning in overridden_values(given):
             output.warn(warning)

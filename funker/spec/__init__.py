@@ -26,14 +26,24 @@ signature_schema    converts type annotations to JSON Schema
 startup_hints       options to suggest when replicas fail to start
 """
 
-from funker.spec.attachments import Config, Mount, Network, Secret
-from funker.spec.function import FunctionConfig, FunctionSpec
-from funker.spec.parse.values import SpecError, check_name, parse_duration, parse_pair, parse_size
-from funker.spec.policies.call_policy import CallPolicy
-from funker.spec.policies.scale_policy import ScalePolicy
-from funker.spec.policies.triggers import Triggers
-from funker.spec.replica_env import parse_env, parse_env_file
-from funker.spec.resource_limits import parse_ulimits
+import importlib
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from funker.spec.attachments import Config, Mount, Network, Secret
+    from funker.spec.function import FunctionConfig, FunctionSpec
+    from funker.spec.parse.values import (
+        SpecError,
+        check_name,
+        parse_duration,
+        parse_pair,
+        parse_size,
+    )
+    from funker.spec.policies.call_policy import CallPolicy
+    from funker.spec.policies.scale_policy import ScalePolicy
+    from funker.spec.policies.triggers import Triggers
+    from funker.spec.replica_env import parse_env, parse_env_file
+    from funker.spec.resource_limits import parse_ulimits
 
 __all__ = [
     "CallPolicy",
@@ -54,3 +64,32 @@ __all__ = [
     "parse_size",
     "parse_ulimits",
 ]
+
+#: The module of each name. They are imported on first use, because every command reads
+#: `settings_table`, and few need the models.
+_MODULES = {
+    "CallPolicy": "policies.call_policy",
+    "Config": "attachments",
+    "FunctionConfig": "function",
+    "FunctionSpec": "function",
+    "Mount": "attachments",
+    "Network": "attachments",
+    "ScalePolicy": "policies.scale_policy",
+    "Secret": "attachments",
+    "SpecError": "parse.values",
+    "Triggers": "policies.triggers",
+    "check_name": "parse.values",
+    "parse_duration": "parse.values",
+    "parse_env": "replica_env",
+    "parse_env_file": "replica_env",
+    "parse_pair": "parse.values",
+    "parse_size": "parse.values",
+    "parse_ulimits": "resource_limits",
+}
+
+if not TYPE_CHECKING:  # a type checker would accept any name
+
+    def __getattr__(name: str) -> object:
+        if name not in _MODULES:
+            raise AttributeError(f"module 'funker.spec' has no attribute {name!r}")
+        return getattr(importlib.import_module(f"funker.spec.{_MODULES[name]}"), name)

@@ -2,6 +2,9 @@
 
 Commands write the desired state of functions to files, and the background agent starts and stops
 replicas to match. If no agent is running, changes take effect at the next `funker up`.
+
+The modules that build and roll out functions are imported on use, so that `call` and `ls` start
+faster.
 """
 
 from __future__ import annotations
@@ -20,9 +23,8 @@ from funker.backends.base import Controller, Permit, Transport
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
 from funker.backends.errors import BackendError, NoController, NoPolicy, Unsupported
 from funker.backends.labelled_store import StoreBackend
-from funker.backends.local import agent_api, function_secrets, logs, secret_replacement
+from funker.backends.local import agent_api, function_secrets, logs
 from funker.backends.local.backup import files as backup_files
-from funker.backends.local.builder import snapshot
 from funker.backends.local.control_plane import (
     certificate,
     lifecycle,
@@ -35,13 +37,6 @@ from funker.backends.local.fleet import (
     deployed_functions,
     notify_agent,
     update_record,
-)
-from funker.backends.local.preflight import run_preflight
-from funker.backends.local.rollout import (
-    LocalRollout,
-    rotate_key,
-    wait_for_removal,
-    wait_for_replicas,
 )
 from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
@@ -104,6 +99,7 @@ class Local(StoreBackend):
 
         Raises `SourceError` or a `BackendError` such as `RequirementsFailed`.
         """
+        from funker.backends.local.builder import snapshot
         from funker.images.source.reader import check_syntax
 
         if tag:
@@ -126,6 +122,8 @@ class Local(StoreBackend):
 
         Raises `Unsupported` for other images.
         """
+        from funker.backends.local.builder import snapshot
+
         if (digest := snapshot.find(self._state, reference)) is None:
             _raise_unsupported("image")
         return PreparedImage(image=f"sha256:{digest}", image_name=f"{name}:{digest[:12]}")
@@ -157,6 +155,8 @@ class Local(StoreBackend):
         permit: Permit = contextlib.nullcontext,
         release: bool = False,
     ) -> Deployment:
+        from funker.backends.local.rollout import LocalRollout
+
         _require_supported(spec)
         function_secrets.require(self._state, spec)
         spec = deployment.assign_version(
@@ -187,6 +187,8 @@ class Local(StoreBackend):
 
     def roll_back(self, version: Version, *, about: DeployInfo) -> Deployment:
         """Roll back, stopping the current version's replicas immediately. Raises like `deploy`."""
+        from funker.backends.local.rollout import LocalRollout
+
         assert version.spec is not None
         function_secrets.require(self._state, version.spec)
         expected = ExpectedState(version.spec, is_exact=False)
@@ -245,6 +247,8 @@ class Local(StoreBackend):
         Surplus replicas may still finish a call. Raises `FunctionNotFound`, `StateUnusable`, or
         `DeployFailed` if replicas don't become ready.
         """
+        from funker.backends.local.rollout import wait_for_replicas
+
         name = self._record(name).spec.name
 
         def scaled(record: Record) -> Record:
@@ -267,6 +271,8 @@ class Local(StoreBackend):
         notify_agent(self._state)
 
     def remove(self, name: str, *, wait: bool = True) -> None:
+        from funker.backends.local.rollout import wait_for_removal
+
         name = self._full_name(name)
         with self._state.write_lock():
             self._state.drop(name)
@@ -289,6 +295,8 @@ class Local(StoreBackend):
         force: bool = False,
         deployer_owned: bool = False,
     ) -> None:
+        from funker.backends.local import secret_replacement
+
         self._state.create()
         secret_replacement.set_secret(
             self._state, name, value, replace=replace, force=force, deployer_owned=deployer_owned
@@ -401,6 +409,8 @@ class Local(StoreBackend):
         notify_agent(self._state)
 
     def rotate_key(self, name: str) -> str:
+        from funker.backends.local.rollout import rotate_key
+
         return rotate_key(self._state, self._record(name).spec.name)
 
     # Backups
@@ -424,6 +434,8 @@ class Local(StoreBackend):
         return []
 
     def _running(self, name: str) -> deployment.RunningVersion | None:
+        from funker.backends.local.preflight import run_preflight
+
         record = self._state.stored().get(name)
         if not isinstance(record, Record):
             return None
