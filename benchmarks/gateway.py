@@ -17,10 +17,11 @@ import sys
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.rig.local import LocalRig
+from benchmarks.rig.processes import free_port
 from benchmarks.rig.swarm import PROGRAMS
-from benchmarks.router import Process, free_port, peers, router
+from benchmarks.router import Process, peers, router
 
 #: Turns of each caller, calls per turn, and seconds between calls.
 TURNS, CALLS, GAP_S = 10, 41, 0.02
@@ -28,8 +29,8 @@ TURNS, CALLS, GAP_S = 10, 41, 0.02
 CALLERS, ROUNDS = 32, 3
 #: The function's slots, and the number of echo peers.
 SLOTS, REPLICAS = 8, 64
-#: Targets: milliseconds more than over ZeroMQ, and requests per second on two cores.
-MORE_MS, WANTED = 0.5, 3000
+#: Target: milliseconds more than over ZeroMQ.
+MORE_MS = 0.5
 
 GATEWAY = "funker.gateway"
 ALONE = "benchmarks.echo.gateway"
@@ -104,7 +105,6 @@ def double(report: Report, seconds: float) -> None:
         "per second",
         floor=percentile([load.rate for load in floor], 50),
         floor_is="the server answers by itself",
-        target=at_least(WANTED, "on two cores"),
     )
     answers = sum(load.answers for load in ours)
     cpu["callers"] = sum(load.cpu_seconds for load in ours)

@@ -25,6 +25,8 @@ from funker.images.source.reader import read_source
 TURNS, SETTLE_S = 30, 0.15
 #: Milliseconds that a call may take beyond the run by hand.
 BEYOND_MS = 5.0
+#: These take tens of milliseconds to start, and that varies by more than `BEYOND_MS`.
+WITHOUT_TARGET = ("PHP", "Java", "Ruby")
 BODY = b"to be or not to be"
 
 
@@ -110,13 +112,14 @@ def beside(
         if not int(answer) == int(done.stdout) == len(BODY):
             raise AssertionError(f"{language}: {answer!r}, {done.stdout!r}")
     floor = percentile(programs, 50)
+    target = at_most(floor + BEYOND_MS, f"floor + {BEYOND_MS:.0f} ms")
     report.add(
         f"warm call in {language}, median",
         percentile(calls, 50),
         "ms",
         floor=floor,
         floor_is="the same program run by hand",
-        target=at_most(floor + BEYOND_MS, f"floor + {BEYOND_MS:.0f} ms"),
+        target=None if language in WITHOUT_TARGET else target,
     )
 
 

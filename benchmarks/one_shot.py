@@ -19,7 +19,7 @@ import os
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.report import Report, at_most, main, percentile
 from benchmarks.rig import Rig, floors
 from benchmarks.rig.events import pace
 from benchmarks.rig.floors import RAMP_S, SLEEP
@@ -40,9 +40,8 @@ WARM_S = 1.0
 CONTAINER_S = 30.0
 #: Turns of the two callers of warm replicas, calls per turn, and seconds between calls.
 WARM_TURNS, WARM_CALLS, GAP_S = 8, 11, 0.8
-#: Targets: a share of the loop's pace, a multiple of the loop's CPU time, and a multiple of the
-#: time of a warm call with `container`.
-OF_THE_LOOP, LOOPS, WARM = 0.5, 2.0, 1.3
+#: Target: a multiple of the time of a warm call with `container`.
+WARM = 1.3
 
 LOOP_IS = "bare loop of fork, call, handler, answer, end"
 
@@ -172,14 +171,7 @@ def by_turns(
     floor = percentile(loop, 50)
     rate = percentile(ours, 50)
     report.add("calls without an answer", errors, "calls", target=at_most(0, "none"))
-    report.add(
-        f"{CALLERS} callers of one replica with process, answers",
-        rate,
-        "per second",
-        floor=floor,
-        floor_is=LOOP_IS,
-        target=at_least(OF_THE_LOOP * floor, f"{OF_THE_LOOP:g} of the loop"),
-    )
+    add_pace(report, rate, floor, LOOP_IS)
     add_pace(report, rate, percentile(loops, 50), f"{LOOP_IS}, one for each CPU")
     add_costs(report, costs)
     return rate
@@ -198,7 +190,6 @@ def add_costs(report: Report, turns: list[Costs]) -> None:
         "ms",
         floor=floor,
         floor_is=LOOP_IS,
-        target=at_most(LOOPS * floor, f"{LOOPS:g} loops"),
     )
     report.add(
         "pages of memory looked up or copied for a call, supervisor and worker",

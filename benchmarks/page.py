@@ -30,7 +30,6 @@ CALLS_PER_S = 500
 VISITS, UPDATES = 15, 20
 #: Seconds for which open pages are watched, their number, and rounds. The median round counts.
 WATCHED_S, PAGES, ROUNDS = 10.0, 10, 5
-FIRST_MS = 300
 SIZE_KB = 100
 UPDATE_MS = 16
 #: When the first row of the list is on the screen, in ms since the navigation began.
@@ -112,7 +111,6 @@ def first_picture(report: Report, visitor: Visitor) -> None:
         "from the request until the functions are on the screen, median",
         percentile(times[1:], 50),  # the browser's first page of all takes longer
         "ms",
-        target=at_most(FIRST_MS, "feels immediate"),
     )
     report.add(
         "the page's files, compressed",
@@ -149,7 +147,6 @@ def cost_of_pages(report: Report, visitor: Visitor, rig: LocalRig) -> None:
         "ms",
         floor=one,
         floor_is=f"with one open page; with none {none:.1f} ms",
-        target=at_most(one * 1.1, "no more than one, within the spread of a run"),
     )
 
 

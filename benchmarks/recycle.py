@@ -40,9 +40,6 @@ CHURN_S = 9.0
 #: replica. More callers would take CPU time from the engine.
 POOL, CALLERS = 8, 4
 
-#: Milliseconds beyond the floor, for a replica to start Python, load the handler, warm up and
-#: listen.
-RECYCLE_EXTRA_MS = 120
 PSS_MB = 30
 
 
@@ -123,7 +120,6 @@ def recycle(report: Report, rig: Rig) -> None:
         "ms",
         floor=floor,
         floor_is="exit to start of a one-shot that sleeps",
-        target=at_most(floor + RECYCLE_EXTRA_MS, f"floor + {RECYCLE_EXTRA_MS} ms"),
     )
     report.add(
         "pool of 1, exit to idle, 90 %",

@@ -19,7 +19,8 @@ A benchmark is a module `benchmarks/NAME.py`, run by `scripts/bench NAME`:
 A floor is the minimum that the same machine needs for the task. It is measured in the same run,
 because absolute numbers vary between machines. Each measurement is printed as soon as it is added.
 `--json FILE` writes all measurements. `--check` exits with 1 if a target is missed (2 is a usage
-error). Benchmarks that draw a chart take its path from `report.plot` (`--plot FILE`).
+error). Benchmarks that draw a chart take its path from `report.plot` (`--plot FILE`). Those
+that pass `publishes=True` write their section of the docs into `report.publish` (`--publish DIR`).
 
 Each keyword argument of `main` becomes an option with this default, and `measure` gets the value
 under the same name:
@@ -114,6 +115,8 @@ class Report:
     changed: dict[str, Any] = field(default_factory=dict)
     #: The file for a chart, if the user wants one.
     plot: Path | None = None
+    #: The directory of the docs, if the user wants the figures written there.
+    publish: Path | None = None
 
     def add(
         self,
@@ -156,13 +159,19 @@ class Report:
 
 
 def main(
-    benchmark: str, measure: Callable[..., None], **options: float | str | tuple[str, ...]
+    benchmark: str,
+    measure: Callable[..., None],
+    *,
+    publishes: bool = False,
+    **options: float | str | tuple[str, ...],
 ) -> None:
     """Run the benchmark as a program with --json, --check and the options, and end the process."""
     parser = argparse.ArgumentParser(prog=f"bench {benchmark}")
     parser.add_argument("--json", type=Path, metavar="FILE")
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--plot", type=Path, metavar="FILE")
+    if publishes:
+        parser.add_argument("--publish", type=Path, metavar="DIR", help=argparse.SUPPRESS)
     for name, default in options.items():
         if isinstance(default, tuple):
             parser.add_argument(f"--{name}", choices=default, default=default[0])
@@ -171,12 +180,14 @@ def main(
             parser.add_argument(f"--{name}", type=type(default), default=default, help=told)
     arguments = parser.parse_args()
     given = {name: getattr(arguments, name) for name in options}
-    report = Report(benchmark, plot=arguments.plot)
+    report = Report(benchmark, plot=arguments.plot, publish=getattr(arguments, "publish", None))
     for name, value in given.items():
         if isinstance(options[name], tuple):
             report.chosen[name] = value
         elif value != options[name]:
             report.changed[name] = value
+    if report.publish and report.changed:
+        parser.error(f"--publish needs a full run, so leave out --{next(iter(report.changed))}")
     for name, value in report.changed.items():
         print(f"not a full run: --{name} is {value}, not {options[name]}", flush=True)
     try:

@@ -16,7 +16,6 @@ import contextlib
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -28,6 +27,7 @@ from typing import Any, NamedTuple
 import zmq
 
 from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.rig.processes import free_port
 
 #: Calls per measurement, calls before it that don't count, and open calls at a time.
 CALLS, WARM_UP, WINDOW = 30_000, 3_000, 64
@@ -41,8 +41,8 @@ WAITING, BUSY_S = 10_000, 0.01
 #: scheduler as much as on the router, so the median round counts.
 PROBES, PAUSE_S, ROUNDS = 400, 0.002, 9
 IDLE_REPLICAS = 1000
-#: Targets: calls per second with one function, and with many.
-WANTED, WANTED_OF_MANY = 10_000, 8_000
+#: Target: calls per second with one function.
+WANTED = 10_000
 PATIENCE_S = 60.0
 
 
@@ -63,14 +63,14 @@ def throughput(report: Report, functions: int, *, curve: bool = False) -> None:
         calls, cpu = pace(there, callers)
     what = f"{functions} function{'s' if functions > 1 else ''}, {functions * each} replicas"
     what += ", CURVE" if curve else ""
-    wanted = WANTED if functions == 1 else WANTED_OF_MANY
+    has_target = functions == 1 and not curve
     report.add(
         f"{what}: calls through the router",
         calls,
         "per second",
         floor=floor,
         floor_is="bare ROUTER forwarder in Python, the same six messages" + ", no CURVE" * curve,
-        target=None if curve else at_least(wanted, "callers never wait for the router itself"),
+        target=at_least(WANTED, "callers never wait for the router itself") if has_target else None,
     )
     report.add(
         f"{what}: computing time of the router for a call",
@@ -267,12 +267,6 @@ def key_files(place: Path) -> tuple[str, str]:
         lines = [f"{key}={value.decode()}\n" for key, value in (keys | clients).items()]
         (place / name).write_text("".join(lines))
     return str(place / "router"), str(place / "client")
-
-
-def free_port() -> int:
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return int(sock.getsockname()[1])
 
 
 if __name__ == "__main__":

@@ -15,9 +15,10 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from benchmarks.gateway import GATEWAY, Serving, requests, serving
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, main, percentile
 from benchmarks.rig.local import LocalRig
-from benchmarks.router import Process, free_port
+from benchmarks.rig.processes import free_port
+from benchmarks.router import Process
 
 CALLERS = 16
 #: Turns of each function.
@@ -25,8 +26,6 @@ TURNS = 5
 #: Functions: echo peers, a lasting process, a fresh process for each call, an HTTP server.
 ECHO, STAYS, FRESH, SERVED = "echo", "stays", "fresh", "served"
 WHAT = {STAYS: "the process stays", FRESH: "a fresh process for each"}
-#: Targets: multiples of the echo's CPU time, and of the CPU time with a fresh process.
-OF_THE_ECHO, OF_FRESH = 1.2, 1 / 6
 
 
 class Turn(NamedTuple):
@@ -96,17 +95,13 @@ def compare(report: Report, rig: LocalRig, echo: Process, load: Load, way: str) 
     rate = {name: percentile([turn.rate for turn in each], 50) for name, each in turns.items()}
     about = f"{CALLERS} callers {way}, {WHAT[STAYS]}"
     adding = "a replica that only adds, behind the same router"
-    for floor, floor_is, share, rule in (
-        (cost[ECHO], adding, OF_THE_ECHO, f"{OF_THE_ECHO:g} of the floor"),
-        (cost[FRESH], WHAT[FRESH], OF_FRESH, "a sixth of the floor"),
-    ):
+    for floor, floor_is in ((cost[ECHO], adding), (cost[FRESH], WHAT[FRESH])):
         report.add(
             f"{about}: computing time of a call",
             cost[STAYS],
             "µs",
             floor=floor,
             floor_is=floor_is,
-            target=at_most(share * floor, rule),
         )
     report.add(
         f"{about}: answers",

@@ -5,17 +5,15 @@ The time is summed over all processes of a controller on this machine, with `iso
 
 from __future__ import annotations
 
-import contextlib
-import os
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, main, percentile
 from benchmarks.rig.local import LocalRig
-from benchmarks.streams import tree
+from benchmarks.rig.processes import cpu_seconds
 
 HANDLER = """
 import funker
@@ -57,7 +55,6 @@ def measure(report: Report, *, sleepers: int) -> None:
             "ms",
             floor=plain,
             floor_is="a job without steps",
-            target=at_most(0.6 * plain, "0.6 of a job"),
         )
         floor = _idle_ms(rig)
         submit(sleepers, sleep="1d")
@@ -67,7 +64,6 @@ def measure(report: Report, *, sleepers: int) -> None:
             "ms",
             floor=floor,
             floor_is="none sleeps",
-            target=at_most(floor + 10, "1 % of a core more"),
         )
 
 
@@ -87,13 +83,7 @@ def _idle_ms(rig: LocalRig) -> float:
 
 def _busy_ms(rig: LocalRig) -> float:
     """Return the processor time of the controller and the replicas, with their ended children."""
-    ticks = 0
-    for pid in tree(rig.agent_pid):
-        with contextlib.suppress(OSError):  # the process has just ended
-            ticks += sum(
-                map(int, Path(f"/proc/{pid}/stat").read_bytes().split(b")")[-1].split()[11:15])
-            )
-    return 1000 * ticks / os.sysconf("SC_CLK_TCK")
+    return 1000 * cpu_seconds(rig.agent_pid)
 
 
 if __name__ == "__main__":

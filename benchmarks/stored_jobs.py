@@ -26,6 +26,8 @@ MANY = 1_000_000
 TIMES = 100
 #: Targets for many jobs: a multiple of the time with few jobs, and milliseconds that don't matter.
 FACTOR, SLACK_MS = 2.0, 1.0
+#: This operation has no target: it runs in the background, and no caller waits for it.
+REMOVAL = "remove the 500 oldest"
 #: Bytes of a job's input, and of its answer.
 INPUT, ANSWER = 200, 200
 #: Jobs per transaction while filling a store.
@@ -41,10 +43,11 @@ def measure(report: Report, *, store: str, jobs: int) -> None:
     many = _fill_and_measure(store, jobs)
     for what, value in many.items():
         floor = few[what]
+        target = at_most(FACTOR * floor + SLACK_MS, f"{FACTOR:g} floors + {SLACK_MS:g} ms")
         report.add(
             f"{store}, {jobs:,} jobs: {what}", value, "ms",
             floor=floor, floor_is=f"with {FEW:,}",
-            target=at_most(FACTOR * floor + SLACK_MS, f"{FACTOR:g} floors + {SLACK_MS:g} ms"),
+            target=None if what == REMOVAL else target,
         )  # fmt: skip
     if report.plot:
         _draw(
@@ -98,9 +101,9 @@ def _measured(store: Store, number: int, now: float) -> Medians:
         "list a function's dead": lambda: store.ls(function="f7", state=State.DEAD),
         "list a caller's": lambda: store.ls(caller="c7"),
         "add up the sizes of 800": lambda: store.done_sizes(_ended_at(1000, number, now)),
-        "remove the 500 oldest": lambda: store.remove_old(now),
+        REMOVAL: lambda: store.remove_old(now),
     }
-    return {what: _median(do, 1 if "remove" in what else TIMES) for what, do in work.items()}
+    return {what: _median(do, 1 if what == REMOVAL else TIMES) for what, do in work.items()}
 
 
 def _median(do: Callable[[], object], times: int) -> float:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from benchmarks.report import Report, at_most, main, percentile
-from benchmarks.router import free_port
+from benchmarks.rig.processes import free_port
 from funker.backends.local.backend import Local
 from funker.deploy.keys import create_key
 from funker.deploy.pipeline import deploy_function, open_source

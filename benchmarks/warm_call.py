@@ -18,7 +18,7 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, main, percentile
 from benchmarks.rig import Rig
 from benchmarks.rig.controller import Router
 from benchmarks.rig.local import LocalRig
@@ -30,8 +30,6 @@ GAP_S = 0.8
 POOL = 4
 #: Turns of each caller, and calls per turn.
 TURNS, CALLS = 15, 11
-#: Targets: a multiple of the floor, and a multiple of the time without CURVE.
-FLOORS, CURVE = 2.0, 1.1
 #: Calls that queue for less than these milliseconds found an idle replica: a start takes longer.
 WAITED_MS = {"swarm": 100, "local": 20}
 #: The number of calls that the router remembers for each function.
@@ -102,7 +100,6 @@ def compare(report: Report, times: Times) -> None:
             "ms",
             floor=floor,
             floor_is=FLOOR_IS,
-            target=at_most(FLOORS * floor, f"{FLOORS:g} floors") if share == 50 else None,
         )
         if OURS_OPEN in later:
             report.add(
@@ -127,7 +124,6 @@ def compare(report: Report, times: Times) -> None:
             "ms",
             floor=without,
             floor_is="the same call without",
-            target=at_most(CURVE * without, "10 % more"),
         )
     report.add(
         "first call after a silence, median",

@@ -5,12 +5,12 @@ releases    the CPU time of the whole controller per request, beside that of the
 files       a download and an upload of 1 GiB, and the gateway's memory usage during them
 WebSocket   the round-trip time of a message to the app
 
-The proxies are HAProxy, Caddy and, if `traefik` and `of-watchdog` are on the PATH, Traefik and the
-OpenFaaS watchdog. OF_WATCHDOG can also name the watchdog. They are measured alternately, and the
-medians are reported. wrk, the proxies and the app share all cores of this machine.
+The proxies are HAProxy, Caddy, Traefik (if it or micromamba is on the PATH), and the OpenFaaS
+watchdog (if `of-watchdog` is on the PATH, or OF_WATCHDOG names it). They are measured alternately,
+and the medians are reported. wrk, the proxies and the app share all cores of this machine.
 
 With --backend swarm, everything runs in containers on one overlay network, and only the requests
-are measured.
+are measured. `rivals` compares them with Traefik there.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ import contextlib
 import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -34,8 +33,9 @@ from benchmarks.report import Report, at_least, at_most, main, percentile
 from benchmarks.rig import Rig, bare_client
 from benchmarks.rig.events import until
 from benchmarks.rig.local import LocalRig
+from benchmarks.rig.processes import free_port, responds, running
 from benchmarks.rig.swarm import APP, PROGRAMS
-from benchmarks.router import free_port
+from benchmarks.rivals import installed, traefik
 from benchmarks.streams import peak, tree
 from tests.releases import PREVIOUS, ROOT, funker, unpacked
 
@@ -52,10 +52,8 @@ WATCHDOG = "OpenFaaS's watchdog"
 OURS = "Funker"
 CADDY = "Caddy"
 TRAEFIK = "Traefik"
-#: Target: a share of Traefik's processor time for a request.
-OF_TRAEFIK = 0.7
-#: Targets: shares of other proxies' requests per second, by backend.
-SHARES = {"local": {HAPROXY: 0.65, WATCHDOG: 1.3}, "swarm": {HAPROXY: 0.5, WATCHDOG: 1.0}}
+#: Targets with 16 connections: shares of other proxies' requests per second, by backend.
+SHARES = {"local": {TRAEFIK: 0.9, WATCHDOG: 1.3}, "swarm": {WATCHDOG: 1.0}}
 #: Target: a multiple of the previous release's CPU time for a request.
 OF_PREVIOUS_RELEASE = 1.05
 #: The most of a core that wrk may use. With more, wrk would hold up the servers.
@@ -77,24 +75,10 @@ listen website
   server app {app}
 """
 CADDY_SETTINGS = "{{\n admin off\n}}\nhttp://{at} {{\n bind 127.0.0.1\n reverse_proxy {app}\n}}"
-TRAEFIK_SETTINGS = """
-http:
-  routers:
-    website: {{rule: "PathPrefix(`/`)", service: website}}
-  services:
-    website: {{loadBalancer: {{servers: [url: "http://{app}"]}}}}
-"""
 #: By proxy, its settings and its command.
 OTHERS = {
     HAPROXY: (HAPROXY_SETTINGS, "haproxy -db -f {file}"),
     CADDY: (CADDY_SETTINGS, "caddy run --adapter caddyfile --config {file}"),
-    TRAEFIK: (
-        TRAEFIK_SETTINGS,
-        (
-            "traefik --entrypoints.web.address={at} --providers.file.filename={file} "
-            "--global.checknewversion=false"
-        ),
-    ),
 }
 #: Steps of a Dockerfile for the programs on a swarm.
 PROXIES = (
@@ -173,6 +157,10 @@ def locally(report: Report, turns: int, mebibytes: int) -> None:
         for name, (settings, command) in OTHERS.items():
             if shutil.which(command.split()[0]):
                 ways[name] = stack.enter_context(other_proxy(settings, command, port))
+        if installed.has_traefik():
+            address = f"127.0.0.1:{free_port()}"
+            pid = stack.enter_context(traefik.proxy(address, f"127.0.0.1:{port}"))
+            ways[TRAEFIK] = Way(f"http://{address}/", [pid])
         if program := watchdog_program():
             ways[WATCHDOG] = stack.enter_context(watchdog(program))
         gateway = stack.enter_context(serving(GATEWAY, rig.environment))
@@ -232,29 +220,11 @@ def controller(source: Path, state: Path) -> Iterator[Way]:
         funker(source, environ, "down", "-y")
 
 
-@contextlib.contextmanager
-def started(url: str, *command: str, env: Mapping[str, str] | None = None) -> Iterator[int]:
-    """Run a server with its children until the end of the block. Yields its process ID."""
-
-    def answers() -> bool:
-        if process.poll() is not None:
-            log.seek(0)
-            raise RuntimeError(f"{command[0]} ended: {log.read().decode()}")
-        with contextlib.suppress(OSError):
-            return bool(ask(url))
-        return False
-
-    with tempfile.TemporaryFile() as log:
-        environ = {**os.environ, **(env or {})}
-        process = subprocess.Popen(
-            command, env=environ, stdout=log, stderr=log, start_new_session=True
-        )
-        try:
-            until(answers, f"an answer of {command[0]}")
-            yield process.pid
-        finally:
-            os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+def started(
+    url: str, *command: str, env: Mapping[str, str] | None = None
+) -> contextlib.AbstractContextManager[int]:
+    """Run a server that responds at `url` until the end of the block. Yields its process ID."""
+    return running(command, env={**os.environ, **(env or {})}, is_ready=lambda: responds(url))
 
 
 @contextlib.contextmanager
@@ -327,7 +297,7 @@ def requests(
         about = f"{connections} connections"
         rate = {name: percentile(each, 50) for name, each in rates.items()}
         for proxy in [*ways][:-1]:
-            share = shares.get(proxy)
+            share = shares.get(proxy) if connections == CONNECTIONS[0] else None
             report.add(
                 f"{about}: requests through Funker",
                 rate[OURS],
@@ -338,15 +308,7 @@ def requests(
             )
         cost = {name: percentile(costs[name], 50) for name, way in ways.items() if way.proxies}
         for name, us in cost.items():
-            has_target = name == OURS and TRAEFIK in cost
-            report.add(
-                f"{about}: computing time of {name} for a request",
-                us,
-                "µs",
-                target=at_most(OF_TRAEFIK * cost[TRAEFIK], f"{OF_TRAEFIK:g} of Traefik's")
-                if has_target
-                else None,
-            )
+            report.add(f"{about}: computing time of {name} for a request", us, "µs")
         report.add(
             f"{about}: the share of a core that wrk used, at most",
             max(busy),

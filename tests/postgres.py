@@ -14,8 +14,9 @@ from pathlib import Path
 
 from tests.processes import PATIENCE
 
-#: No port, and no syncing to disk: the data needn't survive a crash of the machine.
-_OPTIONS = "-c listen_addresses= -c fsync=off -c full_page_writes=off -c max_connections=50"
+_OPTIONS = "-c listen_addresses= -c max_connections=50"
+#: The data of tests needn't survive a crash of the machine.
+_WITHOUT_SYNC = "-c fsync=off -c full_page_writes=off"
 
 
 def programs() -> Path | None:
@@ -28,7 +29,8 @@ def programs() -> Path | None:
 class Postgres:
     """The server. A restart keeps the data."""
 
-    def __init__(self, programs: Path, directory: Path) -> None:
+    def __init__(self, programs: Path, directory: Path, *, durable: bool = False) -> None:
+        self._options = _OPTIONS if durable else f"{_OPTIONS} {_WITHOUT_SYNC}"
         self._programs = programs
         self._directory = directory
         # PostgreSQL refuses to run as root.
@@ -45,7 +47,7 @@ class Postgres:
 
     def start(self) -> None:
         """Start the server, and wait until it answers."""
-        options = f"-k {self._directory} {_OPTIONS}"
+        options = f"-k {self._directory} {self._options}"
         log = str(self._directory / "log")
         self._run("pg_ctl", "start", "--wait", "-D", self._data, "-l", log, "-o", options)
 
@@ -82,10 +84,13 @@ class Postgres:
 
 
 @contextmanager
-def server(programs: Path) -> Iterator[Postgres]:
-    """Run a server for the duration of the block, and remove its files."""
+def server(programs: Path, *, durable: bool = False) -> Iterator[Postgres]:
+    """Run a server for the duration of the block, and remove its files.
+
+    Only a `durable` server syncs its commits to disk.
+    """
     with tempfile.TemporaryDirectory(prefix="funker-postgres-") as directory:
-        postgres = Postgres(programs, Path(directory))
+        postgres = Postgres(programs, Path(directory), durable=durable)
         postgres.start()
         try:
             yield postgres

@@ -1,6 +1,7 @@
 """A small web app on Uvicorn that doesn't use Funker: website.py PORT [HOST].
 
 GET /           the server's process ID
+GET /hello      a greeting
 GET /?bytes=N   N bytes
 PUT /           the length of the request body
 WebSocket       echoes each message
@@ -30,6 +31,8 @@ async def app(scope: dict[str, Any], receive: Any, send: Any) -> None:
             length = length + len(message["body"])
             more = message["more_body"]
         await answer(send, str(length).encode())
+    elif scope["path"] == "/hello":
+        await answer(send, b"Hello, World!")
     elif query := scope["query_string"]:
         await answer(send, PART, times=int(parse_qs(query)[b"bytes"][0]) // len(PART))
     else:

@@ -1,7 +1,7 @@
-"""Measures a server's maximum request rate with wrk: wrk.py URL CONNECTIONS SECONDS.
+"""Measures a server's maximum request rate with wrk: wrk.py URL CONNECTIONS SECONDS [BODY].
 
-Prints {"rate": responses per second, "busy": the fraction of one core that wrk used}. Fails if a
-request fails.
+Prints {"requests": responses, "rate": responses per second, "busy": the fraction of one core that
+wrk used}. Fails if a request fails, or if BODY is given and any response has another body.
 """
 
 from __future__ import annotations
@@ -11,10 +11,21 @@ import re
 import resource
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.request
 
 PATIENCE_S = 30.0
+#: A script for wrk that counts the responses with status 200 and the expected body.
+CHECK = """
+local threads = {}
+function setup(thread) table.insert(threads, thread) end
+function init(arguments) expected, correct = arguments[1], 0 end
+function response(status, headers, body)
+  if status == 200 and body == expected then correct = correct + 1 end
+end
+function done() print("Correct: " .. threads[1]:get("correct")) end
+"""
 
 
 def until_answered(url: str) -> None:
@@ -30,16 +41,24 @@ def until_answered(url: str) -> None:
         time.sleep(0.05)
 
 
-def main(url: str, connections: str, seconds: str) -> None:
+def main(url: str, connections: str, seconds: str, body: str | None = None) -> None:
     until_answered(url)
-    command = ["wrk", "--threads", "1", "--connections", connections, "--duration", seconds, url]
-    told = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+    command = ["wrk", "--threads", "1", "--connections", connections, "--duration", seconds]
+    command += ["--timeout", f"{PATIENCE_S:.0f}"]
+    with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
+        script.write(CHECK)
+        script.flush()
+        command += [url] if body is None else ["--script", script.name, url, "--", body]
+        told = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     rate = re.search(r"Requests/sec: +([\d.]+)", told)
-    if rate is None or "Non-2xx" in told or "Socket errors" in told:
+    requests = re.search(r"([1-9]\d*) requests in", told)
+    if rate is None or requests is None or "Non-2xx" in told or "Socket errors" in told:
         sys.exit(told)
+    if body is not None and f"Correct: {requests[1]}\n" not in told:
+        sys.exit(f"{told}not every response was {body!r}")
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     busy = (used.ru_utime + used.ru_stime) / int(seconds)
-    print(json.dumps({"rate": float(rate[1]), "busy": busy}))
+    print(json.dumps({"requests": int(requests[1]), "rate": float(rate[1]), "busy": busy}))
 
 
 if __name__ == "__main__":

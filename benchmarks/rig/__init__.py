@@ -6,6 +6,8 @@ local       functions and programs as processes on this machine, with a dedicate
 controller  the router's address and keys
 load        calls by many concurrent callers, and their results
 floors      minimal services that measure the engine's container start rate
+processes   servers on this machine, and the CPU time of process trees
+publishing  writes figures into docs/benchmarks.md
 """
 
 from __future__ import annotations

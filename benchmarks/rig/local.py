@@ -18,17 +18,21 @@ import json
 import os
 import select
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Self
 
+from benchmarks.rig.events import until
+from benchmarks.rig.processes import free_port
 from benchmarks.rig.swarm import PROGRAMS
 from funker.backends.local import agent_api
 from funker.backends.local.builder import runtime_files
 from funker.backends.local.builder.python_environment import python_with
+from funker.backends.local.fleet import notify_agent
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.temporary import temporary_controller
 from funker.client.call_encoding import decode_result, encode_value
@@ -37,12 +41,16 @@ from funker.deploy.keys import create_key
 from funker.images.source.reader import read_source
 from funker.protocol.key_permissions import FLEET, JOBS
 from funker.protocol.messages import BYTES
+from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
+from funker.spec.policies.scale_policy import ScalePolicy
 
 #: Seconds for a replica to start or end.
 PATIENCE = 30.0
 #: The least that every replica needs, as a program.
 IMPORT_ZMQ = "import zmq"
+#: The installed command.
+FUNKER = str(Path(sys.executable).with_name("funker"))
 
 
 @dataclass(frozen=True)
@@ -64,6 +72,8 @@ class LocalRig:
             cache = tempfile.TemporaryDirectory(prefix="funker-bench-")
             own["XDG_CACHE_HOME"] = stack.enter_context(cache)
             controller = stack.enter_context(temporary_controller(own))
+            #: Variables with which the command line and the library use this controller.
+            self.user_environment = {**own, **controller.variables, "FUNKER_BACKEND": "local"}
             self._backend = controller.backend
             self._state = StateDirectory.of(controller.variables)
             # The interpreter for functions without requirements.
@@ -78,6 +88,27 @@ class LocalRig:
 
     def __exit__(self, *_: object) -> None:
         self._cleanup.close()
+
+    # The command line, for a controller and functions with the defaults that users get
+
+    def start_gateway(self) -> str:
+        """Turn on the controller's gateway, and return its address."""
+        port = free_port()
+        self._command("up", "--http", str(port))
+        return f"127.0.0.1:{port}"
+
+    def deploy(self, name: str, handler: str, *options: str) -> None:
+        """Run `funker deploy` for a `handler.py` with this text."""
+        source = self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="funker-bench-"))
+        Path(source, "handler.py").write_text(handler)
+        self._command("deploy", *options, source, name)
+
+    def _command(self, *words: str) -> None:
+        done = subprocess.run(
+            [FUNKER, *words], env=self.user_environment, capture_output=True, text=True, check=False
+        )
+        if done.returncode:
+            raise RuntimeError(f"funker {' '.join(words)} failed:\n{done.stderr}")
 
     # Functions
 
@@ -97,6 +128,29 @@ class LocalRig:
         made = self._backend.prepare(read_source(source, name=name, command=command))
         image: dict[str, Any] = {"image": made.image, "image_name": made.image_name}
         self._backend.deploy(FunctionSpec(name=name, replicas=replicas, **image, **isolation))
+
+    def sleeping_functions(self, count: int) -> None:
+        """Add autoscaled functions without replicas, and wait until the router knows them all.
+
+        They are copies of one function's record, because each deploy would start a replica.
+        """
+        self.function("sleeping-0", replicas=0)
+        record = self._state.existing("sleeping-0")
+        for number in range(count):
+            spec = record.spec.changed(name=f"sleeping-{number}", scale=ScalePolicy(min=0))
+            self._state.put(replace(record, spec=spec))
+        notify_agent(self._state)
+
+        def are_all_asleep() -> bool:
+            with self._backend.controller() as controller:
+                functions = RouterStatus.from_json(controller.query("status")).functions
+            agent = agent_api.send_request(self._state, "status")["functions"]
+            return all(
+                name in functions and not agent[name]["replicas"]
+                for name in (f"sleeping-{number}" for number in range(count))
+            )
+
+        until(are_all_asleep, "the sleeping functions")
 
     def scale(self, name: str, replicas: int) -> None:
         """Change the number of replicas. With 0, wait until all replicas have ended."""

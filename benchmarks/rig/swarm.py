@@ -270,6 +270,15 @@ class Rig:
         finally:
             container.remove(force=True)
 
+    def run_in(self, name: str, program: str, *arguments: object) -> Any:
+        """Like `run`, but in a container from `stand`, which saves the start of a container."""
+        container = self._docker.containers.get(self.full_name(name))
+        result: Any = container.exec_run(["python3", f"{APP}/{program}", *map(str, arguments)])
+        if result.exit_code != 0:
+            output = result.output.decode(errors="replace")
+            raise RuntimeError(f"{program} ended with status {result.exit_code}: {output}")
+        return json.loads(result.output)
+
     def stand(
         self,
         name: str,

@@ -1,0 +1,6 @@
+"""The contenders' programs. All but `funker_tasks` run in the rivals' virtualenv.
+
+fastapi_hello, framework_hello                     the function behind HTTP
+funker_tasks, celery_tasks, rq_tasks, dbos_tasks   the job and the workflow, and their client
+client                                             the load that these clients share
+"""

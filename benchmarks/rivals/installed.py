@@ -1,0 +1,78 @@
+"""Installs pinned versions of the rivals into the user's cache, apart from the project."""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+REQUIREMENTS = Path(__file__).with_name("requirements.txt")
+TRAEFIK_VERSION = "3.7.1"
+#: The rivals' processes: one for each core, since Funker may use all cores too.
+WORKERS = os.cpu_count() or 1
+
+
+def python() -> Path:
+    """Return the interpreter of a virtualenv with the rivals. It is the same build as Funker's."""
+
+    def install(directory: Path) -> None:
+        subprocess.run([sys.executable, "-m", "venv", directory], check=True)
+        options = ["--quiet", "--disable-pip-version-check", "--no-deps", "-r", str(REQUIREMENTS)]
+        subprocess.run([directory / "bin/python", "-m", "pip", "install", *options], check=True)
+
+    inputs = REQUIREMENTS.read_bytes() + f"{sys.base_prefix} {sys.version}".encode()
+    return _cached(f"python-{hashlib.sha256(inputs).hexdigest()[:12]}", install) / "bin/python"
+
+
+def traefik() -> Path:
+    """Return conda-forge's build of Traefik. Without micromamba, return the one on the PATH."""
+
+    def install(directory: Path) -> None:
+        package = f"traefik={TRAEFIK_VERSION}"
+        options = ["--quiet", "--yes", "--no-deps", "--override-channels", "-c", "conda-forge"]
+        subprocess.run(["micromamba", "create", *options, "-p", directory, package], check=True)
+
+    if not has_traefik():
+        raise SystemExit(f"Traefik is missing: put micromamba or Traefik {TRAEFIK_VERSION} on PATH")
+    if shutil.which("micromamba"):
+        return _cached(f"traefik-{TRAEFIK_VERSION}", install) / "bin/traefik"
+    return Path(str(shutil.which("traefik")))
+
+
+def has_traefik() -> bool:
+    return bool(shutil.which("micromamba") or shutil.which("traefik"))
+
+
+def versions() -> dict[str, str]:
+    """Return the version of each rival."""
+    pinned = dict(re.findall(r"^([\w-]+)==(\S+)", REQUIREMENTS.read_text(), re.MULTILINE))
+    names = ("FastAPI", "Uvicorn", "functions-framework", "Celery", "RQ", "DBOS")
+    traefik_version = subprocess.check_output([traefik(), "version"], text=True).split()[1]
+    return {"Traefik": traefik_version, **{name: pinned[name.lower()] for name in names}}
+
+
+def environment(home: Path) -> dict[str, str]:
+    """Return the variables for a rival. It inherits none, so none can turn on an exporter."""
+    return {"PATH": os.environ["PATH"], "HOME": str(home), "PYTHONPATH": str(ROOT)}
+
+
+def _cached(name: str, install: Callable[[Path], None]) -> Path:
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "funker-bench"
+    cache.mkdir(parents=True, exist_ok=True)
+    directory = cache / name
+    complete = directory / "complete"
+    with (cache / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not complete.exists():
+            print(f"installing rivals into {directory} (once)", flush=True)
+            shutil.rmtree(directory, ignore_errors=True)  # an interrupted installation
+            install(directory)
+            complete.touch()
+    return directory

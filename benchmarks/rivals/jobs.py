@@ -1,0 +1,193 @@
+"""Background jobs per second, and the duration of a ten-step workflow.
+
+Each contender has a client process in `apps`. `apps/client.py` has the load, which all share.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from functools import partial
+from pathlib import Path
+
+from benchmarks.rig.local import LocalRig
+from benchmarks.rig.processes import running
+from benchmarks.rivals import installed
+from benchmarks.rivals.apps.client import STEPS
+from benchmarks.rivals.comparison import Comparison, Contender, take_turns
+from benchmarks.rivals.installed import WORKERS
+from tests import postgres
+
+#: Jobs and workflows in each turn.
+JOBS = 300
+WORKFLOWS = 11
+#: Targets: a ratio to Celery's rate, and a ratio to DBOS's duration.
+MIN_RATE_RATIO = 1.0
+MAX_WORKFLOW_RATIO = 2.0
+#: Pause after each turn, so that deferred work such as Funker's history doesn't slow down the next.
+SETTLE_S = 0.5
+
+APPS = "benchmarks.rivals.apps"
+JOB_HANDLER = "def handle(value):\n    return value + 1\n"
+WORKFLOW_HANDLER = f"""
+import funker
+
+def increment(value):
+    return value + 1
+
+def handle(value):
+    for number in range({STEPS}):
+        value = funker.step(f"step {{number}}", increment, value)
+    return value
+"""
+
+NO_ISOLATION = Contender(
+    "Funker, isolation none",
+    "fsync, at most once",
+    "Commits each job, its start and its result to SQLite with fsync, and each step before and"
+    " after it runs. A job whose replica dies is listed as lost, and no step runs twice unnoticed.",
+)
+PROCESS_ISOLATION = Contender(
+    "Funker, isolation process",
+    "a fresh process per job",
+    "The same, and each job runs in a fresh, sandboxed process.",
+)
+CELERY = Contender(
+    "Celery",
+    "Redis with fsync",
+    f"{WORKERS} long-lived worker processes, and Redis with `appendfsync always`. A task is"
+    " acknowledged before it runs: if the worker is killed, the task and the rest of its chain"
+    " stay pending.",
+)
+RQ = Contender(
+    "RQ",
+    "a fork per job, no fsync",
+    f"{WORKERS} workers that fork for each job. Redis has its default snapshots, so a power cut"
+    " loses recent jobs.",
+)
+DBOS = Contender(
+    "DBOS",
+    "in the caller's process",
+    "Commits to PostgreSQL with fsync. The work runs in threads of the submitting process, without"
+    " a queue or a worker. A step is committed only after it has run, so an interrupted step runs"
+    " again.",
+)
+
+
+class Client:
+    """A contender's client process."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self._process = process
+
+    def measure(self, load: str, count: int) -> float:
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        print(load, count, file=self._process.stdin, flush=True)
+        result = self._process.stdout.readline()
+        if not result:
+            raise RuntimeError(f"{self._process.args!r} failed, see above")
+        time.sleep(SETTLE_S)
+        return float(result)
+
+
+def compare_jobs(*, turns: int) -> list[Comparison]:
+    with contextlib.ExitStack() as stack:
+        clients = stack.enter_context(_funker(JOB_HANDLER))
+        clients[CELERY] = stack.enter_context(_celery())
+        clients[DBOS] = stack.enter_context(_dbos())
+        clients[RQ] = stack.enter_context(_rq())
+        rates = _measure(clients, "jobs", JOBS, turns)
+    work = "Background jobs"
+    return [Comparison(work, "jobs/s", rates, CELERY, MIN_RATE_RATIO, higher_is_better=True)]
+
+
+def compare_workflows(*, turns: int) -> list[Comparison]:
+    with contextlib.ExitStack() as stack:
+        clients = stack.enter_context(_funker(WORKFLOW_HANDLER))
+        clients[CELERY] = stack.enter_context(_celery())
+        clients[DBOS] = stack.enter_context(_dbos())
+        durations = _measure(clients, "workflows", WORKFLOWS, turns)
+    work = f"Workflow of {STEPS} steps"
+    return [Comparison(work, "ms", durations, DBOS, MAX_WORKFLOW_RATIO, higher_is_better=False)]
+
+
+def _measure(
+    clients: Mapping[Contender, Client], load: str, count: int, turns: int
+) -> dict[Contender, list[float]]:
+    loads = {name: partial(client.measure, load, count) for name, client in clients.items()}
+    return take_turns(loads, turns)
+
+
+@contextlib.contextmanager
+def _funker(handler: str) -> Iterator[dict[Contender, Client]]:
+    with LocalRig() as rig, contextlib.ExitStack() as stack:
+        clients = {}
+        for contender, isolation in ((NO_ISOLATION, "none"), (PROCESS_ISOLATION, "process")):
+            name = f"work-{isolation}"
+            rig.deploy(name, handler, "--isolation", isolation)
+            env = {**rig.user_environment, "FUNCTION": name}
+            clients[contender] = stack.enter_context(_client(Path(sys.executable), "funker", env))
+        yield clients
+
+
+@contextlib.contextmanager
+def _celery() -> Iterator[Client]:
+    python = installed.python()
+    worker = [str(python), "-m", "celery", f"--app={APPS}.celery_tasks", "worker"]
+    with (
+        _redis("--appendonly", "yes", "--appendfsync", "always") as env,
+        running([*worker, f"--concurrency={WORKERS}"], env=env),
+        _client(python, "celery", env) as client,
+    ):
+        yield client
+
+
+@contextlib.contextmanager
+def _rq() -> Iterator[Client]:
+    python = installed.python()
+    with _redis() as env, contextlib.ExitStack() as stack:
+        for _ in range(WORKERS):
+            stack.enter_context(running([python, "-m", f"{APPS}.rq_tasks", "worker"], env=env))
+        yield stack.enter_context(_client(python, "rq", env))
+
+
+@contextlib.contextmanager
+def _dbos() -> Iterator[Client]:
+    programs = postgres.programs()
+    if programs is None:
+        raise SystemExit("DBOS needs PostgreSQL: apt-get install postgresql")
+    with (
+        tempfile.TemporaryDirectory(prefix="funker-bench-") as home,
+        postgres.server(programs, durable=True) as server,
+    ):
+        env = {**installed.environment(Path(home)), "DATABASE_URL": server.database()}
+        with _client(installed.python(), "dbos", env) as client:
+            yield client
+
+
+@contextlib.contextmanager
+def _redis(*options: str) -> Iterator[dict[str, str]]:
+    """Run Redis on a Unix socket, and yield the environment for its clients."""
+    with tempfile.TemporaryDirectory(prefix="funker-bench-") as home:
+        socket = Path(home, "redis.sock")
+        env = {**installed.environment(Path(home)), "REDIS_SOCKET": str(socket)}
+        command = ["redis-server", "--port", "0", "--unixsocket", str(socket), "--dir", home]
+        with running([*command, *options], env=env, is_ready=socket.exists):
+            yield env
+
+
+@contextlib.contextmanager
+def _client(python: Path, product: str, env: Mapping[str, str]) -> Iterator[Client]:
+    command = [str(python), "-m", f"{APPS}.{product}_tasks"]
+    with subprocess.Popen(
+        command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield Client(process)
+        finally:
+            process.kill()
