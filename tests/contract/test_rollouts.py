@@ -33,6 +33,7 @@ from tests.waiting import until
 
 APP = Path(__file__).parent / "breakable"
 CHANGES = ("deploy", "rollback", "rebuild", "canary", "secret", "key")
+IDLE_S = 2
 LATE, UNVERIFIABLE = "crash after 5 s", "can't be verified"
 #: By fault, what the command's error has to say.
 CAUSES = {
@@ -81,7 +82,7 @@ class Site:
             *("--port", "8000", "--command", "python3 app.py"),
             *("--secret", f"source={self.secret},target=token"),
             *("-e", f"WORLD={world}", "-e", "FUNKER_LOAD_TIMEOUT=10s"),
-            *(("--min", "0", "--idle", "2s") if sleeps else ()),
+            *(("--min", "0", "--idle", f"{IDLE_S}s") if sleeps else ()),
         ]
         if self.backend.name == "local":
             self.environ["FUNKER_STATE_DIR"] = self.backend.location
@@ -122,11 +123,22 @@ class Site:
         rows = [row for row in rows if row["name"].startswith(self.name)]
         return rows[0] if len(rows) == 1 else {}
 
-    def is_healthy(self, *, despite: str = "") -> bool:
-        """Whether `funker ls` shows nothing bad, except this kind of trouble."""
+    def until_healthy(self, *, despite: str = "") -> None:
+        """Wait until `funker ls` shows nothing bad, except this kind of trouble."""
+        problems: list[object] = []
+
+        def is_healthy() -> bool:
+            troubles = self.listed().get("troubles", [{"level": "bad", "kind": "not listed"}])
+            problems[:] = [t for t in troubles if t["level"] == "bad" and t["kind"] != despite]
+            return not problems
+
+        until(is_healthy, ("a healthy row in `funker ls`, but it has", problems))
+
+    def is_asleep(self) -> bool:
+        """Whether no replica runs, and no earlier call can still make the autoscaler start one."""
+        function = self.backend.find(self.name)
         row = self.listed()
-        bad = {trouble["kind"] for trouble in row.get("troubles", ()) if trouble["level"] == "bad"}
-        return bool(row) and bad <= {despite}
+        return not (function.wanted or function.running) and row["last_call_s"] > IDLE_S
 
     def deployed(self) -> tuple[object, ...]:
         spec = self.backend.deployed()[self.name]
@@ -199,7 +211,7 @@ def test_a_broken_change_leaves_the_working_version(
         assert (first := site.deploy(version)).code == 0, first
     good, deployed = site.call(), site.deployed()
     if state == "asleep":
-        until(lambda: not site.backend.find(site.name).wanted, "sleep")
+        until(site.is_asleep, "sleep")
     # A late crash of a new version shows only after the command has ended.
     is_taken_back = fault == LATE and change not in ("secret", "key")
     needs_calls = state == "awake" or (is_taken_back and change == "canary")
@@ -217,7 +229,7 @@ def test_a_broken_change_leaves_the_working_version(
         with site.visited():
             until(lambda: site.deployed() == deployed, f"the working version, after {done}")
             until(lambda: "crash" in json.dumps(site.listed()) + done.stderr, "the cause")
-            until(lambda: site.is_healthy(despite="errors"), "a healthy row in `funker ls`")
+            site.until_healthy(despite="errors")
             site.call.until(updating=False)
     else:
         assert done.code == (125 if fault == UNVERIFIABLE else 1), done
@@ -226,7 +238,7 @@ def test_a_broken_change_leaves_the_working_version(
         excused = "errors" if change == "rollback" else ""
         assert {*outcomes} <= {good} or excused
         assert site.deployed() == deployed
-        until(lambda: site.is_healthy(despite=excused), "a healthy row in `funker ls`")
+        site.until_healthy(despite=excused)
     assert [site.call() for _ in range(5)] == [good] * 5
 
 
