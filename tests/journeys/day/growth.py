@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from statistics import quantiles
 from typing import NamedTuple
 
-from tests.faults.ground import AGENT, GATEWAY, ROUTER
+from tests.faults.ground import AGENT, GATEWAY, RECONCILER, ROUTER
 from tests.journeys.day.ledger import Usage
 
 #: By resource, how much more a process may hold in the last third of its life than in the first.
@@ -36,6 +36,9 @@ PER_REPLICA = {
 #: Seconds at the beginning of a process that don't count. Memory grows until the caches of SQLite
 #: and SQLAlchemy, and the statistics of the last six minutes, are full.
 WARM_UP_S = {"rss": 360.0}
+#: By process and resource, further warm-ups. The reconciler's thread pools start a thread, with a
+#: connection to the engine, when they first need it, such as for the first canary or rollback.
+WARM_UP_OVERRIDES_S = {(RECONCILER, "threads"): 360.0, (RECONCILER, "descriptors"): 360.0}
 #: Samples that each third needs.
 MIN_SAMPLES = 5
 
@@ -68,7 +71,8 @@ def trends(samples: Iterable[Usage]) -> Iterator[Trend]:
         lives[sample.module, sample.pid].append(sample)
     for (module, _), life in lives.items():
         for resource in SLACK:
-            warm_at = life[0].at + WARM_UP_S.get(resource, 0.0)
+            warm_up_s = WARM_UP_OVERRIDES_S.get((module, resource), WARM_UP_S.get(resource, 0.0))
+            warm_at = life[0].at + warm_up_s
             share = PER_REPLICA.get((module, resource), 0)
             if any(share * one.replicas > 2 * one.held[resource] for one in life):
                 share = 0  # a standby router has no connections to replicas
