@@ -4,15 +4,19 @@ A gateway authenticates a connection by first sending the key of a lease (see `l
 forwarder then connects to the server, confirms this with one byte, and relays bytes in both
 directions. The confirmation lets a gateway tell a refused connection from a request that the server
 may have read.
+
+Every request passes through here, so the loop uses epoll directly. asyncio's transports would
+double its CPU time.
 """
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
+import select
 import socket
 import struct
 import threading
-from typing import Any
+import time
 
 #: The length of a lease's key.
 KEY_BYTES = 32
@@ -20,8 +24,33 @@ KEY_BYTES = 32
 CONNECTED = b"\n"
 #: The listen backlog.
 BACKLOG = 1024
+#: The most bytes per read, and so the most that the forwarder buffers for one direction.
+CHUNK_BYTES = 256 * 1024
+#: Pause after a failed `accept`, usually for lack of file descriptors.
+ACCEPT_RETRY_DELAY_S = 0.01
 #: The SO_LINGER value that makes `close` send a TCP reset.
 _LINGER_RESET = struct.pack("ii", 1, 0)
+
+
+class _Side:
+    """One of the two sockets of a forwarded connection."""
+
+    __slots__ = ("is_open", "key", "other", "socket", "unsent", "watched")
+
+    def __init__(self, sock: socket.socket) -> None:
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket = sock
+        #: None on the gateway's side until its key is complete.
+        self.other: _Side | None = None
+        #: The part of the key that has arrived.
+        self.key = b""
+        #: Whether the server has accepted the connection.
+        self.is_open = False
+        #: Bytes that didn't fit into the socket. The other side isn't read until they are sent.
+        self.unsent = b""
+        #: The registered epoll events.
+        self.watched = 0
 
 
 class PortForwarder:
@@ -30,76 +59,108 @@ class PortForwarder:
     def __init__(self, server: tuple[str, int]) -> None:
         self.server = server
         self.keys: set[bytes] = set()
-        listener = socket.create_server(("", 0), backlog=BACKLOG)
-        self.port = int(listener.getsockname()[1])
-        threading.Thread(target=asyncio.run, args=[self._serve(listener)], daemon=True).start()
+        self._listener = socket.create_server(("", 0), backlog=BACKLOG)
+        self._listener.setblocking(False)
+        self.port = int(self._listener.getsockname()[1])
+        self._sides: dict[int, _Side] = {}
+        self._buffer = memoryview(bytearray(CHUNK_BYTES))
+        self._epoll = select.epoll()
+        self._epoll.register(self._listener, select.EPOLLIN)
+        threading.Thread(target=self._serve, daemon=True).start()
 
-    async def _serve(self, listener: socket.socket) -> None:
-        # asyncio sets TCP_NODELAY on connections only if the socket was made from a descriptor.
-        listener = socket.socket(fileno=listener.detach())
-        loop = asyncio.get_running_loop()
-        async with await loop.create_server(lambda: _GatewaySide(self), sock=listener) as server:
-            await server.serve_forever()
+    def _serve(self) -> None:
+        listener = self._listener.fileno()
+        while True:
+            # Look up all sides first: a closed side's descriptor may be reused within the batch.
+            for fd, side, events in [(fd, self._sides.get(fd), e) for fd, e in self._epoll.poll()]:
+                if fd == listener:
+                    self._accept()
+                elif side is not None and side.watched:
+                    try:
+                        self._on_events(side, events)
+                    except BlockingIOError:
+                        pass
+                    except OSError:
+                        self._close(side, reset=side.is_open)
 
-
-class _Side(asyncio.Protocol):
-    """One side of a forwarded connection. Relays bytes to the other side, with backpressure."""
-
-    transport: Any
-    other: Any = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = transport
-
-    def data_received(self, data: bytes) -> None:
-        self.other.write(data)
-
-    def pause_writing(self) -> None:
-        self.other.pause_reading()
-
-    def resume_writing(self) -> None:
-        self.other.resume_reading()
-
-    def connection_lost(self, error: Exception | None) -> None:
-        if self.other is None or self.other.is_closing():
-            return
-        if error is not None:  # propagate the reset, or a truncated response could look complete
-            self.other.get_extra_info("socket").setsockopt(
-                socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET
-            )
-        self.other.close()  # flushes buffered bytes first
-
-
-class _GatewaySide(_Side):
-    """The gateway's side, which must send a key first."""
-
-    def __init__(self, forwarder: PortForwarder) -> None:
-        self._forwarder = forwarder
-        self._key = b""
-        self._task: asyncio.Task[None] | None = None
-
-    def data_received(self, data: bytes) -> None:
-        if self.other is not None:
-            self.other.write(data)
-            return
-        self._key += data
-        if len(self._key) > KEY_BYTES or self._task is not None:
-            self.transport.close()
-        elif len(self._key) == KEY_BYTES:
-            if self._key in self._forwarder.keys:
-                self._task = asyncio.create_task(self._connect_upstream())
-            else:
-                self.transport.close()
-
-    async def _connect_upstream(self) -> None:
-        loop = asyncio.get_running_loop()
-        try:
-            self.other, server = await loop.create_connection(_Side, *self._forwarder.server)
-        except OSError:
-            self.transport.close()
-            return
-        server.other = self.transport
-        if self.transport.is_closing():
-            self.other.close()
+    def _on_events(self, side: _Side, events: int) -> None:
+        other = side.other
+        if other is None:
+            self._read_key(side)
+        elif not side.is_open:
+            self._on_connected(side, other)
         else:
-            self.transport.write(CONNECTED)
+            if side.unsent and events != select.EPOLLIN:
+                self._send(side, other, side.unsent)
+            if not other.unsent and events != select.EPOLLOUT:
+                if size := side.socket.recv_into(self._buffer):
+                    self._send(other, side, self._buffer[:size])
+                else:
+                    self._close(side)
+
+    def _send(self, target: _Side, source: _Side, data: bytes | memoryview) -> None:
+        """Send what fits, and stop reading from `source` until the rest is sent."""
+        try:
+            sent = target.socket.send(data)
+        except BlockingIOError:
+            sent = 0
+        if sent < len(data) or target.unsent:
+            target.unsent = bytes(data[sent:])
+            self._update_watches(target, source)
+
+    def _accept(self) -> None:
+        try:
+            side = _Side(self._listener.accept()[0])
+        except OSError:
+            time.sleep(ACCEPT_RETRY_DELAY_S)
+            return
+        self._watch(side, select.EPOLLIN)
+
+    def _read_key(self, gateway: _Side) -> None:
+        data = gateway.socket.recv(KEY_BYTES + 1)
+        gateway.key += data
+        if gateway.key in self.keys:
+            server = _Side(socket.socket())
+            gateway.other = server
+            server.other = gateway
+            self._watch(gateway, 0)
+            with contextlib.suppress(BlockingIOError):
+                server.socket.connect(self.server)
+            self._watch(server, select.EPOLLOUT)
+        elif not data or len(gateway.key) >= KEY_BYTES:
+            self._close(gateway)
+
+    def _on_connected(self, server: _Side, gateway: _Side) -> None:
+        if server.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            self._close(server)
+            return
+        server.is_open = gateway.is_open = True
+        self._update_watches(server, gateway)
+        self._send(gateway, server, CONNECTED)
+
+    def _update_watches(self, one: _Side, another: _Side) -> None:
+        for side, other in ((one, another), (another, one)):
+            reads = 0 if other.unsent else select.EPOLLIN
+            self._watch(side, reads | (select.EPOLLOUT if side.unsent else 0))
+
+    def _watch(self, side: _Side, events: int) -> None:
+        """Register a side's events. Without any, unregister it, or epoll would report hangups."""
+        fd = side.socket.fileno()
+        if events and side.watched:
+            self._epoll.modify(fd, events)
+        elif events:
+            self._epoll.register(fd, events)
+            self._sides[fd] = side
+        elif side.watched:
+            self._epoll.unregister(fd)
+            del self._sides[fd]
+        side.watched = events
+
+    def _close(self, side: _Side, *, reset: bool = False) -> None:
+        """Close both sides. Pass on a reset, or a truncated response could look complete."""
+        for closing in filter(None, (side, side.other)):
+            self._watch(closing, 0)
+            if reset:
+                closing.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
+            closing.socket.close()
+            closing.other = None
