@@ -400,6 +400,8 @@ class Ready(Message, kind="READY"):
     slots: Count = 1
     #: Number of slots that are currently free.
     free: Count = 1
+    #: How many calls may wait briefly in the replica while its only slot is busy.
+    prefetch: Count = 0
     #: Maximum body size in bytes. 0 if unknown.
     max_body: Count = 0
     #: Ids of the calls that are running or have an unacknowledged outcome.

@@ -40,20 +40,17 @@ class SimulatedMachine:
     Subclasses provide connections, the handling of calls, and an end.
     """
 
-    def __init__(self, time: Time, identity: Identity) -> None:
+    def __init__(self, time: Time, identity: Identity, *, prefetches: bool = False) -> None:
         self.time = time
         self.alive = True
-        self._slots = time.random.choice([0, 0, 1, 3])  # 0: a single call in all
+        # 0: a single call in all.
+        self._slots = 1 if prefetches else time.random.choice([0, 0, 1, 3])
         # Whether workers wait for another call after an answer.
-        self._stays = bool(self._slots) and time.random.random() < 0.5
+        self._stays = prefetches or (bool(self._slots) and time.random.random() < 0.5)
+        isolation = "none" if self._stays else "process" if self._slots else "container"
         self.machine = Replica(
             identity,
-            Settings(
-                timeout=2.0,
-                max_body=100,
-                slots=self._slots or 1,
-                isolation="process" if self._slots else "container",
-            ),
+            Settings(timeout=2.0, max_body=100, slots=self._slots or 1, isolation=isolation),
             now=time.now,
         )
         # The present worker of each slot; 0: none.

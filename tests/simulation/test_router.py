@@ -22,9 +22,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
+from funker.client.transport.router_session import CancelRequested
 from funker.names.canaries import canary_of
 from funker.protocol.messages import Error, Result
 from funker.protocol.retry_policy import CallPolicy
@@ -43,6 +44,7 @@ from tests.simulation.world import (
     FUNCTIONS,
     SimulatedCaller,
     SimulatedReconciler,
+    SimulatedReplica,
     SimulatedRouter,
     World,
     check,
@@ -497,6 +499,107 @@ def test_no_call_runs_twice_even_if_its_replica_and_its_router_are_gone(
         routers=routers,
         until=150,
         over=6.0,
+    )
+    check(world)
+    check_nothing_is_left(world)
+
+
+def struck_while_prefetching(world: World, strike: Callable[[SimulatedReplica], None]) -> None:
+    """Whenever a replica has prefetched calls, it may be struck. Dead routers are replaced."""
+    SimulatedRouter(world)
+
+    def look() -> None:
+        for replica in [*world.replicas]:
+            if replica.machine._prefetched and world.random.random() < 0.1:
+                strike(replica)
+                world.after(world.some(0.1, 1), lambda: world.routers or SimulatedRouter(world))
+        if not world.settled or world.now < 3:
+            world.after(0.005, look)
+
+    look()
+
+
+def _kill_router(replica: SimulatedReplica) -> None:
+    for router in [*replica.world.routers]:
+        router.die()
+
+
+def _kill_both(replica: SimulatedReplica) -> None:
+    _kill_router(replica)
+    replica._end(flushed=False)
+
+
+def _cancel(replica: SimulatedReplica) -> None:
+    for caller in replica.world.callers:
+        for id in caller.calls.keys() & replica.machine._prefetched:
+            caller.feed(CancelRequested(id))
+
+
+#: Each fault, and whether every call must still succeed.
+PREFETCH_FAULTS: dict[str, tuple[Callable[[SimulatedReplica], None], bool]] = {
+    "none": (lambda _: None, True),
+    "replica terminated": (lambda replica: replica.feed(served.Terminate()), True),
+    "connection broken": (lambda replica: replica.dealer.cut(0), True),
+    "router killed": (_kill_router, True),
+    "replica killed": (lambda replica: replica._end(flushed=False), False),
+    "router and replica killed": (_kill_both, False),
+    "workers gone": (lambda replica: replica.feed(served.PoolDied("is dead", "")), True),
+    "calls cancelled": (_cancel, False),
+}
+
+
+@pytest.mark.parametrize("fault", PREFETCH_FAULTS)
+@given(seed=st.integers(0, 2**32), replicas=st.integers(1, 4), callers=st.integers(1, 3))
+@settings(max_examples=by_tier(2, release=60))
+def test_prefetched_calls_run_at_most_once(
+    fault: str, seed: int, replicas: int, callers: int
+) -> None:
+    strike, is_harmless = PREFETCH_FAULTS[fault]
+    world = play(
+        seed,
+        replicas=replicas,
+        callers=callers,
+        number=200,
+        over=1.5,
+        quick=True,
+        trouble=0.0,
+        deadline=120.0,
+        routers=lambda world: struck_while_prefetching(world, strike),
+        until=150,
+    )
+    assume(world.prefetched)  # Hypothesis fails the test if most worlds don't prefetch
+    check(world)
+    if is_harmless:
+        check_all_answered(world)
+    check_nothing_is_left(world)
+
+
+@given(
+    seed=st.integers(0, 2**32),
+    replicas=st.integers(1, 4),
+    trouble=st.sampled_from([0.02, 0.1]),
+    rules=st.just({}) | RULES,
+    routers=st.sampled_from([troubled, split, doubled, flaky_and_killed]),
+)
+@settings(max_examples=by_tier(8, release=300))
+def test_bursts_of_quick_calls_run_at_most_once_in_any_world(
+    seed: int,
+    replicas: int,
+    trouble: float,
+    rules: dict[str, CallPolicy],
+    routers: Callable[[World], None],
+) -> None:
+    world = play(
+        seed,
+        replicas=replicas,
+        callers=2,
+        number=200,
+        quick=True,
+        trouble=trouble,
+        rules=rules,
+        deadline=8.0,
+        routers=routers,
+        until=100,
     )
     check(world)
     check_nothing_is_left(world)

@@ -46,6 +46,10 @@ from tests.simulation.simulated import SimulatedMachine, Time
 FUNCTIONS = ("add", "sub")
 #: Seconds for which an ending router still speaks.
 GOODBYE_S = 0.3
+#: How likely a call in a quick world is slow, streams its result, or streams its body.
+RARELY = 0.01
+#: Calls in a quick world are made in bursts, at this interval.
+BURST_INTERVAL_S = 0.3
 #: Errors of a handler that may lead to a retry.
 FAILURES = ("function_error", "function_crashed", "function_timeout")
 
@@ -61,8 +65,13 @@ class World(Time):
         router_wait: float = float("inf"),
         rules: Mapping[str, retry_policy.CallPolicy] | None = None,
         failures: float | None = None,
+        quick: bool = False,
     ) -> None:
         super().__init__(seed, trouble=trouble)
+        #: Whether the network and nearly all calls are so quick that the router prefetches.
+        self.quick = quick
+        #: The calls that have waited in a replica for its slot.
+        self.prefetched: set[str] = set()
         # The functions' policies, and how likely a handler fails.
         self.rules = rules or {}
         self.failures = 0.1 * trouble if failures is None else failures
@@ -99,6 +108,8 @@ class World(Time):
         self.handouts = SimulatedHandouts(self)
 
     def latency(self) -> float:
+        if self.quick:
+            return self.random.choice([0.0002, 0.001])
         return self.random.choice([0.0002, 0.001, 0.001, 0.02, 0.3 * self.trouble])
 
     def some(self, low: float, high: float) -> float:
@@ -519,7 +530,8 @@ class SimulatedReplica(SimulatedMachine):
     def __init__(self, world: World, function: str, place: int) -> None:
         number = next(world.births)
         name = f"{function}.{place}.{number}"
-        super().__init__(world, Identity(function, (function,), name, f"5e55{number:028x}"))
+        identity = Identity(function, (function,), name, f"5e55{number:028x}")
+        super().__init__(world, identity, prefetches=world.quick)
         self.world, self.function, self.place = world, function, place
         # Routed calls by slot.
         self._running = Counter[int]()
@@ -546,6 +558,10 @@ class SimulatedReplica(SimulatedMachine):
         if world.strikes(0.15):
             world.after(world.some(0, 5), lambda: self._end(flushed=False))
         world.replicas.append(self)
+
+    def feed(self, event: served.Event) -> None:
+        super().feed(event)
+        self.world.prefetched.update(self.machine._prefetched)
 
     def _send(self, peer: bytes, message: Message) -> bool:
         if peer == served.ROUTER:
@@ -591,8 +607,10 @@ class SimulatedReplica(SimulatedMachine):
 
     def _answer(self, call: Call, slot: int) -> None:
         world = self.world
-        took = world.random.choice([0.001, 0.01, 0.3, 1.5])
-        if call.stream and world.random.random() < 0.7:
+        took = world.random.choice([0.01, 0.1] if world.quick else [0.001, 0.01, 0.3, 1.5])
+        if world.quick and world.random.random() >= RARELY:
+            took = 0.001
+        if call.stream and world.random.random() < (RARELY if world.quick else 0.7):
             self._streams[slot] = SimulatedStream(self, call, slot)
             return
         event: served.Returned | served.Raised | served.Died
@@ -783,7 +801,7 @@ class SimulatedCaller:
     def call(self, id: str, function: str, *, idempotent: bool) -> None:
         if not self.alive:
             return
-        is_large = self.world.random.random() < 0.2
+        is_large = self.world.random.random() < (RARELY if self.world.quick else 0.2)
         if is_large:
             self.world.uploads[id] = id.encode() * self.world.random.randint(1, 6)
         call = self.calls[id] = Call(
@@ -880,6 +898,7 @@ def play(
     failures: float | None = None,
     policies: Mapping[str, ScalePolicy] | None = None,
     over: float = 3.0,
+    quick: bool = False,
 ) -> World:
     """Run a world with its calls, made in the first `over` seconds, until all calls have ended.
 
@@ -893,6 +912,7 @@ def play(
         router_wait=router_wait,
         rules=rules,
         failures=failures,
+        quick=quick,
     )
     routers(world)
     for n, function in enumerate(FUNCTIONS):
@@ -908,8 +928,9 @@ def play(
         served_ones = len(FUNCTIONS) if policies else min(replicas, len(FUNCTIONS))
         function = FUNCTIONS[world.random.randrange(served_ones)]
         idempotent = world.random.random() < 0.3
+        at = world.some(0, over)
         world.after(
-            world.some(0, over),
+            at - at % BURST_INTERVAL_S if quick else at,
             lambda c=caller, n=n, f=function, i=idempotent: c.call(f"{n:032x}", f, idempotent=i),  # type: ignore[misc]
         )
     for n in range(world.random.choice([0, 3])):

@@ -18,7 +18,7 @@ the loss of the caller. COMPLETED ends when the caller acknowledges the outcome.
     RECOVERING  QUERIED     a dispatch log names a replica, and that replica is connected
     RECOVERING  RUNNING     a replica reports the call as held, or as possibly run
     RECOVERING  RETRYING    as from QUEUED
-    QUEUED      SENT        a replica is free
+    QUEUED      SENT        a replica is free, or will be in a moment (see `scheduling.prefetch`)
     QUEUED      RETRYING    the handler currently fails to load, no free replica is eligible for the
                             call, or the router can't check the key's permissions yet
     QUEUED      RECOVERING  the caller returns from another router, which may have dispatched the
@@ -71,6 +71,7 @@ from funker.router.core.leases import Leases, leases_unsupported
 from funker.router.core.recovery import RECHECK_INTERVAL_S, Location, Lost, NextStep, Recovery
 from funker.router.core.scheduling.deadlocks import DeadlockDetector
 from funker.router.core.scheduling.load_shedding import calls_to_shed, queue_full_error
+from funker.router.core.scheduling.prefetch import may_prefetch, prefetch_count, slot_time_s
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED
@@ -379,23 +380,34 @@ class CallStates:
                 self._fail(call, leases_unsupported(call), now)
                 continue
             self._replicas.take_slot(replica, call.id)
-            replica.calls[call.id] = call
-            enter(call, Phase.SENT)
-            call.replica = replica.peer
-            call.sent_at = now
-            call.started_at = None
-            if call.failed_by:
-                call.failed_by -= {replica.peer}  # its next outcome belongs to this attempt
-            call.caller_name = caller_name = self._access.caller(
-                call.caller.peer, call.message.credential, call.message.caller
-            )
-            forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
-            self.actions += [
-                LogDispatch(call.id, replica.peer),
-                Send(replica.peer, forwarded, call.id),
-            ]
+            self._send_call(call, replica, now)
         if pool.supports_leases and pool.queue:
             self.actions += self._leases.recall_for_waiters(pool)
+
+    def _prefetch(self, replica: Replica, now: float) -> None:
+        """Send a busy replica the calls at the head of its queue."""
+        queue = replica.pool.queue
+        for _ in range(prefetch_count(replica)):
+            call = queue.first()
+            if call is None or not may_prefetch(call, replica, now):
+                return
+            queue.pop()
+            self._replicas.add_running(replica, call.id)
+            self._send_call(call, replica, now)
+
+    def _send_call(self, call: OpenCall, replica: Replica, now: float) -> None:
+        replica.calls[call.id] = call
+        enter(call, Phase.SENT)
+        call.replica = replica.peer
+        call.sent_at = now
+        call.started_at = None
+        if call.failed_by:
+            call.failed_by -= {replica.peer}  # its next outcome belongs to this attempt
+        call.caller_name = caller_name = self._access.caller(
+            call.caller.peer, call.message.credential, call.message.caller
+        )
+        forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
+        self.actions += [LogDispatch(call.id, replica.peer), Send(replica.peer, forwarded, call.id)]
 
     def close(self, now: float) -> None:
         """Return all queued calls with BUSY, which proves to the next router that none has run."""
@@ -611,8 +623,15 @@ class CallStates:
         assert call.replica is not None
         replica = self._replicas.require(call.replica)
         self._replicas.remove_running(replica, call.id)
+        if replica.ready.prefetch and not refused:
+            if call.sent_at is not None:  # until the previous outcome, the call was still waiting
+                call.sent_at = max(call.sent_at, replica.last_outcome_at)
+            replica.last_outcome_at = now
         if call.sent_at is not None and not (refused or call.message.visit or call.message.probe):
-            replica.pool.demand.service.add(now - call.sent_at, now)
+            service_s = now - call.sent_at
+            if replica.ready.prefetch and error is None:
+                service_s = slot_time_s(frames[1], service_s)
+            replica.pool.demand.service.add(service_s, now)
         if error is not None and self._schedule_retry(call, error, now):
             # Acknowledge on the caller's behalf. The caller never sees this attempt's error.
             call.failed_by |= {replica.peer}
@@ -621,6 +640,8 @@ class CallStates:
         else:
             self._complete(call, error, frames, replica, now)
         self._after_outcome(replica, now, refused=refused)
+        if replica.ready.prefetch and replica.pool.queue and not refused:
+            self._prefetch(replica, now)
 
     def _count_unauthorized(self, peer: bytes, call: OpenCall) -> None:
         """Count a rejection if the peer may not serve the function. Other peers are merely late."""

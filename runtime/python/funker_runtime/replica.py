@@ -19,6 +19,9 @@ Invariants:
 - The router is a peer like any other, with three exceptions. A router outage doesn't cancel calls,
   because the router will be back. The router is sent READY instead of probing with PING. And it is
   sent ACCEPT only for calls that are still running after a short delay.
+- With `isolation: none` and one slot, the router may send calls while the slot is busy. Such a
+  prefetched call has not run until it gets the slot, and is rejected with BUSY if that takes longer
+  than `PREFETCH_TIMEOUT_S`.
 - A process that exits while it waits for a call has crashed. The replica logs the crash and reports
   it to the router before any BYE.
 - Shutdown is graceful: SIGTERM never interrupts a call, and DRAINING begins only when no running
@@ -31,7 +34,6 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
@@ -108,6 +110,11 @@ HEALTH_CHECK_MIN_LOAD_S = 1.0
 DRAIN_TIMEOUT_S = 8.0
 #: Maximum running calls plus unacknowledged outcomes. Raised to twice the slots if that is more.
 MAX_HELD_CALLS = 256
+#: Maximum number of prefetched calls.
+MAX_PREFETCHED_CALLS = 16
+#: How long a prefetched call may wait behind a slow call before the router gets it back. Several
+#: times the wait that the router expects, because a busy machine delays every process.
+PREFETCH_TIMEOUT_S = 0.05
 #: The hint for an oversized request body or result.
 TOO_LARGE_HINT = "stream it, or deploy the function with a larger `--max-body`"
 #: How many call ids are remembered after their outcomes are dropped. A router may still query them
@@ -169,6 +176,8 @@ class Replica:
         # Running calls and calls with a held outcome, by id. In a closed replica, the last call
         # stays here until the process exits.
         self._runs: dict[str, Run] = {}
+        # The calls in `_runs` that wait for the slot, by id, oldest first.
+        self._prefetched: dict[str, Run] = {}
         # A lower bound on the next timer of any call or slot. Saves scanning thousands of them.
         self._next_timer_at = NEVER
         for slot in self._slots:
@@ -244,6 +253,8 @@ class Replica:
                 # Timers run only on a Tick, not after other events: a worker that looks overdue may
                 # already have exited, and the next event may bring its replacement.
                 self._on_tick(now)
+        if self._prefetched and self._slots[0].is_free:
+            self._assign(self._prefetched.pop(next(iter(self._prefetched))), self._slots[0], now)
         if self._stage is State.DRAINING:
             peers_notified = self._peers.all_acknowledged(now) and not self._is_awaited(now)
             if (
@@ -345,15 +356,16 @@ class Replica:
                     self._request_body(run, retransmit=True)
             self._retransmit(run)
             return
+        slot = self._free_slot()
         verdict = self._ledger.check_admission(
             call,
             link=self._router.link,
-            is_free=self._is_free(),
+            is_free=slot is not None or (peer == ROUTER and self._may_prefetch(call)),
             is_closed=self._closed,
             failure=self._load_error() if self._stage is State.FAILED else None,
         )
         if verdict is Verdict.ACCEPT:
-            self._accept(peer, call, now)
+            self._accept(peer, call, slot, now)
         elif not isinstance(verdict, Verdict):
             self._send(peer, verdict)
 
@@ -375,28 +387,55 @@ class Replica:
                 self._schedule(run)
 
     def _is_free(self) -> bool:
-        return self._stage is State.IDLE and next(self._free_slots(), None) is not None
+        return self._free_slot() is not None
 
-    def _free_slots(self) -> Iterator[Slot]:
-        """Return the slots that can accept a call."""
-        if self._closed or len(self._runs) >= max(MAX_HELD_CALLS, 2 * len(self._slots)):
-            return iter(())
-        return (slot for slot in self._slots if slot.is_free)
+    def _accepts_calls(self) -> bool:
+        is_full = len(self._runs) >= max(MAX_HELD_CALLS, 2 * len(self._slots))
+        return self._stage is State.IDLE and not self._closed and not is_full
 
-    def _accept(self, peer: bytes, call: Call, now: float) -> None:
-        parked = (slot for slot in self._free_slots() if slot.worker is WorkerState.IDLE)
-        slot = next(parked, None) or next(self._free_slots())
+    def _free_slot(self) -> Slot | None:
+        """Return a slot that can accept a call, preferably one with an idle worker."""
+        refilling = None
+        for slot in self._slots if self._accepts_calls() else ():
+            if slot.is_free:
+                if slot.worker is WorkerState.IDLE:
+                    return slot
+                refilling = refilling or slot
+        return refilling
+
+    @property
+    def _prefetch_limit(self) -> int:
+        """With several slots, round trips overlap anyway. A process per call dwarfs them."""
+        settings = self._settings
+        is_sequential = settings.isolation == "none" and len(self._slots) == 1
+        return MAX_PREFETCHED_CALLS if is_sequential and not settings.accepts_leases else 0
+
+    def _may_prefetch(self, call: Call) -> bool:
+        has_room = len(self._prefetched) < self._prefetch_limit
+        return has_room and not call.upload and self._accepts_calls()
+
+    def _accept(self, peer: bytes, call: Call, slot: Slot | None, now: float) -> None:
+        """Take on a call. Without a `slot`, the call is prefetched."""
         if call.caller and peer != ROUTER:  # only the router verifies the name
             call = call.replace(caller="")
-        run = Run(call, peer, slot, settings=self._settings, now=now)
+        run = Run(call, peer, settings=self._settings, now=now)
         self._runs[call.id] = run
+        if slot is None:
+            run.reject_at = now + PREFETCH_TIMEOUT_S
+            self._prefetched[call.id] = run
+            self._schedule(run)
+        else:
+            self._assign(run, slot, now)
+        if self._once:
+            self._peers.forget(peer)  # the caller needs no BYE
+            self._close(now)
+
+    def _assign(self, run: Run, slot: Slot, now: float) -> None:
+        slot.assign(run)
         if slot.worker is WorkerState.IDLE:
             self._start(slot, run, now)
         else:
             self._schedule(run)
-        if self._once:
-            self._peers.forget(peer)  # the caller needs no BYE
-            self._close(now)
 
     def _start(self, slot: Slot, run: Run, now: float) -> None:
         # Start the worker first: sending ACCEPT takes time, and the caller can't tell the order.
@@ -610,6 +649,7 @@ class Replica:
         if isinstance(outcome, Error):
             outcome = self._ledger.with_identity(outcome.replace(id=run.call.id))
         run.outcome = outcome
+        self._prefetched.pop(run.call.id, None)
         if run.call.body:  # frees memory
             run.call = run.call.replace(body=None)
         # A gateway that has lost its router doesn't need the outcome of a lease.
@@ -639,11 +679,17 @@ class Replica:
     def _reject_call(self, run: Run, now: float) -> None:
         """Reject a call that never got a worker with BUSY, which guarantees that it didn't run."""
         del self._runs[run.call.id]
+        self._prefetched.pop(run.call.id, None)
         if run.slot is not None:
             run.slot.free(now)
         self._send(run.caller, self._ledger.busy(run.call))
         if self._closed and not self._runs:
             self._start_draining(now)
+
+    def _reject_prefetched(self, now: float) -> None:
+        """Return all prefetched calls, newest first: the router puts each at its queue's head."""
+        for run in reversed([*self._prefetched.values()]):
+            self._reject_call(run, now)
 
     def _on_terminate(self, now: float) -> None:
         match self._stage:
@@ -685,6 +731,7 @@ class Replica:
         self._register_with_router(now)
 
     def _close(self, now: float) -> None:
+        self._reject_prefetched(now)
         self._closed = True
         self._send_bye(now)
 
@@ -735,7 +782,7 @@ class Replica:
             self._send(ROUTER, self._router.ping(now))
 
     def _run_timers(self, run: Run, now: float) -> None:
-        if now < run.due():
+        if now < run.due() or run.call.id not in self._runs:  # rejected along with another call
             return
         is_stranded = run.call.visit and self._terminating and self._router.is_gone(now)
         gone = is_stranded or now >= run.reconnect_deadline()
@@ -744,7 +791,9 @@ class Replica:
         if run.is_undecided and gone:
             self._stop_call(run, Error(code="cancelled", message="its caller is gone"), now)
         if run.is_undecided and now >= run.reject_at:
-            self._reject_call(run, now)
+            self._reject_prefetched(now)  # they would only wait for the same slot
+            if run.call.id in self._runs:
+                self._reject_call(run, now)
             return
         if now >= run.accept_at:
             run.accept_at = NEVER
@@ -783,7 +832,8 @@ class Replica:
         ready = self._identity.ready(
             link=self._router.link,
             slots=len(self._slots),
-            free=sum(1 for _ in self._free_slots()),
+            free=sum(slot.is_free for slot in self._slots) if self._accepts_calls() else 0,
+            prefetch=self._prefetch_limit,
             max_body=self._settings.max_body,
             held=tuple(run.call.id for run in held),
             keep_ms=max((run.call.keep_ms for run in held), default=0),

@@ -76,14 +76,11 @@ class Run:
         "window_end",
     )  # fmt: skip
 
-    def __init__(
-        self, call: Call, caller: bytes, slot: Slot, *, settings: Settings, now: float
-    ) -> None:
+    def __init__(self, call: Call, caller: bytes, *, settings: Settings, now: float) -> None:
         self.call = call
         self.caller = caller
-        #: None once the call has an outcome.
-        self.slot: Slot | None = slot
-        slot.run = self
+        #: None while a prefetched call waits for a slot, and once the call has an outcome.
+        self.slot: Slot | None = None
         self.caller_gone_at: float | None = None
         timeout = settings.timeout
         if call.timeout_ms is not None:
@@ -255,6 +252,10 @@ class Slot:
         self.refill_deadline = NEVER
         self.exit_deadline = NEVER
         self.is_refill_overdue = False
+
+    def assign(self, run: Run) -> None:
+        self.run = run
+        run.slot = self
 
     def start(self, now: float) -> Action:
         """Dispatch the call to the idle worker."""

@@ -4,7 +4,8 @@ Only this module changes the counts of free slots and running calls.
 
 - A replica is in `FunctionPool.free` only while it has a free slot. The replica that has been idle
   longest comes first.
-- Free slots plus running calls never exceed a replica's `slots`.
+- Free slots plus running calls never exceed a replica's `slots`, except that a replica without a
+  free slot may have prefetched calls among its `running` ones.
 - A direct call may occupy a slot unknown to the router. The replica then responds with BUSY, and
   the router retries the slot with exponential backoff.
 - `FunctionPool.inflight` is the number of `running` calls and orphans across the pool's replicas.
@@ -56,6 +57,7 @@ class Replica(Peer):
         "function",
         "joined_at",
         "last_busy_at",
+        "last_outcome_at",
         "orphans",
         "pool",
         "ready",
@@ -89,6 +91,13 @@ class Replica(Peer):
         self.backoff_s = 0.0
         #: When the last unexpected BUSY arrived.
         self.last_busy_at = float("-inf")
+        #: When the last call that ran has ended. Tracked only for replicas that prefetch.
+        self.last_outcome_at = float("-inf")
+
+    @property
+    def prefetched(self) -> int:
+        """The number of calls that wait in the replica for its slot."""
+        return max(0, len(self.running) - self.slots) if self.ready.prefetch else 0
 
     @property
     def max_body(self) -> int:
@@ -225,11 +234,12 @@ class FunctionPool:
         demand = self.demand
         first = self.queue.first()
         failure = self.load_failures.last
+        prefetched = sum(replica.prefetched for replica in self.replicas.values())
         return FunctionStatus(
-            queued=len(self.queue),
+            queued=len(self.queue) + prefetched,
             queued_bytes=self.queue.size,
             waiting_s=_rounded(now - first.queued_at) if first else None,
-            inflight=self.inflight - self._running_probes(),
+            inflight=self.inflight - prefetched - self._running_probes(),
             free=states.count("free"),
             busy=states.count("busy"),
             leaving=states.count("leaving"),

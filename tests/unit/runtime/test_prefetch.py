@@ -1,0 +1,114 @@
+"""Calls that the router sends while a replica's only slot is busy."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from funker.protocol.call_ledger import Identity
+from funker.protocol.messages import Busy, Bye, Cancel, Error, Message, Ready
+from funker_runtime.events import (
+    ROUTER,
+    Action,
+    Died,
+    Loaded,
+    Returned,
+    RouterConnected,
+    Send,
+    Start,
+    Terminate,
+)
+from funker_runtime.replica import MAX_PREFETCHED_CALLS, PREFETCH_TIMEOUT_S, Replica
+from funker_runtime.settings import Settings
+from tests.unit.runtime.test_replica import ANN, FUNCTION, REPLICA, SESSION, Life, a_call
+
+IDS = [f"{n:032x}" for n in range(40)]
+
+
+def sent(actions: list[Action], kind: type[Message]) -> list[Any]:
+    return [a.message for a in actions if isinstance(a, Send) and isinstance(a.message, kind)]
+
+
+def started(actions: list[Action]) -> list[str]:
+    return [action.call.id for action in actions if isinstance(action, Start)]
+
+
+def returned(actions: list[Action]) -> list[str]:
+    return [busy.id for busy in sent(actions, Busy)]
+
+
+def connected(**settings: Any) -> tuple[Life, Ready]:
+    life = Life()
+    identity = Identity(FUNCTION, (FUNCTION,), REPLICA, SESSION)
+    life.replica = Replica(identity, Settings(**settings), now=life.now)
+    life.sees(RouterConnected())
+    (ready,) = sent(life.sees(Loaded()), Ready)
+    return life, ready
+
+
+def with_calls(count: int) -> Life:
+    """A replica that runs the first call, and has prefetched the others."""
+    life, _ = connected(isolation="none", slots=1)
+    actions = [action for id in IDS[:count] for action in life.hears(a_call(id), peer=ROUTER)]
+    assert actions == [Start(a_call(IDS[0]), 0)]
+    return life
+
+
+def finish(life: Life) -> list[Action]:
+    return life.sees(Returned("application/json", b"3")) + life.sees(Loaded())
+
+
+@pytest.mark.parametrize(
+    ("settings", "prefetch"),
+    [
+        ({"isolation": "none", "slots": 1}, MAX_PREFETCHED_CALLS),
+        ({"isolation": "none", "slots": 2}, 0),
+        ({"isolation": "none", "slots": 1, "server_port": 8000}, 0),
+        ({"isolation": "process", "slots": 1}, 0),
+        ({"isolation": "container", "slots": 1}, 0),
+    ],
+)
+def test_only_a_shared_process_with_one_slot_prefetches(settings: Any, prefetch: int) -> None:
+    assert connected(**settings)[1].prefetch == prefetch
+
+
+def test_prefetched_calls_start_one_at_a_time_in_order() -> None:
+    life = with_calls(3)
+    assert [started(finish(life)) for _ in range(3)] == [[IDS[1]], [IDS[2]], []]
+
+
+def test_direct_calls_and_calls_beyond_the_limit_are_rejected_at_once() -> None:
+    assert returned(with_calls(1).hears(a_call(IDS[39]), peer=ANN)) == [IDS[39]]
+    full = with_calls(1 + MAX_PREFETCHED_CALLS)
+    assert returned(full.hears(a_call(IDS[39]), peer=ROUTER)) == [IDS[39]]
+
+
+def test_calls_behind_a_slow_call_go_back_to_the_router_newest_first() -> None:
+    life = with_calls(3)
+    assert returned(life.waits(0.9 * PREFETCH_TIMEOUT_S)) == []
+    life.hears(a_call(IDS[3]), peer=ROUTER)
+    assert returned(life.waits(0.2 * PREFETCH_TIMEOUT_S)) == [IDS[3], IDS[2], IDS[1]]
+    assert started(finish(life)) == []
+
+
+def test_a_crash_fails_only_the_running_call() -> None:
+    life = with_calls(3)
+    actions = life.sees(Died("exited with status 7", "")) + life.waits(1.1 * PREFETCH_TIMEOUT_S)
+    assert [(error.id, error.code) for error in sent(actions, Error)] == [
+        (IDS[0], "function_crashed")
+    ]
+    assert returned(actions) == [IDS[2], IDS[1]]
+
+
+def test_a_cancelled_call_never_starts() -> None:
+    life = with_calls(3)
+    (error,) = sent(life.hears(Cancel(id=IDS[1]), peer=ROUTER), Error)
+    assert (error.id, error.code, error.retry_safe) == (IDS[1], "cancelled", True)
+    assert started(finish(life)) == [IDS[2]]
+
+
+def test_a_terminated_replica_returns_its_prefetched_calls() -> None:
+    actions = with_calls(3).sees(Terminate())
+    assert returned(actions) == [IDS[2], IDS[1]]
+    assert [bye.held for bye in sent(actions, Bye)] == [(IDS[0],)]
