@@ -21,6 +21,9 @@ services:
     init: true
     read_only: true
     cap_drop: [ALL]
+    logging:
+      driver: json-file
+      options: {max-size: 10m, max-file: "3"}
     # The binary in Caddy's image doesn't start without this capability.
     cap_add: [CAP_NET_BIND_SERVICE]
     user: "0:0"

@@ -16,6 +16,10 @@
 #                                node's disk
 #     FUNKER_REGISTRY_SUBNET     the subnet of the network between the registry and its proxies
 
+x-logging: &logging
+  driver: json-file
+  options: {max-size: 10m, max-file: "3"}
+
 x-deploy: &deploy
   endpoint_mode: dnsrr
   restart_policy:
@@ -32,10 +36,14 @@ services:
     init: true
     read_only: true
     cap_drop: [ALL]
+    logging: *logging
     user: "0:0"
     labels:
       funker.control: registry
     environment:
+      # The reconciler removes unused images from the volume. A cache would still report their
+      # layers as present, and a later push would skip them.
+      REGISTRY_STORAGE_CACHE_BLOBDESCRIPTOR: none
       REGISTRY_STORAGE_DELETE_ENABLED: "true"
       REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY: /var/lib/registry
       OTEL_TRACES_EXPORTER: none
@@ -66,6 +74,7 @@ services:
     init: true
     read_only: true
     cap_drop: [ALL]
+    logging: *logging
     user: "10001:10001"
     labels:
       funker.control: registry-door

@@ -36,6 +36,11 @@ x-service: &service
   init: true
   read_only: true
   cap_drop: [ALL]
+  # Docker's default keeps logs without a limit. `funker up` omits this if the engine's logging is
+  # configured. With `docker stack deploy`, remove it to use the engine's settings.
+  logging:
+    driver: json-file
+    options: {max-size: 10m, max-file: "3"}
 
 x-log: &log
   # json: one JSON object per line.
@@ -123,6 +128,8 @@ services:
       FUNKER_REGISTRY: ${FUNKER_REGISTRY:-}
       # How long nodes keep unused function images.
       FUNKER_IMAGES_KEEP: ${FUNKER_IMAGES_KEEP:-}
+      # 0: functions get the engine's log settings, even if these have no size limit.
+      FUNKER_LOG_ROTATION: ${FUNKER_LOG_ROTATION:-}
       # 1: send no notifications and no heartbeats.
       FUNKER_PAUSED: ${FUNKER_PAUSED:-}
     networks: [funker]

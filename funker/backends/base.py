@@ -28,6 +28,7 @@ from funker.client.transport import base as transport
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call, Error, Pong, Result
+from funker.protocol.status import HealthReport
 from funker.spec import FunctionSpec
 from funker.spec.content import Kind
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
@@ -413,6 +414,9 @@ class Fleet(Protocol):
 
     def lost_nodes(self) -> list[str]:
         """Return the names of the nodes that were down at the last `observe`."""
+
+    def health_reports(self) -> list[HealthReport]:
+        """Return the known problems with images and their storage, without waiting for a check."""
 
     def keys(self) -> list[Key]:
         """Return all keys except the controller's own, including the observed functions' keys."""

@@ -137,6 +137,10 @@ _ROWS = (
         "Start with an empty job database, if the old one's disk is lost. Swarm only.",
         group="High availability and recovery", only="swarm", read_by="nobody",
         replaces="FUNKER_JOBS_PLACEMENT"),
+    ControllerSetting("FUNKER_LOG_ROTATION", "log_rotation", "switch",
+        "Limit the size of container logs, unless Docker's logging is configured, and locally of "
+        "the controller's log. On by default.",
+        group="High availability and recovery", default="1", read_by="option", process="agent"),
     # These URLs contain credentials. Backends store them as secrets, never as settings.
     ControllerSetting("FUNKER_NOTIFY", "notify", "list",
         "Report problems to this URL: Slack, Discord, ntfy, email, a webhook, or another service "

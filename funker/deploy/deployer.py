@@ -262,7 +262,8 @@ class Deployer:
         if spec.labels != before.labels or not is_same(spec, before) or is_newly_pushed:
             return None
         function = self._list_serving().get(spec.name)
-        if function is None:
+        # The same source has to be built again if its image is gone, which gives another ID.
+        if function is None or (spec.image != before.image and not function.wanted):
             return None
         self.backend.renew_login(spec)
         return self._result(spec, "unchanged", function.wanted)

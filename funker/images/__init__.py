@@ -14,4 +14,6 @@ runtime_upgrade   upgrades the runtime in an image without its source
 web_image         turns web server images, including OpenFaaS images, into functions
 controller_image  pulls or builds the controller's image
 unused_images     garbage collection of function images
+missing_images    finds out which images an engine lacks
+registry_storage  checks and cleans up the files of the built-in registry
 """

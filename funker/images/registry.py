@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 _PUSHED = re.compile(r": digest: (sha256:[0-9a-f]{64}) ")
 #: Matches a registry's address: `HOST[:PORT][/PATH]`.
 _REGISTRY = re.compile(r"[a-z0-9](?:[a-z0-9._-]*[a-z0-9])?(?::\d+)?(?:/[a-z0-9][a-z0-9._-]*)*")
+#: Matches the error of a push that has skipped a layer which a garbage collection then removed.
+_LOST_LAYER = re.compile(r"blob unknown|unknown blob|manifests/\S+: 400")
 #: Pull statuses of a layer that hasn't been fully downloaded yet.
 _PENDING_STATUSES = ("Pulling fs layer", "Waiting", "Downloading")
 
@@ -57,6 +59,16 @@ def push(
     if existing := find_pushed(image.name, registry, version, docker=docker):
         return existing
     report_progress(f"pushing {target}:{version}")
+    digest, problem = _upload(image, target, version, docker)
+    if _LOST_LAYER.search(problem):
+        digest, problem = _upload(image, target, version, docker)
+    if problem or not digest:
+        raise _push_error(target, problem or "the registry returned no digest")
+    return f"{target}@{digest}"
+
+
+def _upload(image: Image, target: str, version: str, docker: DockerClient) -> tuple[str, str]:
+    """Push an image, and return its digest and the registry's error. Raises `PushError`."""
     problem = digest = ""
     try:
         docker.api.tag(image.id, target, version)
@@ -66,9 +78,7 @@ def push(
                 digest = match[1]
     except (DockerException, RequestException) as exc:
         raise _push_error(target, str(getattr(exc, "explanation", "") or exc)) from exc
-    if problem or not digest:
-        raise _push_error(target, problem or "the registry returned no digest")
-    return f"{target}@{digest}"
+    return digest, problem
 
 
 def find_pushed(name: str, registry: str, version: str, *, docker: DockerClient) -> str:

@@ -33,7 +33,7 @@ ImageSummary = Mapping[str, Any]
 #: Unused images per function that are kept for the full retention period. Older ones expire sooner.
 MAX_UNUSED_IMAGES = 10
 #: No image is removed before this age, because a deploy may need it long after the build.
-_MIN_AGE_S = 3600.0
+MIN_AGE_S = 3600.0
 #: Matches the start of the hash in a tag, image ID or digest.
 _HASH = re.compile(rf":([0-9a-f]{{{TAG_DIGITS}}})")
 
@@ -58,7 +58,7 @@ def removable_images(
         image
         for function_images in unneeded.values()
         for newer_count, image in enumerate(function_images)
-        if now - float(image["Created"]) > (keep if newer_count < MAX_UNUSED_IMAGES else _MIN_AGE_S)
+        if now - float(image["Created"]) > (keep if newer_count < MAX_UNUSED_IMAGES else MIN_AGE_S)
     ]
 
 

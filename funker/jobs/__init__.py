@@ -8,6 +8,6 @@ history    the call history: call records and per-minute rollups
 dashboard  the built-in functions behind the dashboard and `funker ls`
 db         the connection to SQLite or PostgreSQL, tables and migrations
 retention  deletes old jobs and call history
-watchdog   detects a failing store, stalled jobs and missed schedules
+watchdog   detects a failing store, a nearly full disk, stalled jobs and missed schedules
 volume     inspects or initializes the store in a node's volume
 """

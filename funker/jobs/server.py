@@ -98,6 +98,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     if store is None:
         return
     store.on_error = watchdog.store_errors.add
+    watchdog.disk.file = None if store.is_shared else Path(store.name)
     store_thread = StoreThread(store)
     runner = Runner(store_thread, router)
     triggers = TriggeredJobs(store_thread, runner, router)

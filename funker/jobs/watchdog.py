@@ -1,6 +1,7 @@
 """Detects stalled work in a running job service, and sends health reports to the router.
 
 - The store fails or hangs.
+- The store's disk is nearly full.
 - Jobs are due but don't start.
 - A scheduled run is overdue.
 
@@ -11,8 +12,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.queue.runner import MAX_CALLS, Runner
@@ -21,6 +24,7 @@ from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.status import HealthReport
+from funker.telemetry.disk_space import JOB_STORE, DiskSpace
 
 #: Interval between health reports to the router.
 REPORT_INTERVAL_S = 5.0
@@ -83,11 +87,31 @@ class DueJobs:
         ]
 
 
+class StoreDisk:
+    """Tracks whether the disk with the store's file is nearly full."""
+
+    def __init__(self) -> None:
+        #: None for a database server, whose disk isn't visible from here.
+        self.file: Path | None = None
+        self._is_nearly_full = False
+
+    def check(self) -> None:
+        """Measure the free space. Blocks if the disk hangs."""
+        if self.file is not None:
+            with contextlib.suppress(OSError):  # the store reports its own errors
+                space = DiskSpace.from_statvfs(os.statvfs(self.file))
+                self._is_nearly_full = space.is_nearly_full(was_nearly_full=self._is_nearly_full)
+
+    def health_reports(self) -> list[HealthReport]:
+        return [HealthReport("disk", why=JOB_STORE)] if self._is_nearly_full else []
+
+
 class Watchdog:
     """Checks the job service's health and reports it to the router. Bound to one event loop."""
 
     def __init__(self, router: LoopTransport, *, is_paused: bool = False) -> None:
         self.store_errors = StoreErrors()
+        self.disk = StoreDisk()
         self._is_paused = is_paused
         self._router = router
         self._due = DueJobs()
@@ -99,7 +123,8 @@ class Watchdog:
     async def report(self) -> None:
         while not self._router.is_closed:
             with contextlib.suppress(CallError):  # without a router, no client could read it anyway
-                await self._router.report_facts(self._health_reports())
+                reports = [*self._health_reports(), *self.disk.health_reports()]
+                await self._router.report_facts(reports)
             await asyncio.sleep(REPORT_INTERVAL_S)
 
     async def report_startup_failure(self, error: FunkerError) -> None:
@@ -130,6 +155,7 @@ class Watchdog:
 
         def find(store: Store) -> tuple[list[DueJob], list[HealthReport]]:
             now = time.time()
+            self.disk.check()
             store.set_metadata("looked", str(round(now)))  # only a write detects a full disk
             return store.due(
                 now, limit=MAX_CALLS, saturated=runner.saturated_functions

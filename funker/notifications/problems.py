@@ -191,7 +191,7 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
 
 
 def _controller_problem(condition: ControllerCondition) -> Problem:
-    subject = condition.says if condition.kind == "node" else ""
+    subject = condition.says if condition.kind in ("node", "disk") else ""
     text = f"{condition.says}: {condition.remedy}" if condition.remedy else condition.says
     return Problem(ProblemKey("", condition.kind, subject), _shortened(text))
 

@@ -239,12 +239,12 @@ class HealthReport(NamedTuple):
     """A failure that a controller component reports."""
 
     #: `store` (the job store is failing), `due` (due jobs aren't starting), `schedule` (a schedule
-    #: missed a run), `start` (the job service can't start), `paused` (the job service is paused)
-    #: or `node` (a node is down).
+    #: missed a run), `start` (the job service can't start), `paused` (the job service is paused),
+    #: `node` (a node is down), `disk` (a disk is nearly full) or `image` (an image is gone).
     kind: str
     #: The affected function. Empty if the report concerns the entire controller.
     function: str = ""
-    #: The reason, if known, or the name of the node.
+    #: The reason, if known, or the name of the node or of the storage.
     why: str = ""
     age_s: float = 0.0
 

@@ -208,6 +208,7 @@ class Reconciler:
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
+        self._planner.fleet_reports = self._fleet.health_reports()
         self._engine.record_success()
         self._on_observed(observed)
         await self._sync_with_router(self._planner.observe(observed, time.monotonic()))

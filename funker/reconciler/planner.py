@@ -61,6 +61,8 @@ class Planner:
         self.keys: Sequence[Key] = ()
         #: Why the job service can't run. None if it can.
         self.jobs_problem: FunkerError | None = None
+        #: The backend's reports on missing images and on the registry's disk.
+        self.fleet_reports: Sequence[HealthReport] = ()
         self._key_grace_period = KeyGracePeriod()
         #: The nodes that are down, each with the time at which that was first observed.
         self._lost_nodes: dict[str, float] = {}
@@ -195,7 +197,8 @@ class Planner:
         ).encode()
 
     def _health_reports(self, now: float) -> Iterator[HealthReport]:
-        """Yield health reports on the job service and lost nodes, for the router's status."""
+        """Yield health reports on the job service, nodes and images, for the router's status."""
+        yield from self.fleet_reports
         if self.jobs_problem is not None:
             yield HealthReport("start", why=self.jobs_problem.message)
         for name, since in self._lost_nodes.items():

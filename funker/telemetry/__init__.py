@@ -6,6 +6,7 @@ replica_counts         changes of replica counts over time
 proxy_stats            stats of the requests that a gateway proxies to web apps
 payload_samples        truncated inputs, results and tracebacks of recorded calls
 latency_regression     detects regressions in latency and error rate
+disk_space             decides whether a disk is nearly full
 function_conditions    the status messages of functions
 controller_conditions  the status messages of the controller's components
 """

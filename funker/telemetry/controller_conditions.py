@@ -11,13 +11,14 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from funker.protocol.status import HealthReport, RouterStatus
+from funker.telemetry import disk_space
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, one_line
 
 
 class ControllerCondition(NamedTuple):
     """A failure of a controller component. The field names are JSON keys."""
 
-    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `paused` or `node`.
+    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `paused`, `node` or `disk`.
     kind: str
     #: The status message.
     says: str
@@ -69,6 +70,11 @@ _DOWN_MESSAGES: Mapping[str, tuple[str, str]] = {
     ),
 }
 
+_DISK_REMEDIES = {
+    disk_space.JOB_STORE: "free some space, or lower FUNKER_JOBS_KEEP_SIZE to keep fewer jobs",
+    disk_space.REGISTRY: "free some space, or lower FUNKER_IMAGES_KEEP to keep fewer images",
+}
+
 
 def _check_heartbeat(
     component: str, age_s: float | None, status: RouterStatus
@@ -89,6 +95,9 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
     if report.kind == "paused":
         remedy = "check `funker jobs ls`, then run `funker up --resume`"
         return ControllerCondition("paused", "jobs and schedules are paused", remedy)
+    if report.kind == "disk":  # no numbers in the message, because it becomes a metric label
+        remedy = _DISK_REMEDIES.get(report.why, "free some space")
+        return ControllerCondition("disk", f"the disk of {reason} is nearly full", remedy)
     if report.kind == "store" and report.age_s >= DOWN_THRESHOLD_S:
         remedy = "check the disk or the database that stores the jobs"
         return ControllerCondition(

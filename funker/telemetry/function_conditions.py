@@ -88,6 +88,8 @@ def diagnose_functions(
     awaiting: Mapping[str, int] = {},
 ) -> dict[str, list[Condition]]:
     """Return the conditions of each function, worst first."""
+    reports = list(reports)
+    missing_images = {report.function: report.why for report in reports if report.kind == "image"}
     reports = [report for report in reports if report.function and report.age_s >= DOWN_THRESHOLD_S]
     failing = {
         name: state
@@ -102,7 +104,7 @@ def diagnose_functions(
         latency = latencies.get(name, UNKNOWN)
         function_conditions = [
             *_check_crash_loop(state),
-            *_check_start(state),
+            *_check_start(state, missing_images.get(name, "")),
             *_check_deadlock(name, state),
             *_check_errors(name, state, latency, failing),
             *_check_reports(report for report in reports if report.function == name),
@@ -145,8 +147,11 @@ def _check_crash_loop(state: FunctionStatus) -> Iterator[Condition]:
         yield Condition("bad", "crash", message)
 
 
-def _check_start(state: FunctionStatus) -> Iterator[Condition]:
-    if reason := start_failure(state):
+def _check_start(state: FunctionStatus, place_without_image: str) -> Iterator[Condition]:
+    if place_without_image and not (state.running or state.replicas or is_stopped(state)):
+        message = f"Can't start: its image is gone from {one_line(place_without_image)}"
+        yield Condition("bad", "start", f"{message}. Deploy it again")
+    elif reason := start_failure(state):
         yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
 
 

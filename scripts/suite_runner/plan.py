@@ -29,6 +29,7 @@ FULL_TOOLS = {
     **POSTGRESQL,
     "caddy": "caddy",
     "certutil": "libnss3-tools",
+    "docker-registry": "docker-registry",
     "go": "golang-go",
     "nginx": "nginx-light",
     "promtool": "prometheus",

@@ -275,7 +275,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (tasks.PROGRESS_TIMEOUT_S, fleet._UNUSED_KEY_MIN_AGE_S,
             "a function's key stays until the function is there"),
         (remote._DEPLOY_TIMEOUT_S,
-         min(content.UNUSED_GRACE_S, snapshot.UNUSED_SNAPSHOT_TTL_S, unused_images._MIN_AGE_S),
+         min(content.UNUSED_GRACE_S, snapshot.UNUSED_SNAPSHOT_TTL_S, unused_images.MIN_AGE_S),
             "so do its files, source and image"),
         (defaults.DEFAULT_HANDLER_TIMEOUT_S + STOP_GRACE_S, key_grace_period.KEY_RETENTION_S,
             "old replicas finish their calls with the former key"),

@@ -23,6 +23,7 @@ builder             builds snapshots, which take the place of images
 restore             reinstalls a snapshot's missing interpreter and packages
 backup              backups and restores of the state directory
 logs                functions' log files
+controller_log      rotates the controller's log
 
 Commands write the desired state to files, and the agent reads it. Nothing else outlives the agent:
 replicas, the router and the reconciler detect its exit and shut down.

@@ -32,6 +32,7 @@ from funker.backends.local.control_plane.controller_process import (
     controller_processes,
 )
 from funker.backends.local.controller_keys import ensure_keys
+from funker.backends.local.controller_log import ControllerLog
 from funker.backends.local.orphans import OrphanedProcesses
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
@@ -99,7 +100,11 @@ class Agent:
 
     def run(self) -> None:
         """Run the event loop until a shutdown is requested and all processes have exited."""
+        controller_log = ControllerLog(self._state.agent_log)
+        rotates_log = os.environ.get("FUNKER_LOG_ROTATION") != "0"
         while not (self._shutdown_requests and not self._supervisor and not self._orphans):
+            if rotates_log:  # needs no timer: the reconciler's requests wake this loop
+                controller_log.rotate_if_due(time.monotonic())
             self._supervisor.scan()
             self._start_controller()
             self._supervisor.reconcile(self._orphans.functions)

@@ -18,6 +18,7 @@ from funker.backends.local.store import FileStore
 from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.key_permissions import Key, function_key
+from funker.protocol.status import HealthReport
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_policies, write_policies
 
@@ -59,6 +60,9 @@ class LocalFleet:
         return [observation.function for observation in self._observed.values()]
 
     def lost_nodes(self) -> list[str]:
+        return []
+
+    def health_reports(self) -> list[HealthReport]:
         return []
 
     def keys(self) -> list[Key]:

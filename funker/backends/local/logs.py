@@ -76,7 +76,7 @@ class LogWriter:
             if file.tell() > MAX_LOG_BYTES:
                 self._close(function)
                 path = path_of(self._directory, function)
-                path.replace(_rotated_path(path))
+                path.replace(rotated_path(path))
 
     def create_log(self, function: str) -> None:
         """Create the function's log, so that readers can open the file before the first line."""
@@ -86,7 +86,7 @@ class LogWriter:
     def remove_log(self, function: str) -> None:
         self._close(function)
         path = path_of(self._directory, function)
-        for log_file in (path, _rotated_path(path)):
+        for log_file in (path, rotated_path(path)):
             with contextlib.suppress(OSError):
                 log_file.unlink(missing_ok=True)
 
@@ -106,7 +106,7 @@ class LogWriter:
             file.close()
 
 
-def _rotated_path(path: Path) -> Path:
+def rotated_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.1")
 
 
@@ -147,12 +147,16 @@ def _lines(
             if file and line:  # an incomplete line
                 file.seek(-len(line), os.SEEK_CUR)
             latest_file = _open_if_exists(path)
-            if file and not latest_file and not _rotated_path(path).exists():
+            if file and not latest_file and not rotated_path(path).exists():
                 return  # the function was removed
             if latest_file and (not file or not _is_same_file(latest_file, file)):
+                # The old file may have got lines between the last read and the rotation.
+                lines = file.readlines() if file else []
                 if file:
                     file.close()
                 file = latest_file
+                for line in lines:
+                    yield from _parse_line(line)
                 continue
             if latest_file:
                 latest_file.close()
@@ -170,7 +174,7 @@ def _open_if_exists(path: Path) -> IO[bytes] | None:
 
 def _rotated_lines(path: Path) -> list[bytes]:
     with contextlib.suppress(FileNotFoundError):
-        return _rotated_path(path).read_bytes().splitlines(keepends=True)
+        return rotated_path(path).read_bytes().splitlines(keepends=True)
     return []
 
 

@@ -11,6 +11,7 @@ backup            backups and restores
 images            builds, finds and pushes images
 image_pull_check  checks that nodes can pull an image
 pruning_job       removes unused images on all nodes
+storage           detects missing images, and checks and cleans up the built-in registry
 function_secrets  creates, replaces and removes the secrets of `funker secret`
 key_rotation      rotates a function's key without downtime
 """

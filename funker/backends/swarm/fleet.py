@@ -7,6 +7,7 @@ So `SwarmFleet` polls the tasks of functions that have fewer replicas than desir
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import json
 import threading
@@ -45,8 +46,10 @@ from funker.backends.swarm.services.tasks import (
     missing_replicas_reason,
     stopping_tasks,
 )
+from funker.backends.swarm.storage.monitor import IMAGE_EVENTS, StorageMonitor
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
+from funker.protocol.status import HealthReport
 from funker.spec.labels import stops_first
 
 #: How long replicas may be missing before `observe` fetches their tasks to find the reason. A
@@ -75,7 +78,10 @@ class SwarmFleet:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._services = Services(engine)
-        self._events = EventWatcher(engine)
+        self._events = EventWatcher(engine, {"type": ["service", "config"]})
+        self._storage = StorageMonitor(engine)
+        #: Created with the storage monitor's thread.
+        self._image_events: EventWatcher | None = None
         self._missing: dict[str, _MissingReplicas] = {}
         #: The observed services, by name.
         self._observed_services: dict[str, Service] = {}
@@ -123,6 +129,15 @@ class SwarmFleet:
             if node["Spec"].get("Availability") != "drain"  # may be shut down on purpose
         )
 
+    def health_reports(self) -> list[HealthReport]:
+        """Return the storage monitor's findings. The first call starts the monitor."""
+        self._storage.observe(self._observed_services)
+        if self._image_events is None:
+            self._image_events = EventWatcher(self._engine, IMAGE_EVENTS)
+            run = functools.partial(self._storage.run, self._image_events.wait)
+            threading.Thread(target=run, name="funker-storage", daemon=True).start()
+        return self._storage.health_reports()
+
     def keys(self) -> list[Key]:
         service_keys = (
             function_keys.valid_keys(service["Spec"])
@@ -165,6 +180,9 @@ class SwarmFleet:
             return self._services.restore_spec(self._observed_services[name], spec)
 
     def close(self) -> None:
+        self._storage.close()
+        if self._image_events is not None:
+            self._image_events.close()
         self._events.close()
         self._engine.close()
 
@@ -275,9 +293,10 @@ _RECONNECT_DELAY_S = 1.0
 
 
 class EventWatcher:
-    """Watches the engine's service and config events in a background thread, until `close`."""
+    """Watches the engine's events in a background thread, until `close`."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, filters: Mapping[str, list[str]]) -> None:
+        self._filters = dict(filters)
         self._engine = engine
         self._changed = threading.Event()
         self._closing = threading.Event()
@@ -286,9 +305,12 @@ class EventWatcher:
         self._thread = threading.Thread(target=self._watch, name="funker-changes", daemon=True)
         self._thread.start()
 
-    def wait(self, seconds: float) -> None:
-        self._changed.wait(seconds)
-        self._changed.clear()
+    def wait(self, seconds: float) -> bool:
+        """Wait for an event, and return whether there may have been one since the last call."""
+        has_changed = self._changed.wait(seconds)
+        if has_changed:
+            self._changed.clear()
+        return has_changed
 
     def close(self) -> None:
         with self._lock:
@@ -308,7 +330,7 @@ class EventWatcher:
 
     def _read(self) -> None:
         with self._engine.errors():
-            stream = self._engine.api.events(decode=True, filters={"type": ["service", "config"]})
+            stream = self._engine.api.events(decode=True, filters=self._filters)
             try:
                 with self._lock:
                     if self._closing.is_set():

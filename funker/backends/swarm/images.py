@@ -14,6 +14,7 @@ from requests.exceptions import RequestException
 from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
 from funker.backends.models import PreparedImage
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.service_reader import Service, container_of
 from funker.images import builder, web_image
 from funker.images.builder import Image
@@ -249,7 +250,7 @@ def run_python(
             host_config=api.create_host_config(
                 network_mode="none",
                 # The engine's default log driver may not be readable.
-                log_config=LogConfig(type=LogConfig.types.JSON),
+                log_config=LogConfig(type=LOG_DRIVER["Name"], config=LOG_DRIVER["Options"]),
                 read_only=True,
                 tmpfs={"/tmp": "size=64m"},  # noqa: S108 - in the container
                 cap_drop=["ALL"],

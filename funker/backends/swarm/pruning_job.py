@@ -123,4 +123,5 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
             ]
         },
         Resources=ONE_OFF_RESOURCES,
+        LogDriver=reconciler["Spec"]["TaskTemplate"].get("LogDriver"),
     )

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from funker.backends.local import controller_log
 from tests.waiting import until
 
 CHATTY = """
@@ -72,6 +73,17 @@ def test_a_log_is_bounded(up: Any) -> None:
     size = sum(file.stat().st_size for file in up.state.logs.glob("add.log*"))
     assert size < 9 * 1024 * 1024
     assert _texts(up, tail=1) == ["x" * 1000] or _texts(up, tail=1) == [""]
+
+
+def test_the_controller_s_log_is_bounded(up: Any) -> None:
+    log = up.state.agent_log
+    with log.open("ab") as file:
+        file.write(b"x" * controller_log.MAX_BYTES + b"\n")
+    until(lambda: log.stat().st_size < controller_log.MAX_BYTES, "the rotation")
+    assert log.with_name("controller.log.1").stat().st_size > controller_log.MAX_BYTES
+    up.deploy(CHATTY, "logged")
+    until(lambda: b"logged is new" in log.read_bytes(), "a line after the rotation")
+    assert b"\0" not in log.read_bytes()
 
 
 def test_an_endless_line_is_split(up: Any) -> None:

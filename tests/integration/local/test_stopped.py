@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import os
 import signal
+import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -74,6 +76,32 @@ def test_a_full_disk_is_told_of(told: Told) -> None:
         assert [each["kind"] for each in item["controller"]] == ["store"]
     until(lambda: "jobs aren't stored" not in told.ls(), "the end")
     assert told.metrics() == ""
+
+
+@pytest.mark.release
+def test_a_nearly_full_disk_is_reported_until_there_is_clearly_more_space(tmp_path: Path) -> None:
+    if os.geteuid() != 0:
+        pytest.skip("only root may mount")
+    words = "the disk of the job store is nearly full"
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=50m", "tmpfs", tmp_path], check=True)
+    try:
+        with MachineOfItsOwn() as machine:
+            port = free_port()
+            machine.backend.up({"FUNKER_HTTP": str(port), "FUNKER_STORE": f"{tmp_path}/jobs.db"})
+            key = machine.funker.ok("keys", "create", "prometheus", "--call", "*", "--json").json
+            told = Told(machine, port, key["token"])
+            assert words not in told.ls()
+            (tmp_path / "filler").write_bytes(bytes(46 * 2**20))
+            until(lambda: words in told.ls(), "the words")
+            assert f'kind="disk",says="{words}"' in told.metrics()
+            headers = {"authorization": f"Bearer {told.token}"}
+            dashboard = Request(f"http://127.0.0.1:{port}/page/controller", headers=headers)
+            with urlopen(dashboard) as answer:
+                assert [condition["says"] for condition in json.load(answer)] == [words]
+            (tmp_path / "filler").unlink()
+            until(lambda: words not in told.ls(), "the end")
+    finally:
+        subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
 @pytest.mark.release

@@ -145,6 +145,9 @@ class Fleet:
             raise self.failure
         return [self.functions[name] for name in sorted(self.functions)]
 
+    def health_reports(self):
+        return []
+
     def lost_nodes(self):
         return []
 

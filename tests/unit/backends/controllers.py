@@ -38,7 +38,7 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     stack,
 )
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services import components, log_rotation
 from funker.backends.swarm.services.placement import Placement
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
@@ -142,6 +142,7 @@ class SwarmController(Controller):
         yield stack, "_image", _image
         yield stack, "reference_for_nodes", lambda _engine, image, *_: image
         yield stack, "_placement", lambda *_: Placement()
+        yield log_rotation, "is_needed", lambda *_: True
         yield rolling_update, "prepare", _nothing
         yield stack, "_check_ports", _nothing
         yield stack, "_apply_stack", self._make
@@ -161,8 +162,8 @@ class SwarmController(Controller):
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
         return []
 
-    def _add_registry(self, _: object, base: str, *__: object) -> list[str]:
-        stack_file = compose.load([packaged.text("compose.registry.yaml")], {"FUNKER_BASE": base})
+    def _add_registry(self, _: object, settings: Mapping[str, str], *__: object) -> list[str]:
+        stack_file = compose.load([packaged.text("compose.registry.yaml")], settings)
         nothing = compose.ResourceIds(networks=defaultdict(str), secrets={})
         specs = compose.service_specs(stack_file, "funker", nothing)
         self.services = [{"ID": "", "Spec": spec} for spec in specs]

@@ -228,3 +228,21 @@ def test_a_function_that_nobody_calls(age_h, last_h, heard_s, words) -> None:
     status = state(created=now - 3600 * age_h, last_call_s=heard_s)
     found = check_unused(status, now - 3600 * last_h if last_h else 0, now)
     assert [each.says for each in found] == words
+
+
+GONE = "Can't start: its image is gone from node1. Deploy it again"
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"wanted": 0, "running": 0, "scaling": {"min": 0}}, GONE),
+        ({"running": 0, "problem": "replicas end: No such image"}, GONE),
+        ({}, ""),
+        ({"wanted": 0, "running": 0}, "Stopped. Calls wait until it is scaled up"),
+    ],
+)
+def test_a_missing_image_is_reported_if_a_call_would_need_it(
+    fields: dict[str, Any], words: str
+) -> None:
+    assert said(state(**fields), reports=[HealthReport("image", "shop", "node1")])[0] == words

@@ -254,7 +254,7 @@ def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None
     try:
         with state.translate_errors():
             state.agent_log.write_bytes(b"")
-            log = state.agent_log.open("ab")  # appending lets logrotate truncate the file
+            log = state.agent_log.open("ab")  # appending lets a rotation truncate the file
         with log:
             agent = subprocess.Popen(
                 # -P: never import a funker.py or zmq.py from the current directory.

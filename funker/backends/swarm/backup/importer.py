@@ -70,8 +70,8 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         if "jobs" in state.volumes:
             jobs_node.assign(engine, local_node)
         if "FUNKER_WITH_REGISTRY" in settings:  # functions pull their images from it
-            base = overrides.get("FUNKER_BASE") or settings.get("FUNKER_BASE", "")
-            builtin_registry.up(engine, base, components.services(engine))
+            given = {name: value for name, value in overrides.items() if value}
+            builtin_registry.up(engine, settings | given, components.services(engine))
         _create_services(engine, state, relocation)
         records.write_marker(engine, RestoreMarker(archive=digest, is_imported=True))
     return [*warnings, *relocation.warnings]

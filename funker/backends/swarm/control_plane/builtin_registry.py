@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import docker.errors
 
@@ -16,13 +16,18 @@ from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import compose, readiness, rolling_update
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.images import reference_for_nodes
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services import components, log_rotation
 from funker.backends.swarm.services.network import (
     STACK,
     ensure_network,
     retry_without_removed_networks,
 )
-from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    constraints_of,
+    container_of,
+    stack_of,
+)
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import report_progress
@@ -37,23 +42,25 @@ _DEFAULT_IMAGE = "registry:3"
 _READY_TIMEOUT_S = 30.0
 
 
-def up(engine: Engine, base: str, before: Sequence[Service]) -> list[str]:
+def up(engine: Engine, settings: Mapping[str, str], before: Sequence[Service]) -> list[str]:
     """Deploy the registry, and wait until this node's engine can push to it.
 
-    `base` is the base image, and `before` are the controller's current services. Returns a line for
-    each change.
+    `settings` are those of `funker up`, and `before` are the controller's current services. Returns
+    a line for each change.
     """
     current = next(
         (service for service in before if components.component_of(service) == "registry"), None
     )
     images = {
         "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(current),
-        "FUNKER_BASE": base or DEFAULT_BASE,
+        "FUNKER_BASE": settings.get("FUNKER_BASE") or DEFAULT_BASE,
     }
     variables = {name: reference_for_nodes(engine, image, before) for name, image in images.items()}
     variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, current)
     variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
     stack = compose.load([packaged.text("compose.registry.yaml")], variables)
+    if not log_rotation.is_needed(engine, settings, variables["FUNKER_BASE"]):
+        stack = compose.without_logging(stack)
     rolling_update.prepare(engine, compose.specs_by_component(stack, STACK), before)
 
     def attempt(removed_networks: Collection[str]) -> list[str]:
@@ -79,6 +86,7 @@ def dependent_services(services: Sequence[Service]) -> list[str]:
         for service in services
         if str(container_of(service)["Image"]).startswith(f"{components.BUILTIN_REGISTRY}/")
         and not components.component_of(service)
+        and stack_of(service) != STACK  # the temporary services of the controller
     ]
 
 

@@ -48,6 +48,12 @@ def load(texts: Sequence[str], variables: Mapping[str, str]) -> dict[str, Any]:
     return interpolated
 
 
+def without_logging(stack: File) -> dict[str, Any]:
+    """Return the stack with the engine's log settings for all services."""
+    services = {name: {**service, "logging": {}} for name, service in stack["services"].items()}
+    return {**stack, "services": services}
+
+
 def service_specs(stack: File, name: str, resource_ids: ResourceIds) -> list[dict[str, Any]]:
     extensions = [key for key in stack if key.startswith("x-")]
     _check_keys(stack, "services", "networks", "secrets", "volumes", *extensions)
@@ -122,7 +128,7 @@ def _service(
     resource_ids: ResourceIds,
     volumes: Mapping[str, File],
 ) -> dict[str, Any]:
-    _check_keys(service, *_CONTAINER_KEYS, "networks", "deploy", "ports")
+    _check_keys(service, *_CONTAINER_KEYS, "networks", "deploy", "ports", "logging")
     deploy = service.get("deploy") or {}
     _check_keys(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy",
         "placement",
@@ -140,6 +146,7 @@ def _service(
             "RestartPolicy": _restart(deploy["restart_policy"]),
             "Placement": _placement(deploy["placement"]),
             "Networks": _networks(short_name, service["networks"], resource_ids.networks),
+            **_logging(service.get("logging") or {}),
         },
         "Mode": _mode(deploy),
         "UpdateConfig": _update(deploy["update_config"]),
@@ -227,6 +234,13 @@ def _networks(
         _check_keys(network, "aliases")
         aliases[name] = [*network.get("aliases", []), short_name]
     return [{"Target": network_ids[name], "Aliases": aliases[name]} for name in sorted(aliases)]
+
+
+def _logging(logging: File) -> dict[str, Any]:
+    _check_keys(logging, "driver", "options")
+    if not logging:
+        return {}
+    return {"LogDriver": {"Name": logging["driver"], "Options": dict(logging["options"])}}
 
 
 def _resources(resources: File) -> dict[str, Any]:

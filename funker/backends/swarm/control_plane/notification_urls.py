@@ -12,6 +12,7 @@ from funker.backends.swarm.control_plane import optional_secret
 from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import logs, temporary_service
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import NETWORK, STACK, STACK_LABEL, find_network
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
 from funker.notifications import urls
@@ -110,7 +111,7 @@ class UrlSecrets:
                 "Resources": temporary_service.ONE_OFF_RESOURCES,
                 "RestartPolicy": {"Condition": "none"},
                 # The output must be readable, whatever the engine's default log driver is.
-                "LogDriver": {"Name": "json-file"},
+                "LogDriver": LOG_DRIVER,
             },
             "Mode": {"Replicated": {"Replicas": 1}},
             "EndpointSpec": {"Mode": "dnsrr"},

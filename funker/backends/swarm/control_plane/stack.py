@@ -42,7 +42,7 @@ from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.images import reference_for_nodes
-from funker.backends.swarm.services import components, placement
+from funker.backends.swarm.services import components, log_rotation, placement
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import (
     NETWORK,
@@ -60,6 +60,7 @@ from funker.backends.swarm.services.service_reader import (
     networks_of,
 )
 from funker.backends.swarm.services.tasks import state_of
+from funker.backends.swarm.storage import node_jobs
 from funker.progress_log import report_progress
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, SpecError
@@ -109,7 +110,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         node_hold.release(engine)
     if "FUNKER_WITH_REGISTRY" in settings:
         with engine.errors():
-            lines = builtin_registry.up(engine, settings.get("FUNKER_BASE", ""), before)
+            lines = builtin_registry.up(engine, settings, before)
         settings["FUNKER_REGISTRY"] = components.BUILTIN_REGISTRY
     image = image or _image(engine, settings)
     with (
@@ -128,6 +129,8 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             variables["FUNKER_CADDY_IMAGE"] = reference_for_nodes(engine, caddy, before)
         stack = registry_auth.added_to(_stack(variables, has_store=bool(store)), auth)
         stack = url_secrets.added_to(certificate.added_to(stack, tls))
+        if not log_rotation.is_needed(engine, settings, image):
+            stack = compose.without_logging(stack)
         specs = compose.specs_by_component(stack, STACK)
         rolling_update.prepare(engine, specs, before)
         port_conflicts = _check_ports(engine, before, specs)
@@ -192,6 +195,7 @@ def down(engine: Engine) -> list[str]:
     lines = [f"removed the service {name}" for name in names]
     with engine.errors():
         pruning_job.remove(engine)
+        node_jobs.remove(engine)
         node_hold.release(engine)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:

@@ -21,6 +21,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.service_reader import Service, unix_time, variables_of
 from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
@@ -84,7 +85,7 @@ def release_spec(desired_spec: dict[str, Any], arguments: list[str]) -> dict[str
     }
     template["RestartPolicy"] = {"Condition": "none"}
     # The output must be readable, whatever the engine's default log driver is.
-    template["LogDriver"] = {"Name": "json-file"}
+    template["LogDriver"] = LOG_DRIVER
     for attachment in template.get("Networks") or []:
         attachment.pop("Aliases", None)
     return {

@@ -13,6 +13,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.images import repository_of
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
+from funker.backends.swarm.services import log_rotation
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
@@ -84,6 +85,7 @@ class _RuntimeUpgrade(ServiceRollout):
         container["Image"] = image
         variables = variables_of(desired_spec) | {IMAGE_VARIABLE: image}
         container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
+        log_rotation.apply(self._engine, desired_spec)
         self._verify(change)
         change.write()
         return replace(self._written("updated", restarted=True), was_pinned=False)

@@ -27,6 +27,7 @@ from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, run_preflig
 from funker.backends.swarm.rollout.release import run_release
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
+from funker.backends.swarm.services import log_rotation
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
 from funker.backends.swarm.services.references import check_references, resolve_references
@@ -152,6 +153,11 @@ class ServiceRollout:
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
         """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
         desired_spec, warnings = self._desired_spec(spec, info, removed_networks)
+        # A missing log limit alone is no reason to restart replicas.
+        if self._before is None or not specs_equal(
+            desired_spec["TaskTemplate"], self._before["Spec"]["TaskTemplate"]
+        ):
+            log_rotation.apply(self._engine, desired_spec)
         change = self._change = ServiceChange(self._engine, self._before, desired_spec)
         if self._before is None:
             warnings += self._check_image_pull(desired_spec, info)

@@ -12,6 +12,7 @@ update_config      the parallelism and order of rolling updates
 health_check       the health check that signals readiness to the swarm
 tasks              derives the state of replicas from tasks
 logs               reads a service's logs
+log_rotation       limits the size of container logs
 lint               finds settings that lose or delay calls
 temporary_service  short-lived services: preflights, checks, and jobs on each node
 components         finds the controller's services

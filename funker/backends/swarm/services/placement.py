@@ -134,13 +134,17 @@ def fits(spec: FunctionSpec, node: Node) -> bool:
 
 def eligible_nodes(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
     """Return the nodes that are available and satisfy the task template's placement."""
+    return [node for node in matching_nodes(template, nodes) if node_state(node) == "ready"]
+
+
+def matching_nodes(template: Mapping[str, Any], nodes: Iterable[Node]) -> list[Node]:
+    """Return the nodes that satisfy the task template's placement, available or not."""
     placement = template.get("Placement") or {}
     platforms = placement.get("Platforms") or []
     return [
         node
         for node in nodes
-        if node_state(node) == "ready"
-        and all(_satisfies(constraint, node) for constraint in placement.get("Constraints") or [])
+        if all(_satisfies(constraint, node) for constraint in placement.get("Constraints") or [])
         and (not platforms or any(_matches_platform(platform, node) for platform in platforms))
     ]
 

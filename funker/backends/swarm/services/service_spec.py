@@ -8,8 +8,9 @@ Every function's service follows these rules:
   (The default delay is 5 s, and even a small nonzero delay costs a retry of 1 s.)
 - The endpoint mode is `dnsrr`, because a virtual IP would send calls to busy replicas.
 - The image is a digest or an ID, because the swarm resolves a tag every time a task starts.
-- Volumes, log drivers and health checks slow down every start. So services have none by default,
-  except for the health check that a replica recommends (see `health_check`).
+- Volumes and health checks slow down every start. So services have none by default, except for the
+  health check that a replica recommends (see `health_check`).
+- The log driver depends on the engine, so `log_rotation` adds it later.
 - The stop grace period is long enough to finish a call and deliver its outcome.
 - Replicas run with no capabilities, `no-new-privileges`, a read-only root filesystem and a PID
   limit, unless the spec allows more.

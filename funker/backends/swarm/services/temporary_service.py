@@ -14,6 +14,7 @@ from typing import Any
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.placement import Node
 from funker.backends.swarm.services.service_reader import Service, labels_of, stack_of
 from funker.backends.swarm.services.tasks import (
@@ -114,7 +115,7 @@ def run_on_nodes(
         Placement={"Constraints": [constraint]},
         Resources=ONE_OFF_RESOURCES,
         # The output must be readable, whatever the engine's default log driver is.
-        LogDriver={"Name": "json-file"},
+        LogDriver=LOG_DRIVER,
     )
 
     def have_ended(tasks: Sequence[Task]) -> bool:

@@ -12,6 +12,7 @@ import pytest
 from funker import packaged
 from funker.backends.swarm.control_plane import compose, jobs_node
 from funker.backends.swarm.control_plane.compose import ResourceIds
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.protocol.errors import FunkerError
 from funker.spec import SpecError
 
@@ -107,11 +108,22 @@ def test_the_router_s_service_is_what_docker_s_own_command_writes() -> None:
                 "MaxReplicas": 1,
             },
             "Networks": [{"Target": "net1", "Aliases": ["funker-router", "router"]}],
+            "LogDriver": {"Name": "json-file", "Options": {"max-size": "10m", "max-file": "3"}},
         },
         "Mode": {"Replicated": {"Replicas": 1}},
         "UpdateConfig": {"Parallelism": 1, "FailureAction": "continue", "Order": "stop-first"},
         "EndpointSpec": {"Mode": "dnsrr"},
     }
+
+
+@pytest.mark.parametrize(
+    "files", [("compose.yaml", "compose.https.yaml"), ("compose.registry.yaml",)]
+)
+def test_all_components_have_the_functions_log_limit_or_none_has(files: tuple[str, ...]) -> None:
+    stack = load(*files)
+    for variant, driver in ((stack, LOG_DRIVER), (compose.without_logging(stack), None)):
+        for spec in compose.specs_by_component(variant, "funker").values():
+            assert spec["TaskTemplate"].get("LogDriver") == driver
 
 
 def test_the_reconciler_alone_has_the_docker_socket_and_is_on_a_manager() -> None:

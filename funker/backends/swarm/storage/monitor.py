@@ -1,0 +1,231 @@
+"""Detects missing images and a nearly full registry, and removes the registry's unused images.
+
+Invariant: only a response changes a finding. While a node or the registry is unreachable, its last
+findings remain, and it gets no new ones.
+
+Images in other registries aren't checked: that needs a login, and counts towards their rate limits.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Set
+from typing import NamedTuple
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.placement import Node, hostname, matching_nodes, node_state
+from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.storage.registry import Registry, is_in_registry
+from funker.images.missing_images import is_missing
+from funker.protocol.errors import FunkerError
+from funker.protocol.status import HealthReport
+from funker.telemetry import disk_space
+
+log = logging.getLogger(__name__)
+
+#: Interval between checks of the registry and of other nodes. Each check starts a container.
+CHECK_INTERVAL_S = 300.0
+#: The shorter interval while there is a problem, and the delay until the first check.
+RECHECK_INTERVAL_S = 60.0
+#: Interval between cleanups of the registry.
+COLLECT_INTERVAL_S = 3600.0
+#: Delay from startup until the first cleanup.
+FIRST_COLLECT_DELAY_S = 600.0
+#: Minimum interval between checks of this node. Pruning causes an event for each image.
+_DEBOUNCE_S = 2.0
+#: Maximum time between two passes of the loop.
+_TICK_S = 10.0
+#: The filter for the engine's events after which this node is checked.
+IMAGE_EVENTS = {"type": ["image"], "event": ["delete"]}
+
+
+class _Use(NamedTuple):
+    """A function's image, and where its replicas get it."""
+
+    image: str
+    #: The ID of the only node that may run the function. Empty if there are several.
+    node_id: str
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the image is given by its ID, so that no node can pull it."""
+        return self.image.startswith("sha256:")
+
+
+class StorageMonitor:
+    """Runs in its own thread. Other threads may call `observe`, `health_reports` and `close`."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._closing = threading.Event()
+        #: The functions' services by name.
+        self._services: Mapping[str, Service] = {}
+        #: The names of the places that lack an image, by the function and its image.
+        self._missing_here: Mapping[tuple[str, str], str] = {}
+        self._missing_elsewhere: Mapping[tuple[str, str], str] = {}
+        self._is_registry_full = False
+        self._errors: dict[str, str] = {}
+        self._local_node_id = ""
+        self._nodes: Mapping[str, Node] = {}
+
+    def observe(self, services: Mapping[str, Service]) -> None:
+        self._services = services
+
+    def health_reports(self) -> list[HealthReport]:
+        services = self._services
+        missing = {**self._missing_elsewhere, **self._missing_here}
+        reports = [
+            HealthReport("image", name, place)
+            for (name, image), place in sorted(missing.items())
+            if name in services and container_of(services[name])["Image"] == image
+        ]
+        if self._is_registry_full:
+            reports.append(HealthReport("disk", why=disk_space.REGISTRY))
+        return reports
+
+    def close(self) -> None:
+        self._closing.set()
+
+    def run(self, wait_for_image_event: Callable[[float], bool]) -> None:
+        """Run until `close`. The argument waits up to a timeout, and returns whether one came."""
+        checked_at = time.monotonic() - CHECK_INTERVAL_S + RECHECK_INTERVAL_S
+        collect_at = time.monotonic() + FIRST_COLLECT_DELAY_S
+        is_stale = False
+        while not self._closing.wait(_DEBOUNCE_S):
+            is_stale |= wait_for_image_event(_TICK_S)
+            if self._closing.is_set():
+                return
+            if is_stale:
+                with self._logging_errors("check the images of this node"):
+                    self.check_this_node()
+                    is_stale = False
+            if time.monotonic() >= collect_at:
+                self.collect()
+                collect_at = time.monotonic() + COLLECT_INTERVAL_S
+            has_problem = bool(self.health_reports())
+            interval_s = RECHECK_INTERVAL_S if has_problem else CHECK_INTERVAL_S
+            if time.monotonic() >= checked_at + interval_s:
+                known = self._missing_elsewhere.keys()
+                self.check_elsewhere()
+                if self._missing_elsewhere.keys() - known:
+                    collect_at = 0.0  # restores an image that was deployed during its removal
+                is_stale |= bool(self._missing_here)  # the image may have been loaded again
+                checked_at = time.monotonic()
+
+    def check_this_node(self) -> None:
+        """Check the images that only this node has. Raises Docker's errors."""
+        uses = {
+            name: use
+            for name, use in self._read_uses().items()
+            if use.is_local and use.node_id == self._local_node_id
+        }
+        images = {use.image for use in uses.values()}
+        missing = {image for image in images if is_missing(self._engine.client, image)}
+        self._missing_here = _findings(uses, missing, hostname(self._nodes[self._local_node_id]))
+
+    def check_elsewhere(self) -> None:
+        """Check the registry, and the images that only another node has."""
+        with self._logging_errors("check the images"):
+            controller = self._controller()
+            if "reconciler" not in controller:  # it is being removed
+                return
+            uses = self._read_uses()
+            with self._logging_errors("check the registry"):
+                self._check_registry(controller, uses)
+            for node_id, node in self._nodes.items():
+                if node_id != self._local_node_id and node_state(node) == "ready":
+                    with self._logging_errors(f"check the images of {hostname(node)}"):
+                        self._check_node(controller["reconciler"], node, uses)
+
+    def collect(self) -> None:
+        """Remove the registry's unused images."""
+        with self._logging_errors("remove unused images from the registry"):
+            registry = self._registry(self._controller())
+            result = registry.collect() if registry else None
+            if result and any(result.values()):
+                megabytes = result["freed_bytes"] / 1e6
+                log.info(
+                    "removed %d images from the registry: %.1f MB", result["images"], megabytes
+                )
+
+    def _check_registry(self, controller: Mapping[str, Service], uses: Mapping[str, _Use]) -> None:
+        if "registry" not in controller:
+            self._is_registry_full = False
+        if (registry := self._registry(controller)) is None:
+            return
+        uses = {name: use for name, use in uses.items() if is_in_registry(use.image)}
+        space, missing = registry.check({use.image for use in uses.values()})
+        self._is_registry_full = space.is_nearly_full(was_nearly_full=self._is_registry_full)
+        # A node that can't pull an image uses its own copy.
+        without_copy = {
+            name: use
+            for name, use in uses.items()
+            if use.image in missing
+            and (use.node_id != self._local_node_id or is_missing(self._engine.client, use.image))
+        }
+        self._replace_findings(disk_space.REGISTRY, without_copy, missing)
+
+    def _check_node(self, reconciler: Service, node: Node, uses: Mapping[str, _Use]) -> None:
+        uses = {
+            name: use for name, use in uses.items() if use.is_local and use.node_id == node["ID"]
+        }
+        images = sorted({use.image for use in uses.values()})
+        missing = set()
+        if images:
+            program = ["funker.images.missing_images", *images]
+            socket = container_of(reconciler)["Mounts"]
+            result = node_jobs.run(self._engine, reconciler, node, program, socket)
+            missing = {images[index] for index in result["missing"]}
+        self._replace_findings(hostname(node), uses, missing)
+
+    def _replace_findings(self, place: str, uses: Mapping[str, _Use], missing: Set[str]) -> None:
+        others = {key: other for key, other in self._missing_elsewhere.items() if other != place}
+        self._missing_elsewhere = {**others, **_findings(uses, missing, place)}
+
+    def _read_uses(self) -> dict[str, _Use]:
+        """Read the nodes, and return each function's image and node."""
+        self._local_node_id = self._engine.api.info()["Swarm"]["NodeID"]
+        self._nodes = {node["ID"]: node for node in self._engine.api.nodes()}
+        return {
+            name: _Use(container_of(service)["Image"], self._only_node(service))
+            for name, service in self._services.items()
+        }
+
+    def _only_node(self, service: Service) -> str:
+        nodes = matching_nodes(service["Spec"]["TaskTemplate"], self._nodes.values())
+        return str(nodes[0]["ID"]) if len(nodes) == 1 else ""
+
+    def _controller(self) -> dict[str, Service]:
+        services = self._engine.api.services(filters={"label": STACK_LABEL})
+        return {components.component_of(service): service for service in services}
+
+    def _registry(self, controller: Mapping[str, Service]) -> Registry | None:
+        has_registry = controller.keys() >= {"registry", "reconciler"}
+        return Registry.find(self._engine, controller) if has_registry else None
+
+    @contextlib.contextmanager
+    def _logging_errors(self, action: str) -> Iterator[None]:
+        """Suppress the errors of a block. Logs each, unless it is the same as the last time."""
+        try:
+            with self._engine.errors():
+                yield
+        except FunkerError as error:
+            if self._errors.get(action) != error.message:
+                log.warning(FunkerError(f"can't {action}: {error.message}", hint=error.hint))
+            self._errors[action] = error.message
+        except Exception:  # a bug must not end the other checks
+            log.exception("can't %s", action)
+        else:
+            self._errors.pop(action, None)
+
+
+def _findings(
+    uses: Mapping[str, _Use], missing: Set[str], place: str
+) -> dict[tuple[str, str], str]:
+    return {(name, use.image): place for name, use in uses.items() if use.image in missing}

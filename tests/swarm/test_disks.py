@@ -1,0 +1,341 @@
+"""Log rotation, missing images, and the built-in registry's cleanup and disk."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import docker
+import pytest
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.docker_context import Endpoint
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
+from funker.backends.swarm.storage.monitor import StorageMonitor
+from funker.images.builder import Image
+from funker.images.registry import push
+from funker.protocol.status import HealthReport
+from tests.cluster import Cluster
+from tests.command_line import FUNKER, Funker
+from tests.swarm.test_registry import tiny_image
+from tests.waiting import until
+
+pytestmark = pytest.mark.release
+
+SLEEPS = ("--isolation", "none", "--min", "0", "--idle", "1s")
+#: Prints numbered lines of 8 kB, slowly enough for a reader to follow.
+NOISY = """
+import time
+def handle(first, count):
+    for number in range(first, first + count):
+        print(number, "x" * 8000, flush=True)
+        time.sleep(0.002)
+"""
+#: Makes all files of the registry a month older.
+AGE_FILES = """
+import os, pathlib
+for path in pathlib.Path("/var/lib/registry").rglob("*"):
+    os.utime(path, (old := max(0, path.stat().st_mtime - 30 * 86400), old))
+"""
+#: Fills the registry's disk, except for a share of it.
+FILL_DISK = """
+import os, sys
+file = open("/var/lib/registry/filler", "wb")
+disk = os.statvfs(file.name)
+blocks = int(disk.f_bavail - float(sys.argv[1]) * disk.f_blocks)
+os.posix_fallocate(file.fileno(), 0, blocks * disk.f_bsize)
+"""
+#: The registry of Docker's image has a blob cache.
+REGISTRY_SETTINGS = (
+    "{version: 0.1, storage: {filesystem: {}, cache: {blobdescriptor: inmemory}}, "
+    'http: {addr: ":5000"}}'
+)
+
+
+class Site:
+    """A swarm of its own, with its manager's API."""
+
+    def __init__(self, cluster: Cluster, sources: Path) -> None:
+        self.cluster = cluster
+        self.sources = sources
+        self.engine = Engine(Endpoint(cluster.hosts[0]))
+        self.api = self.engine.api
+        self.funker = Funker({**os.environ, **cluster.env})
+
+    def write(self, name: str, code: str, data: bytes = b"") -> Path:
+        (source := self.sources / name).mkdir(exist_ok=True)
+        (source / "handler.py").write_text(code)
+        (source / "data").write_bytes(data)
+        return source
+
+    def template(self, service: str) -> Any:
+        return self.api.inspect_service(service)["Spec"]["TaskTemplate"]
+
+    def container(self, service: str) -> str:
+        filters = {"label": f"com.docker.swarm.service.name={service}"}
+        return str(until(lambda: self.api.containers(filters=filters))[0]["Id"])
+
+    def log_config(self, service: str) -> Any:
+        return self.api.inspect_container(self.container(service))["HostConfig"]["LogConfig"]
+
+    def run_in(self, service: str, *command: str) -> str:
+        container = self.engine.client.containers.get(self.container(service))
+        code, output = container.exec_run(list(command))
+        assert code == 0, output
+        return str(output.decode())
+
+    def ls(self) -> str:
+        listed = self.funker.ok("ls", "-o", "wide")
+        return listed.stdout + listed.stderr
+
+    def monitor(self) -> StorageMonitor:
+        """Return a monitor like the reconciler's, whose checks run without their delays."""
+        monitor = StorageMonitor(self.engine)
+        services = Services(self.engine).functions()
+        monitor.observe({service["Spec"]["Name"]: service for service in services})
+        return monitor
+
+    def up_with_registry(self) -> None:
+        dockerfile = (
+            f"FROM {self.cluster.env['FUNKER_BASE']}\n"
+            "RUN apt-get update && apt-get install -y docker-registry\n"
+            f"RUN echo '{REGISTRY_SETTINGS}' > /settings.yml\n"
+            'ENTRYPOINT ["docker-registry", "serve", "/settings.yml"]\n'
+        )
+        image, _ = self.engine.client.images.build(fileobj=io.BytesIO(dockerfile.encode()), rm=True)
+        self.funker.ok("up", "--with-registry", env={"FUNKER_REGISTRY_IMAGE": str(image.id)})
+
+    def remove_images(self, name: str) -> None:
+        """Remove a sleeping function's containers and images, as `docker system prune -a` does."""
+        until(lambda: not self.api.containers(filters={"name": f"{name}."}), "no replica")
+        self.api.prune_containers()
+        for image in self.api.images():
+            names = [*(image["RepoTags"] or ()), *(image["RepoDigests"] or ())]
+            if any(f"/{name}:" in tag or f"/{name}@" in tag for tag in names):
+                self.api.remove_image(image["Id"], force=True)
+
+
+@pytest.fixture
+def site(lone_node: Cluster, tmp_path: Path) -> Iterator[Site]:
+    site = Site(lone_node, tmp_path)
+    with closing(site.engine):
+        yield site
+
+
+def test_logs_are_rotated_unless_the_operator_has_decided_otherwise(site: Site) -> None:
+    funker = site.funker
+    limited = {"Type": "json-file", "Config": LOG_DRIVER["Options"]}
+    source = site.write("noisy", NOISY)
+    deploy = ("deploy", source, "--isolation", "none", "-e", "FUNKER_LOG_LIMIT=100000000")
+    deploy += ("--replicas", "1", "--timeout", "5m")
+    funker.ok("up", "--no-log-rotation")
+    funker.ok(*deploy)
+    assert site.log_config("noisy")["Config"] == site.log_config("funker_router")["Config"] == {}
+
+    replica = site.container("noisy")
+    funker.ok("up", "--log-rotation")
+    assert site.log_config("funker_router") == limited
+    assert "unchanged" in funker.ok(*deploy).stderr
+    assert site.container("noisy") == replica
+
+    funker.ok(*deploy, "-e", "VERSION=2")
+    until(lambda: site.log_config("noisy") == limited)
+    assert "unchanged" in funker.ok(*deploy, "-e", "VERSION=2").stderr
+    assert len(funker.ok("versions", "noisy", "--json").json) == 2
+
+    followed = site.sources / "followed"
+    with followed.open("wb") as file:
+        command = [str(FUNKER), "logs", "noisy", "--follow"]
+        follower = subprocess.Popen(command, env={**os.environ, **site.cluster.env}, stdout=file)
+    try:
+        funker.ok("call", "noisy", "first=0", "count=1")
+        until(lambda: b"0 x" in followed.read_bytes(), "the first line")
+        funker.ok("call", "noisy", "first=1", "count=4999")
+        until(lambda: b"4999 x" in followed.read_bytes()[-20_000:], "the last line")
+    finally:
+        follower.kill()
+        follower.wait()
+    assert followed.read_bytes().count(b"x" * 8000) == 5000
+    kept = funker.ok("logs", "noisy", "--tail", "5000").stdout
+    assert "4999 x" in kept
+    assert 20e6 * 0.9 < len(kept) < 30e6
+
+    settings_file = site.cluster.directory / "node1/etc/daemon.json"
+    settings = json.loads(settings_file.read_text())
+    for number, logging in enumerate(({"log-opts": {"max-size": "1g"}}, {"log-driver": "local"})):
+        settings_file.write_text(json.dumps(settings | logging))
+        site.cluster.lab("restart", "1")
+        until(lambda: funker("ls", "-q").code == 0, "the swarm")
+        until(lambda: funker("call", "noisy", "first=0", "count=0").code == 0, "the controller")
+        funker.ok(*deploy, "-e", f"VERSION={3 + number}")
+        assert "LogDriver" not in site.template("noisy")
+    funker.ok("up")
+    assert site.log_config("funker_router")["Type"] == "local"
+
+
+def test_ls_names_a_sleeping_function_whose_image_was_pruned(site: Site) -> None:
+    funker = site.funker
+    funker.ok("up")
+    for name in ("lost", "fine"):
+        funker.ok("deploy", site.write(name, f"def handle(): return {name!r}"), *SLEEPS)
+    site.remove_images("lost")
+
+    words = "Can't start: its image is gone from node1. Deploy it again"
+    until(lambda: words in site.ls(), "the problem")
+    assert [line.split()[0] for line in site.ls().splitlines() if words in line] == ["lost"]
+    funker.ok("deploy", site.sources / "lost", *SLEEPS)
+    site.funker.ok("call", "lost")
+    assert words not in site.ls()
+
+
+def test_the_registry_frees_unused_images_and_keeps_all_versions(site: Site) -> None:
+    funker = site.funker
+    site.up_with_registry()
+    for version in (1, 2):
+        funker.ok("deploy", site.write("kept", f"def handle(): return {version}"), *SLEEPS)
+    large = site.write("large", "def handle(): return 'large'", os.urandom(5_000_000))
+    funker.ok("deploy", large, *SLEEPS)
+    site.remove_images("large")
+    funker.ok("rm", "--yes", "large")
+
+    def used_bytes() -> int:
+        return int(site.run_in("funker_registry", "du", "-sb", "/var/lib/registry").split()[0])
+
+    before = used_bytes()
+    for _ in range(3):
+        site.run_in("funker_registry", "python3", "-c", AGE_FILES)
+        site.monitor().collect()
+    assert used_bytes() < before - 5_000_000
+
+    site.remove_images("kept")
+    funker.ok("rollback", "kept")
+    assert funker.ok("call", "kept").stdout == "1\n"
+    funker.ok("deploy", large, *SLEEPS)
+    site.remove_images("large")
+    assert funker.ok("call", "large").stdout == "large\n"
+    site.api.inspect_distribution(site.template("funker_router")["ContainerSpec"]["Image"])
+
+
+def test_a_full_registry_and_its_lost_images_are_reported(site: Site) -> None:
+    funker = site.funker
+    options = {"type": "tmpfs", "device": "tmpfs", "o": "size=450m"}
+    site.api.create_volume("funker_registry", driver_opts=options)
+    site.up_with_registry()
+    funker.ok("deploy", site.write("add", "def handle(): return 1"), *SLEEPS)
+    site.remove_images("add")
+    monitor = site.monitor()
+
+    def leave_free(share: float) -> list[HealthReport]:
+        site.run_in("funker_registry", "python3", "-c", FILL_DISK, str(share))
+        monitor.check_elsewhere()
+        return monitor.health_reports()
+
+    full = HealthReport("disk", why="the registry")
+    repository = "/var/lib/registry/docker/registry/v2/repositories/add"
+    assert [leave_free(share) for share in (0.12, 0.05, 0.12, 0.0)] == [[], [full], [full], [full]]
+    site.run_in("funker_registry", "rm", "-r", repository)
+    gone = "Can't start: its image is gone from the registry. Deploy it again"
+    until(lambda: gone in site.ls(), "the reconciler's own check", within=400)
+    assert "the disk of the registry is nearly full" in site.ls()
+
+    assert leave_free(0.2) == [HealthReport("image", "add", "the registry")]
+    funker.ok("deploy", site.sources / "add", *SLEEPS)
+    assert funker.ok("call", "add").stdout == "1\n"
+    site.remove_images("add")
+    monitor = site.monitor()
+    assert leave_free(0.2) == []
+
+    site.engine.client.services.get("funker_registry").scale(0)
+    until(lambda: not site.api.containers(filters={"name": "funker_registry."}), "its stop")
+    monitor.check_elsewhere()
+    assert monitor.health_reports() == [], "an unreachable registry says nothing about its images"
+
+
+def test_a_push_is_repeated_if_a_layer_that_it_has_skipped_is_gone(two_nodes: Cluster) -> None:
+    statuses = []
+
+    class Proxy(BaseHTTPRequestHandler):
+        """Forwards to the registry, but reports all layers as present until a manifest comes."""
+
+        def forward(self) -> None:
+            if self.command == "HEAD" and "/blobs/" in self.path and not statuses:
+                status, headers, content = 200, [("Content-Length", "1")], b""
+            else:
+                with closing(HTTPConnection(two_nodes.registry)) as registry:
+                    registry.request(self.command, self.path, self.body(), self.plain_headers())
+                    response = registry.getresponse()
+                    status, headers = response.status, response.getheaders()
+                    content = response.read()
+            if self.command == "PUT" and "/manifests/" in self.path:
+                statuses.append(status)
+            self.send_response(status)
+            for header in headers:
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(content)
+
+        def plain_headers(self) -> dict[str, str]:
+            return {k: v for k, v in self.headers.items() if k != "Transfer-Encoding"}
+
+        def body(self) -> bytes:
+            if "Transfer-Encoding" not in self.headers:
+                return self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            chunks = b""
+            while size := int(self.rfile.readline(), 16):
+                chunks += self.rfile.read(size + 2)[:size]
+            self.rfile.readline()
+            return chunks
+
+        do_GET = do_HEAD = do_POST = do_PATCH = do_PUT = forward  # noqa: N815
+
+    host = two_nodes.registry.partition(":")[0]
+    with (
+        ThreadingHTTPServer((host, 0), Proxy) as proxy,
+        closing(docker.DockerClient(two_nodes.hosts[0])) as engine,
+    ):
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        image = Image(
+            tiny_image(engine, "content", "funker/tiny", "1"), "funker/tiny:1", "tiny", ""
+        )
+        try:
+            push(image, f"{host}:{proxy.server_port}", docker=engine)
+        finally:
+            proxy.shutdown()
+    assert statuses == [400, 201]
+
+
+def test_the_images_of_another_node_are_checked_while_it_is_up(
+    two_nodes: Cluster, tmp_path: Path
+) -> None:
+    site = Site(two_nodes, tmp_path)
+    with closing(site.engine), closing(docker.DockerClient(two_nodes.hosts[1])) as worker:
+        site.funker.ok("up", "--registry", two_nodes.registry)
+        images = {"fine": worker.images.get(two_nodes.env["FUNKER_BASE"]).id}
+        images["lost"] = f"sha256:{'0' * 64}"
+        for name, image in images.items():
+            site.engine.client.services.create(
+                image,
+                name=name,
+                labels={"funker.function": "true"},
+                constraints=["node.hostname==node2"],
+                mode={"Replicated": {"Replicas": 0}},
+            )
+        monitor = site.monitor()
+        monitor.check_this_node()
+        monitor.check_elsewhere()
+        assert monitor.health_reports() == [HealthReport("image", "lost", "node2")]
+
+        two_nodes.lab("kill", "2")
+        until(lambda: site.api.inspect_node("node2")["Status"]["State"] == "down", "the loss")
+        monitor.check_elsewhere()
+        assert monitor.health_reports() == [HealthReport("image", "lost", "node2")]
