@@ -14,7 +14,7 @@ ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore
 COPY constraints.txt /tmp/
 RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-check \
         --constraint /tmp/constraints.txt \
-        apprise cronsim docker h11 httptools opentelemetry-exporter-otlp-proto-http \
+        apprise cronsim docker h11 httptools obstore opentelemetry-exporter-otlp-proto-http \
         opentelemetry-sdk prometheus-client 'psycopg[binary]' pydantic pyrage pyzmq rich \
         ruamel.yaml sqlalchemy starlette typer uvloop watchfiles \
     && python3 -m compileall -q --invalidation-mode unchecked-hash \

@@ -130,7 +130,14 @@ services:
       FUNKER_IMAGES_KEEP: ${FUNKER_IMAGES_KEEP:-}
       # 0: functions get the engine's log settings, even if these have no size limit.
       FUNKER_LOG_ROTATION: ${FUNKER_LOG_ROTATION:-}
-      # 1: send no notifications and no heartbeats.
+      # Scheduled backups: the bucket's URL or the directory, the cron schedule, the number of
+      # archives to keep, 0 to leave out images, and a constraint for the node that makes them.
+      FUNKER_BACKUP: ${FUNKER_BACKUP:-}
+      FUNKER_BACKUP_SCHEDULE: ${FUNKER_BACKUP_SCHEDULE:-}
+      FUNKER_BACKUP_KEEP: ${FUNKER_BACKUP_KEEP:-}
+      FUNKER_BACKUP_IMAGES: ${FUNKER_BACKUP_IMAGES:-}
+      FUNKER_BACKUP_PLACEMENT: ${FUNKER_BACKUP_PLACEMENT:-}
+      # 1: make no backups, and send no notifications and no heartbeats.
       FUNKER_PAUSED: ${FUNKER_PAUSED:-}
     networks: [funker]
     # The reconciler authenticates with the router's key.

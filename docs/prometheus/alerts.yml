@@ -29,11 +29,18 @@ groups:
           summary: "The router is down, or gets no reports from the reconciler"
           description: "`docker service ps funker_reconciler funker_router`"
       - alert: SomethingHasStopped
-        expr: funker_problem > 0
+        expr: funker_problem{kind!="backup"} > 0
         for: 1m
         annotations:
           summary: "{{ $labels.function }} {{ $labels.says }}"
           description: "`funker ls` says what to do."
+      # The cause is a label, and may change between attempts. `max` makes that one alert.
+      - alert: BackupHasFailed
+        expr: max(funker_problem{kind="backup"}) > 0
+        for: 5m
+        annotations:
+          summary: "The scheduled backup has failed or is overdue"
+          description: "`funker ls` says why."
       # The gauges of jobs are missing while the job service is down. `last_over_time` keeps these
       # alerts from resolving meanwhile.
       - alert: JobsHaveFailed

@@ -6,6 +6,7 @@ swarm                runs replicas as Docker Swarm services
 local                runs replicas as processes on this machine
 deployment           the deploy procedure that both backends share
 restarts             rolling restarts after a secret or key changes
+backup_worker        the process that makes a scheduled backup
 labelled_store       storage for versions, keys, and projects' secrets and configs
 controller_settings  the table of controller settings and `funker up` options
 route_conflicts      decides which function owns a contested host name and path

@@ -36,6 +36,7 @@ from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
 if TYPE_CHECKING:
     from funker.backup.archive_format import Summary
     from funker.backup.reader import Archive
+    from funker.backup.scheduled.task import Backup, Request
     from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
 
@@ -357,11 +358,23 @@ class BackupManager(Protocol):
     def set_backup_key(self, public_key: str) -> None:
         """Store the public key for later backups."""
 
-    def export_archive(self, archive: ArchiveWriter, *, images: bool = True) -> Summary:
+    def export_archive(
+        self, archive: ArchiveWriter, *, images: bool = True, scheduled: bool = False
+    ) -> Summary:
         """Add the state to an archive, while functions and jobs keep running.
 
-        A backend without images ignores `images`.
+        A backend without images ignores `images`. A `scheduled` export and one by a user can run at
+        the same time.
         """
+
+    def run_backup_worker(self, request: Request) -> Backup | None:
+        """Make a scheduled backup in another process, with the running controller's settings."""
+
+    def backup_state(self) -> bytes:
+        """Return the state of scheduled backups, which is empty at first."""
+
+    def save_backup_state(self, content: bytes) -> None:
+        """Atomically replace that state."""
 
     def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
         """Recreate the state, so that the next `up` starts a paused controller. Return warnings.

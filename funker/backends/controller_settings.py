@@ -20,6 +20,7 @@ Group = Literal[
     "Network and access",
     "High availability and recovery",
     "Notifications",
+    "Backups",
 ]
 
 
@@ -150,7 +151,25 @@ _ROWS = (
         "Request this URL every minute while the controller and its notifications work, for an "
         "external monitor. `off` disables this.",
         group="Notifications", metavar="URL", read_by="option"),
+    ControllerSetting("FUNKER_BACKUP", "backup", "text",
+        "Make scheduled backups to a directory, or to an S3-compatible bucket like "
+        "https://HOST/BUCKET/PREFIX with FUNKER_BACKUP_LOGIN=ID:SECRET. `off` disables this.",
+        group="Backups", metavar="DESTINATION", default="off", read_by="option",
+        replaces="FUNKER_BACKUP_PLACEMENT"),
+    ControllerSetting("FUNKER_BACKUP_SCHEDULE", "backup_schedule", "text",
+        "When to make backups, as a cron schedule. Default: daily at 03:00 UTC.",
+        group="Backups", metavar="CRON", read_by="option"),
+    ControllerSetting("FUNKER_BACKUP_KEEP", "backup_keep", "count",
+        "The number of scheduled backups to keep. Default: 14.",
+        group="Backups", metavar="N", minimum=1, default="14", read_by="option"),
+    ControllerSetting("FUNKER_BACKUP_IMAGES", "backup_images", "switch",
+        "Include the functions' images in scheduled backups. On by default. Swarm only.",
+        group="Backups", default="1", only="swarm", read_by="option"),
 
+    # The `up` command passes this variable on. Backends store it as a secret, never as a setting.
+    ControllerSetting("FUNKER_BACKUP_LOGIN", read_by="nobody"),
+    ControllerSetting("FUNKER_BACKUP_LOGIN_FILE", only="local", read_by="nobody"),
+    ControllerSetting("FUNKER_BACKUP_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_REPLICAS", only="swarm"),

@@ -36,6 +36,8 @@ DIGEST_LABEL = "funker.content-digest"
 PENDING_LABEL = "funker.pending-deploy"
 #: Marks the config with the state of notifications.
 ALERTS_LABEL = "funker.alerts"
+#: Marks the config with the state of scheduled backups.
+BACKUP_STATE_LABEL = "funker.backup-state"
 #: Format version of a stored key. Increment it for any change that would make an older release
 #: grant the key too many permissions.
 _KEY_FORMAT = 1
@@ -250,6 +252,14 @@ class StoreBackend:
     def save_notification_state(self, content: bytes) -> None:
         name = f"funker-alerts-{secrets.token_hex(4)}"
         self._store.replace("config", name, content, ALERTS_LABEL, "true")
+
+    def backup_state(self) -> bytes:
+        items = self._store.items("config", BACKUP_STATE_LABEL)
+        return items[0].content if items else b""
+
+    def save_backup_state(self, content: bytes) -> None:
+        name = f"funker-backup-state-{secrets.token_hex(4)}"
+        self._store.replace("config", name, content, BACKUP_STATE_LABEL, "true")
 
     def keys(self) -> list[Key]:
         return self._keys.all()

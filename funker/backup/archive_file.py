@@ -9,32 +9,21 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
-from funker.backup.encryption import read_key_file
 from funker.backup.errors import BadArchive, BadDestination
-from funker.backup.reader import Archive
-from funker.backup.streams import Progress, ignore_progress
 from funker.backup.writer import write_error
-from funker.progress_log import report_progress
 
 #: The first bytes of every file in the age format.
 _AGE_HEADER = b"age-encryption.org/"
 
 
-@contextlib.contextmanager
-def open_archive(
-    path: Path, key_file: Path, *, on_progress: Progress = ignore_progress
-) -> Iterator[Archive]:
-    """Yield the checked archive. Raises `BadKey`, `BadArchive` or `IncompatibleArchive`."""
-    identities = read_key_file(key_file)
+def open_file(path: Path) -> IO[bytes]:
+    """Open an archive for reading. Raises `BadArchive`."""
     try:
         if path.exists() and not path.is_file():  # a restore reads the archive twice
             raise BadArchive(f"{path} isn't a regular file")
-        file = path.open("rb")
+        return path.open("rb")
     except OSError as error:
         raise BadArchive(f"{path}: {error.strerror}") from None
-    with file:
-        report_progress(f"checking {path}")
-        yield Archive(file, identities, on_progress=on_progress)
 
 
 @contextlib.contextmanager

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO
 
@@ -17,7 +16,7 @@ import pyrage
 from pyrage.x25519 import Identity, Recipient
 
 from funker.backup.errors import BadArchive, BadKey
-from funker.backup.streams import CHUNK_BYTES, chunks_of, file_of
+from funker.backup.streams import PipeWorker, chunks_of, file_of, pipe
 
 _PRIVATE_KEY_PREFIX = "AGE-SECRET-KEY-"
 #: A larger file is something else, such as an archive that was given in place of its key.
@@ -69,14 +68,14 @@ def parse_public_key(text: str) -> Recipient:
 @contextlib.contextmanager
 def encrypting(output: IO[bytes], recipient: Recipient) -> Iterator[IO[bytes]]:
     """Yield a file whose content is encrypted to `output`. Raises the errors of `output`."""
-    source, plaintext = _pipe()
+    source, plaintext = pipe()
     sink = _Sink(output)
 
     def encrypt() -> None:
         with source:
             pyrage.encrypt_io(source, sink, [recipient])
 
-    worker = _Worker(encrypt)
+    worker = PipeWorker(encrypt)
     try:
         yield plaintext
     except BrokenPipeError:
@@ -94,13 +93,13 @@ def decrypting(source: IO[bytes], identities: Sequence[Identity]) -> Iterator[IO
 
     Each chunk is authenticated, but a truncation is only detected at the end.
     """
-    plaintext, sink = _pipe()
+    plaintext, sink = pipe()
 
     def decrypt() -> None:
         with sink:
             pyrage.decrypt_io(source, sink, list(identities))
 
-    worker = _Worker(decrypt)
+    worker = PipeWorker(decrypt)
 
     def chunks() -> Iterator[bytes]:
         yield from chunks_of(plaintext)
@@ -120,33 +119,6 @@ def _decryption_error(error: Exception) -> BadKey | BadArchive:
             hint="Give the key that was in use when the backup was made.",
         )
     return BadArchive(f"it is truncated, corrupt or not a backup ({error})")
-
-
-def _pipe() -> tuple[IO[bytes], IO[bytes]]:
-    reader, writer = os.pipe()
-    return open(reader, "rb", CHUNK_BYTES), open(writer, "wb", CHUNK_BYTES)
-
-
-class _Worker:
-    """Runs a function in a thread, at the other end of a pipe."""
-
-    def __init__(self, work: Callable[[], None]) -> None:
-        self._error: Exception | None = None
-        self._thread = threading.Thread(target=self._run, args=(work,), daemon=True)
-        self._thread.start()
-
-    def _run(self, work: Callable[[], None]) -> None:
-        try:
-            work()
-        except Exception as error:  # noqa: BLE001 - `finish` returns it
-            self._error = error
-
-    def finish(self, pipe: IO[bytes]) -> Exception | None:
-        """Close this end of the pipe, wait for the thread, and return its error. Idempotent."""
-        with contextlib.suppress(BrokenPipeError):
-            pipe.close()
-        self._thread.join()
-        return self._error
 
 
 class _Sink:

@@ -46,6 +46,6 @@ class RestoreIncomplete(BackupError):
 
 
 class BadDestination(BackupError):
-    """Raised when a backup would overwrite a file that isn't an archive."""
+    """Raised for an invalid bucket, login or directory, or a file that must not be overwritten."""
 
     exit_code = 2

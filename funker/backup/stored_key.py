@@ -9,6 +9,16 @@ from funker.backup.errors import BadKey
 _FORMAT = 1
 
 
+def required(public_key: str) -> str:
+    """Return a backend's public key. Raises `BadKey` if it has none."""
+    if not public_key:
+        raise BadKey(
+            "there is no key to encrypt backups with",
+            hint="Create one, once: `funker backup --new-key backup.key`.",
+        )
+    return public_key
+
+
 def encode(public_key: str) -> bytes:
     return json.dumps({"format": _FORMAT, "public_key": public_key}).encode()
 

@@ -1,8 +1,11 @@
-"""Adapters between iterators of chunks and file objects, for data that doesn't fit into memory."""
+"""Adapters between chunks, file objects and threads, for data that doesn't fit into memory."""
 
 from __future__ import annotations
 
+import contextlib
 import io
+import os
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Any
 
@@ -36,6 +39,34 @@ def observed(file: IO[bytes], on_chunk: Callable[[bytes], None]) -> IO[bytes]:
             yield chunk
 
     return file_of(chunks())
+
+
+def pipe() -> tuple[IO[bytes], IO[bytes]]:
+    """Return the reading and the writing end of a new pipe."""
+    reader, writer = os.pipe()
+    return open(reader, "rb", CHUNK_BYTES), open(writer, "wb", CHUNK_BYTES)
+
+
+class PipeWorker:
+    """Runs a function in a thread, at the other end of a pipe."""
+
+    def __init__(self, work: Callable[[], None]) -> None:
+        self._error: Exception | None = None
+        self._thread = threading.Thread(target=self._run, args=(work,), daemon=True)
+        self._thread.start()
+
+    def _run(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        except Exception as error:  # noqa: BLE001 - `finish` returns it
+            self._error = error
+
+    def finish(self, end: IO[bytes]) -> Exception | None:
+        """Close this end of the pipe, wait for the thread, and return its error. Idempotent."""
+        with contextlib.suppress(BrokenPipeError):
+            end.close()
+        self._thread.join()
+        return self._error
 
 
 class _ChunkReader(io.RawIOBase):

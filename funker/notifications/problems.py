@@ -55,6 +55,7 @@ _SOURCES: Mapping[tuple[bool, str], frozenset[Source]] = {
     (False, "reconciler"): frozenset({Source.RECONCILER}),
     (False, "jobs"): frozenset({Source.JOB_SERVICE}),
     (False, "store"): frozenset({Source.JOB_STORE}),
+    (False, "backup"): frozenset({Source.ENGINE, Source.RECONCILER}),
     (False, "node"): _FUNCTION_SOURCES,
     **{
         (True, kind): _FUNCTION_SOURCES

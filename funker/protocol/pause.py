@@ -6,5 +6,5 @@ from collections.abc import Mapping
 
 
 def is_paused(variables: Mapping[str, str]) -> bool:
-    """Whether jobs, schedules and notifications are paused, as after a restore."""
+    """Whether jobs, schedules, backups and notifications are paused, as after a restore."""
     return variables.get("FUNKER_PAUSED", "") not in ("", "0")

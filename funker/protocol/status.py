@@ -241,6 +241,8 @@ class HealthReport(NamedTuple):
     #: `store` (the job store is failing), `due` (due jobs aren't starting), `schedule` (a schedule
     #: missed a run), `start` (the job service can't start), `paused` (the job service is paused),
     #: `node` (a node is down), `disk` (a disk is nearly full) or `image` (an image is gone).
+    #: `backup` means that a scheduled backup has failed or is overdue. `last_backup` is no failure,
+    #: and has the age of the last complete one.
     kind: str
     #: The affected function. Empty if the report concerns the entire controller.
     function: str = ""

@@ -14,4 +14,5 @@ api               the admin API `funker.fleet`, for callers without access to th
 key_grace_period  keeps the keys of removed functions valid while their replicas drain (pure)
 expiry            removes expired environments
 notifications     runs notifications and the heartbeat in a thread
+backups           runs scheduled backups in a thread
 """

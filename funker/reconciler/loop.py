@@ -28,7 +28,8 @@ from funker.backends.base import Fleet
 from funker.backends.errors import BackendError
 from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError
-from funker.reconciler import notifications
+from funker.protocol.status import HealthReport
+from funker.reconciler import backups, notifications
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
     AbortCanary,
@@ -97,7 +98,9 @@ class Reconciler:
         jobs_problem: JobsProblem = lambda: None,
         on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
         revert: Revert = lambda _: True,
+        backup_reports: Callable[[], Sequence[HealthReport]] = lambda: (),
     ) -> None:
+        self._backup_reports = backup_reports
         self._revert = revert
         self._on_observed = on_observed
         self._fleet = fleet
@@ -237,6 +240,7 @@ class Reconciler:
         try:
             now = time.monotonic()
             unix = time.time()
+            self._planner.backup_reports = self._backup_reports()
             status = await self._link.report(
                 self._planner.snapshot(now, unix, self._pending_functions())
             )
@@ -354,6 +358,7 @@ async def _serve() -> None:
             backend.jobs_problem,
             Expiry(backend).observe,
             partial(deploy_revert.execute, backend),
+            backups.start(os.environ, backend),
         )
         services = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:

@@ -63,6 +63,7 @@ class Planner:
         self.jobs_problem: FunkerError | None = None
         #: The backend's reports on missing images and on the registry's disk.
         self.fleet_reports: Sequence[HealthReport] = ()
+        self.backup_reports: Sequence[HealthReport] = ()
         self._key_grace_period = KeyGracePeriod()
         #: The nodes that are down, each with the time at which that was first observed.
         self._lost_nodes: dict[str, float] = {}
@@ -197,7 +198,8 @@ class Planner:
         ).encode()
 
     def _health_reports(self, now: float) -> Iterator[HealthReport]:
-        """Yield health reports on the job service, nodes and images, for the router's status."""
+        """Yield the router's health reports on backups, images, the job service and nodes."""
+        yield from self.backup_reports
         yield from self.fleet_reports
         if self.jobs_problem is not None:
             yield HealthReport("start", why=self.jobs_problem.message)

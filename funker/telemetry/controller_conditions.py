@@ -18,7 +18,7 @@ from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, one_line
 class ControllerCondition(NamedTuple):
     """A failure of a controller component. The field names are JSON keys."""
 
-    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `paused`, `node` or `disk`.
+    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `backup`, `paused`, `node` or `disk`.
     kind: str
     #: The status message.
     says: str
@@ -98,6 +98,9 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
     if report.kind == "disk":  # no numbers in the message, because it becomes a metric label
         remedy = _DISK_REMEDIES.get(report.why, "free some space")
         return ControllerCondition("disk", f"the disk of {reason} is nearly full", remedy)
+    if report.kind == "backup":
+        remedy = "it is retried; see the reconciler's log"
+        return ControllerCondition("backup", reason, remedy, report.age_s)
     if report.kind == "store" and report.age_s >= DOWN_THRESHOLD_S:
         remedy = "check the disk or the database that stores the jobs"
         return ControllerCondition(

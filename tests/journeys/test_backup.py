@@ -6,6 +6,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import shutil
 import socket
 import ssl
@@ -22,7 +23,9 @@ import pytest
 from tests.cluster import Cluster, another_lab
 from tests.command_line import Finished, Funker
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.notification_servers import address_for_containers, webhook
 from tests.ports import free_port
+from tests.s3_server import LOGIN, OTHER_LOGIN, READ_ONLY_LOGIN, SECRET, s3_server
 from tests.swarm import shared_images
 from tests.swarm.test_nodes import registry_image
 from tests.waiting import PATIENCE, until
@@ -254,6 +257,21 @@ def remove_containers(manager: docker.DockerClient) -> int:
     return len(containers)
 
 
+def wipe(site: Site, manager: docker.DockerClient) -> None:
+    """Replace a swarm of one node with a new one, without volumes and functions' images."""
+    for container in manager.containers.list(ignore_removed=True):
+        with contextlib.suppress(docker.errors.APIError):  # it has ended
+            container.kill()
+    manager.swarm.leave(force=True)
+    until(lambda: not remove_containers(manager), "a node without containers")
+    for volume in manager.volumes.list():
+        volume.remove()
+    for name in ("funker/pay", "funker/order", "funker/web", "test/caddy"):
+        for image in manager.images.list(name):
+            manager.images.remove(image.id, force=True)
+    manager.swarm.init(advertise_addr=site.host)
+
+
 def interrupt_restore(site: Site, shop: Shop, at: str) -> None:
     """Kill a restore when it reports this step."""
     with site.funker.started(*shop.restore, env=site.variables) as process:
@@ -272,18 +290,7 @@ def test_a_wiped_node_comes_back(engine: docker.DockerClient, tmp_path: Path) ->
         assert shop.backup.json["omitted"] == ["the volume uploads of web"]
         assert not [each for each in manager.services.list() if "backup" in each.name]
 
-        for container in manager.containers.list(ignore_removed=True):
-            with contextlib.suppress(docker.errors.APIError):  # it has ended
-                container.kill()
-        manager.swarm.leave(force=True)
-        until(lambda: not remove_containers(manager), "a node without containers")
-        for volume in manager.volumes.list():
-            volume.remove()
-        for name in ("funker/pay", "funker/order", "funker/web", "test/caddy"):
-            for image in manager.images.list(name):
-                manager.images.remove(image.id, force=True)
-        manager.swarm.init(advertise_addr=site.host)
-
+        wipe(site, manager)
         interrupt_restore(site, shop, at="restoring the images")
         site.funker.ok(*shop.restore)
         check_restored(site, shop)
@@ -329,3 +336,91 @@ def test_three_lost_nodes_come_back_at_other_addresses(
         check_restored(site, shop)
         (task,) = manager.services.get("web").tasks({"desired-state": "running"})
         assert task["NodeID"] == manager.nodes.get("node2").id
+
+
+def reconciler_log(manager: docker.DockerClient) -> str:
+    lines = manager.api.service_logs("funker_reconciler", stdout=True, stderr=True)
+    return b"".join(lines).decode()
+
+
+def logged_digests(manager: docker.DockerClient, destination: str | Path) -> list[str]:
+    pattern = rf"backed up to {re.escape(str(destination))}/.* SHA-256 (\w{{64}})"
+    return re.findall(pattern, reconciler_log(manager))
+
+
+@pytest.mark.swarm
+@pytest.mark.release
+def test_a_wiped_node_comes_back_from_a_scheduled_backup_in_a_bucket(
+    engine: docker.DockerClient, tmp_path: Path
+) -> None:
+    def login(text: str) -> dict[str, str]:
+        return {"FUNKER_BACKUP_LOGIN": text}
+
+    with (
+        swarm(engine, nodes=1) as (site, _, manager),
+        s3_server(address_for_containers(manager)) as s3,
+        webhook(address_for_containers(manager)) as monitor,
+    ):
+        funker, url, key = site.funker, s3.url("shop"), tmp_path / "backup.key"
+        assert "there is no key" in funker("up", "--backup", url, env=login(LOGIN)).stderr
+        funker.ok("backup", "--new-key", key)
+        refused = funker("up", "--backup", url, env=login(READ_ONLY_LOGIN))
+        assert "HTTP status 403" in refused.stderr, refused
+        assert (manager.services.list(), manager.secrets.list()) == ([], [])
+
+        funker.ok("secret", "create", "password", "-", stdin=PASSWORD.encode())
+        deploy_pay(site, tmp_path, 1)
+        options = ("--backup", url, "--backup-keep", "1", "--heartbeat", monitor.heartbeat_url)
+        first = funker.ok("up", *options, env=login(LOGIN))
+        until(lambda: manager.services.list(filters={"name": "funker-scheduled"}), "the backup")
+        visible = json.dumps([manager.api.services(), manager.api.secrets(), manager.api.configs()])
+        second = funker.ok("up", env=login(OTHER_LOGIN))  # while the backup uses the first login
+        assert len(manager.secrets.list(filters={"label": "funker.backup-login"})) == 1
+        digests = until(lambda: logged_digests(manager, url), "the archive", within=2 * PATIENCE)
+        assert SECRET not in f"{refused}{first}{second}{visible}{reconciler_log(manager)}"
+        assert not [each for each in manager.services.list() if "backup" in each.name]
+
+        wipe(site, manager)
+        stored, heartbeats = s3.bucket("shop").file_names(), monitor.heartbeats
+        restored = funker.ok("restore", url, "--key", key, "--json", env=login(READ_ONLY_LOGIN))
+        assert [restored.json["sha256"]] == digests
+        assert json.loads(funker.ok("call", "pay").stdout) == [1, PASSWORD]
+        until(lambda: "makes no backups" in reconciler_log(manager), "the pause")
+        assert (s3.bucket("shop").file_names(), monitor.heartbeats) == (stored, heartbeats)
+
+        funker.ok("up", "--resume", "--backup-schedule", "@every 10s", "--no-backup-images")
+        until(lambda: monitor.heartbeats > heartbeats, "a heartbeat")
+        until(lambda: stored[0] not in s3.bucket("shop").file_names(), "the retention")
+        until(lambda: manager.services.list(filters={"name": "funker-scheduled"}), "a backup")
+        funker.ok("down", "-y")
+        assert [each.name for each in manager.services.list()] == ["pay"]
+
+
+@pytest.mark.swarm
+@pytest.mark.release
+def test_a_directory_is_on_one_manager_and_its_loss_only_stops_backups(
+    engine: docker.DockerClient, tmp_path: Path
+) -> None:
+    directory, key = tmp_path / "backups", tmp_path / "backup.key"
+    with swarm(engine, nodes=1) as (site, _, manager):
+        funker = site.funker
+        funker.ok("backup", "--new-key", key)
+        refused = funker("up", "--backup", directory)
+        assert "does not exist" in refused.stderr, refused
+        directory.mkdir(mode=0o700)
+        if os.getuid() == 0:
+            os.chown(directory, 1000, 1000)
+        done = funker.ok("up", "--backup", directory, "--backup-schedule", "@every 10s")
+        assert (
+            f"backups go to {directory} on node.hostname=={manager.info()['Name']}" in done.stdout
+        )
+        funker.ok("backup", tmp_path / "manual.age")  # scheduled ones run at the same time
+        until(lambda: logged_digests(manager, directory), "the archive")
+        funker.ok("backup", "--verify", directory, "--key", key)
+        assert "has failed" not in reconciler_log(manager)
+
+        directory.rename(tmp_path / "unmounted")
+        until(lambda: "the scheduled backup has failed" in site.problems(), "the warning")
+        funker.ok("up", "--backup-keep", "3")  # restarts the reconciler
+        funker.ok("up", "--backup", "off")
+        until(lambda: "backup" not in site.problems(), "the end of the warning")

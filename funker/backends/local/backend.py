@@ -60,6 +60,7 @@ from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_ve
 if TYPE_CHECKING:
     from funker.backup.archive_format import Summary
     from funker.backup.reader import Archive
+    from funker.backup.scheduled.task import Backup, Request
     from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
 
@@ -355,6 +356,8 @@ class Local(StoreBackend):
 
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
+        from funker.backends.local.control_plane import backup_settings
+
         require_complete(backup_files.read_marker(self._state))
         _refuse_swarm_settings(overrides)
         saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
@@ -363,10 +366,14 @@ class Local(StoreBackend):
         options = saved_options.updated(new_urls.overrides, self._environ, reset=reset)
         if options.https:
             _require_caddy(options, self._environ)
-        changes = new_urls.test_and_store(options.settings)
+        options, changes = backup_settings.test_and_store(
+            self._state, options, overrides, self.backup_key
+        )
+        changes += new_urls.test_and_store(options.settings)
         changes += lifecycle.up(self._state, environ=self._environ, options=options)
         certificate.remove_unused(self._state, options.settings)
         notification_urls.remove_unused(self._state, options.settings)
+        backup_settings.remove_unused(self._state, options.settings)
         backup_files.remove_marker(self._state)
         return changes
 
@@ -421,10 +428,21 @@ class Local(StoreBackend):
     def set_backup_key(self, public_key: str) -> None:
         backup_files.write_public_key(self._state, public_key)
 
-    def export_archive(self, archive: ArchiveWriter, *, images: bool = True) -> Summary:  # noqa: ARG002
+    def export_archive(
+        self,
+        archive: ArchiveWriter,
+        *,
+        images: bool = True,  # noqa: ARG002
+        scheduled: bool = False,  # noqa: ARG002
+    ) -> Summary:
         from funker.backends.local.backup import exporter
 
         return exporter.export(self._state, archive)
+
+    def run_backup_worker(self, request: Request) -> Backup | None:
+        from funker.backends.local.backup import worker_process
+
+        return worker_process.run(request, self._environ)
 
     def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
         from funker.backends.local.backup import importer

@@ -13,6 +13,7 @@
     backup-key.json          the public key that backups are encrypted with
     restore.json             marks an unfinished restore; see `funker.backup.restore_state`
     notifications/           the URLs of `--notify` and `--heartbeat`, and the state of alerts
+    scheduled-backups/       the login for `--backup`, and the state of scheduled backups
     controller.json          the agent's PID and addresses, for users to read
     lock                     locked by the agent, and contains its PID
     run/                     a scratch directory and a lock file for each replica
@@ -156,6 +157,7 @@ class StateDirectory:
         self.releases = root / "releases"
         self.certificates = root / "certificates"
         self.notifications = root / "notifications"
+        self.scheduled_backups = root / "scheduled-backups"
         self.lock = root / "lock"
         self.controller = root / "controller.json"
         self.options = root / "options.json"

@@ -6,18 +6,21 @@ pending/NAME             marks a function that a project deploy has yet to chang
 secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
 configs/BASE.NUMBER      the content of a project's config, likewise
 notifications/alerts     the state of notifications
+scheduled-backups/state  the state of scheduled backups
 """
 
 from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from funker.backends.labelled_store import (
     ALERTS_LABEL,
+    BACKUP_STATE_LABEL,
     CONTENT_LABEL,
     DIGEST_LABEL,
     NUMBER_LABEL,
@@ -58,15 +61,16 @@ class FileStore:
 
     def items(self, kind: Kind, label: str, value: str = "") -> list[Item]:
         """Return the matching items. Projects' secrets and configs come without their content."""
-        find = {
+        finders: dict[str, Callable[[Kind, str], Iterator[Item]]] = {
             VERSION_LABEL: self._versions,
             KEY_LABEL: self._keys,
             CONTENT_LABEL: self._contents,
             PENDING_LABEL: self._pending,
-            ALERTS_LABEL: self._alerts,
-        }[label]
+            ALERTS_LABEL: partial(self._only_item, ALERTS_LABEL),
+            BACKUP_STATE_LABEL: partial(self._only_item, BACKUP_STATE_LABEL),
+        }
         with self._state.translate_errors():
-            return list(find(kind, value or "*"))
+            return list(finders[label](kind, value or "*"))
 
     def replace(self, kind: Kind, name: str, content: bytes, label: str, value: str) -> None:
         """Overwrite the one file that items with this label share."""
@@ -107,8 +111,8 @@ class FileStore:
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
 
-    def _alerts(self, kind: Kind, _: str) -> Iterator[Item]:
-        labels = {ALERTS_LABEL: "true"}
+    def _only_item(self, label: str, kind: Kind, _: str) -> Iterator[Item]:
+        labels = {label: "true"}
         file = self._file(kind, "", labels)
         with contextlib.suppress(FileNotFoundError):
             yield Item(kind, file.name, labels, file.read_bytes())
@@ -129,6 +133,8 @@ class FileStore:
             return self._state.root / _PENDING_DIRECTORY / function
         if ALERTS_LABEL in labels:
             return self._state.notifications / "alerts"
+        if BACKUP_STATE_LABEL in labels:
+            return self._state.scheduled_backups / "state"
         return self._state.contents(kind) / name
 
     def _write_versions(self, function: str, versions: Mapping[str, Any]) -> None:

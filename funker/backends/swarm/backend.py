@@ -49,6 +49,7 @@ from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_ve
 if TYPE_CHECKING:
     from funker.backup.archive_format import Summary
     from funker.backup.reader import Archive
+    from funker.backup.scheduled.task import Backup, Request
     from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
 
@@ -311,7 +312,7 @@ class Swarm(StoreBackend):
         from funker.backends.swarm.control_plane import stack
 
         with records.restore_finished(self._engine):
-            return stack.up(self._engine, overrides, reset=reset)
+            return stack.up(self._engine, overrides, reset=reset, backup_key=self.backup_key)
 
     def down(self) -> list[str]:
         from funker.backends.swarm.control_plane import stack
@@ -359,11 +360,20 @@ class Swarm(StoreBackend):
 
         records.write_public_key(self._engine, public_key)
 
-    def export_archive(self, archive: ArchiveWriter, *, images: bool = True) -> Summary:
+    def export_archive(
+        self, archive: ArchiveWriter, *, images: bool = True, scheduled: bool = False
+    ) -> Summary:
         """Raises `NoController`, because the controller's image reads secrets and volumes."""
         from funker.backends.swarm.backup import exporter
+        from funker.backends.swarm.control_plane import backup_service
 
-        return exporter.export(self._engine, archive, with_images=images)
+        prefix = backup_service.NAME if scheduled else "funker-backup"
+        return exporter.export(self._engine, archive, with_images=images, service_prefix=prefix)
+
+    def run_backup_worker(self, request: Request) -> Backup | None:
+        from funker.backends.swarm.control_plane import backup_service
+
+        return backup_service.back_up(self._engine, request)
 
     def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
         from funker.backends.swarm.backup import importer

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -16,11 +17,13 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.progress_bar import progress_bar
 from funker.cli.session import Session, backend_of
+from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backup.archive_format import ArchiveInfo
+    from funker.backup.reader import Archive
 
 #: The archive name that stands for stdout.
 _STDOUT = "-"
@@ -34,8 +37,12 @@ _KEY_HELP = "The file with the private key, from `funker backup --new-key`."
 def backup(
     ctx: typer.Context,
     archive: Annotated[
-        Path | None,
-        typer.Argument(metavar="[ARCHIVE]", help="The file to write, or - for stdout."),
+        str | None,
+        typer.Argument(
+            metavar="[ARCHIVE]",
+            help="The file to write, or - for stdout. --verify also takes a directory or a "
+            "bucket's URL, for its newest scheduled backup.",
+        ),
     ] = None,
     new_key: Annotated[
         Path | None,
@@ -62,7 +69,8 @@ def backup(
 ) -> None:
     """Write functions, versions, keys, secrets, jobs, certificates and images to an encrypted file.
 
-    Functions and jobs keep running. Create a key first, once, with --new-key.
+    Functions and jobs keep running. Create a key first, once, with --new-key. To schedule backups,
+    use `funker up --backup`.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     if verify:
@@ -78,7 +86,10 @@ def backup(
         raise UsageError("--new-key and --recipient exclude each other", hint="Choose one key.")
     if archive is None and new_key is None:
         raise UsageError("no archive was named", hint="Write it like `funker backup shop.age`.")
-    if str(archive) == _STDOUT and (sys.stdout.isatty() or output_format is not Format.TABLE):
+    if archive is not None and "://" in archive:
+        hint = "Write a file, or schedule backups to the bucket: `funker up --backup URL`."
+        raise UsageError("only scheduled backups go to a bucket", hint=hint)
+    if archive == _STDOUT and (sys.stdout.isatty() or output_format is not Format.TABLE):
         hint = "Redirect it to a file or a program, and leave out -o and --json."
         raise UsageError("stdout can't take the archive", hint=hint)
     backend = backend_of(ctx)
@@ -89,13 +100,20 @@ def backup(
                 output.render_one({"public_key": public_key}, output_format, key="public_key")
             )
     if archive is not None:
-        info = _write(backend, archive, recipient, images=not no_images)
+        info = _write(backend, Path(archive), recipient, images=not no_images)
         _report(archive, info, output_format)
 
 
 def restore(
     ctx: typer.Context,
-    archive: Annotated[Path, typer.Argument(metavar="ARCHIVE", help="The backup to restore.")],
+    archive: Annotated[
+        str,
+        typer.Argument(
+            metavar="ARCHIVE",
+            help="The backup to restore: a file, or a directory or a bucket's URL for its newest "
+            "scheduled backup. A bucket needs FUNKER_BACKUP_LOGIN.",
+        ),
+    ],
     key: Annotated[Path, typer.Option(metavar="FILE", help=_KEY_HELP)],
     http: Annotated[
         str | None, typer.Option(metavar="PORT", help="Serve HTTP on another port than before.")
@@ -133,7 +151,6 @@ def restore(
     Jobs and schedules stay paused until `funker up --resume`, because they may have run since the
     backup. If the restore is interrupted, run it again.
     """
-    from funker.backup.archive_file import open_archive
     from funker.spec.parse.values import parse_address
 
     output_format = options.resolve_format(format, json, default=Format.TABLE)
@@ -148,10 +165,7 @@ def restore(
     }
     # An override also takes precedence over FUNKER_PAUSED in the user's shell.
     overrides = {name: value for name, value in given.items() if value} | {"FUNKER_PAUSED": "1"}
-    with (
-        progress_bar() as on_progress,
-        open_archive(archive, key, on_progress=on_progress) as opened,
-    ):
+    with _opened(archive, key) as (location, opened):
         info = opened.info
         _require_backend(info.manifest.backend, session.backend_name())
         backend = session.backend()
@@ -160,7 +174,7 @@ def restore(
         output.warn(warning)
     changes = _start(backend, overrides)
     created = _time(info)
-    fields = {**_fields(archive, info), "changes": changes, "warnings": warnings, "paused": True}
+    fields = {**_fields(location, info), "changes": changes, "warnings": warnings, "paused": True}
     lines = [
         *changes,
         f"restored the backup of {created}: {_contents(info)}",
@@ -186,15 +200,11 @@ def _create_key(backend: Backend, path: Path) -> str:
 
 
 def _write(backend: Backend, path: Path, recipient: str | None, *, images: bool) -> ArchiveInfo:
+    from funker.backup import stored_key
     from funker.backup.archive_file import replacing
-    from funker.backup.errors import BadKey
     from funker.backup.writer import write_archive
 
-    if not (public_key := recipient or backend.backup_key()):
-        raise BadKey(
-            "there is no key to encrypt the backup with",
-            hint="Create one, once: `funker backup --new-key backup.key`.",
-        )
+    public_key = recipient or stored_key.required(backend.backup_key())
     export = functools.partial(backend.export_archive, images=images)
     # Unbuffered, so that a failed write is reported. With a descriptor of its own, because the
     # progress display may replace `sys.stdout`.
@@ -207,18 +217,37 @@ def _write(backend: Backend, path: Path, recipient: str | None, *, images: bool)
         return write_archive(file, public_key, backend.name, export, on_progress=on_progress)
 
 
-def _verify(path: Path, key: Path, output_format: Format) -> None:
-    from funker.backup.archive_file import open_archive
+@contextlib.contextmanager
+def _opened(source: str, key: Path) -> Iterator[tuple[str, Archive]]:
+    """Yield the location of an archive, and the checked archive. Raises `BackupError`."""
+    from funker.backup.archive_file import open_file
+    from funker.backup.encryption import read_key_file
+    from funker.backup.reader import Archive
+    from funker.backup.scheduled.operations import open_stored
+    from funker.backup.scheduled.settings import is_url
 
-    with progress_bar() as on_progress, open_archive(path, key, on_progress=on_progress) as opened:
+    identities = read_key_file(key)
+    with contextlib.ExitStack() as stack:
+        # `Path.is_dir` would raise for a name that is too long.
+        if is_url(source) or os.path.isdir(source):  # noqa: PTH112
+            location, file = stack.enter_context(open_stored(source, os.environ))
+        else:
+            location, file = source, stack.enter_context(open_file(Path(source)))
+        on_progress = stack.enter_context(progress_bar())
+        report_progress(f"checking {location}")
+        yield location, Archive(file, identities, on_progress=on_progress)
+
+
+def _verify(source: str, key: Path, output_format: Format) -> None:
+    with _opened(source, key) as (location, opened):
         info = opened.info
     if output_format is Format.TABLE:
         manifest = info.manifest
         output.data(
-            f"{path} is a complete {manifest.backend} backup of {_time(info)}, "
+            f"{location} is a complete {manifest.backend} backup of {_time(info)}, "
             f"by funker {manifest.funker}\n"
         )
-    _report(path, info, output_format)
+    _report(location, info, output_format)
 
 
 def _require_backend(archived: str, selected: str) -> None:
@@ -243,12 +272,12 @@ def _start(backend: Backend, overrides: Mapping[str, str]) -> list[str]:
         raise
 
 
-def _report(path: Path, info: ArchiveInfo, output_format: Format) -> None:
-    text = f"{path}: {_contents(info)}; {output.size(info.size)}\nSHA-256: {info.sha256}"
-    if str(path) == _STDOUT:
+def _report(location: str, info: ArchiveInfo, output_format: Format) -> None:
+    text = f"{location}: {_contents(info)}; {output.size(info.size)}\nSHA-256: {info.sha256}"
+    if location == _STDOUT:
         output.note(text)
     else:
-        output.data(as_data(_fields(path, info), output_format) or f"{text}\n")
+        output.data(as_data(_fields(location, info), output_format) or f"{text}\n")
     _warn_of_omissions(info)
 
 
@@ -257,9 +286,9 @@ def _warn_of_omissions(info: ArchiveInfo) -> None:
         output.warn(f"not included: {omitted}")
 
 
-def _fields(path: Path, info: ArchiveInfo) -> dict[str, object]:
+def _fields(location: str, info: ArchiveInfo) -> dict[str, object]:
     return {
-        "archive": str(path),
+        "archive": location,
         **info.manifest.model_dump(mode="json"),
         **info.summary.model_dump(mode="json"),
         "size": info.size,

@@ -96,6 +96,8 @@ def up(
     _check(variables)
     if resume:
         variables["FUNKER_PAUSED"] = ""
+    if login := os.environ.get("FUNKER_BACKUP_LOGIN"):
+        variables["FUNKER_BACKUP_LOGIN"] = login
     has_certificate = _load_certificate(variables)
     if has_certificate or "FUNKER_EMAIL" in variables or "FUNKER_ACME" in variables:
         variables.setdefault("FUNKER_HTTPS", "1")

@@ -133,6 +133,13 @@ class RouterCollector(Collector):
                 "Time since the reconciler last listed the functions",
                 value=status.snapshot_age_s,
             )
+        for report in status.facts:
+            if report.kind == "last_backup":
+                yield GaugeMetricFamily(
+                    "funker_backup_age_seconds",
+                    "Age of the last complete scheduled backup",
+                    value=report.age_s,
+                )
 
     def _conditions_gauge(self) -> GaugeMetricFamily:
         """Build `funker_problem`. Its messages contain no times, which would create new series."""

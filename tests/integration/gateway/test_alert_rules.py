@@ -58,6 +58,17 @@ CASES = {
         {'funker_problem{function="pay",kind="start"}': "1x5 stale"},
         {2: ["SomethingHasStopped"], 8: []},
     ),
+    "a backup fails for changing reasons, and then succeeds": (
+        {
+            'funker_problem{kind="backup",says="refused"}': "1x3 stale",
+            'funker_problem{kind="backup",says="timeout"}': "_x4 1x10 stale",
+        },
+        {3: [], 6: ["BackupHasFailed"], 14: ["BackupHasFailed"], 16: []},
+    ),
+    "a backup succeeds when it is retried": (
+        {'funker_problem{kind="backup",says="refused"}': "1x2 stale"},
+        {2: [], 6: []},
+    ),
     "keys are refused": ({"funker_refused_total": "0+5x10"}, {6: ["KeysAreRefused"]}),
 }
 

@@ -21,6 +21,7 @@ from funker.backup.encryption import read_key_file
 from funker.backup.restore_state import RestoreMarker
 from tests.command_line import FUNKER, Finished
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
+from tests.postgres import Postgres
 from tests.waiting import until
 
 ADD = "def handle(x=0, y=0): return x + y"
@@ -152,6 +153,27 @@ def test_a_paused_controller_runs_no_job_and_no_schedule(machine: Machine) -> No
     assert ok(machine, "jobs", "result", job).stdout == "1\n"
     until(lambda: len(ok(machine, "jobs", "ls", "--json").json) > 1, "a scheduled run")
     assert "paused" not in ok(machine, "ls").stderr
+
+
+@pytest.mark.release
+def test_a_restore_finds_its_jobs_in_postgresql_and_runs_none_until_it_is_resumed(
+    machine: Machine, postgres: Postgres, tmp_path: Path
+) -> None:
+    archive, key = tmp_path / "a.age", tmp_path / "a.key"
+    with MachineOfItsOwn() as lost:
+        variables = {"FUNKER_STORE": postgres.database()}
+        lost.funker.ok("--backend", "local", "up", "--http", "off", env=variables)
+        lost.deploy(ADD)
+        assert "PostgreSQL" in ok(lost, "backup", archive, "--new-key", key).stderr
+        later_job = ok(lost, "submit", "add", "x=1", "y=2").stdout.strip()
+        ok(lost, "jobs", "result", later_job)
+    ok(machine, "restore", archive, "--key", key)
+    assert ok(machine, "jobs", "result", later_job).stdout == "3\n"
+    job = ok(machine, "submit", "add", "x=2", "y=3").stdout.strip()
+    until(lambda: "paused" in ok(machine, "ls").stderr, "the warning about the pause")
+    assert ok(machine, "jobs", "inspect", job, "--json").json["state"] == "waiting"
+    ok(machine, "up", "--resume")
+    assert ok(machine, "jobs", "result", job).stdout == "5\n"
 
 
 def test_a_backup_goes_to_stdout_with_a_progress_bar_on_the_terminal(

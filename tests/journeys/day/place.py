@@ -29,6 +29,9 @@ from tests.ports import free_port
 
 #: Seconds for which a client looks for a gateway.
 GATEWAY_TIMEOUT_S = 60.0
+#: The schedule and the retention of backups, on the local backend.
+BACKUP_INTERVAL_S = 30
+BACKUPS_KEPT = 3
 
 
 class Place(Home):
@@ -42,7 +45,10 @@ class Place(Home):
         self.funker = Funker(self.environ)
         self.sources = ground.directory / "sources"
         self.sources.mkdir()
-        self.funker.ok("up", "--http", str(free_port()), "--notify", webhook.url)
+        self.backups = ground.directory / "backups"
+        self.backup_key = ground.directory / "backup.key"
+        backup_options = self._prepare_backups() if isinstance(ground, LocalGround) else ()
+        self.funker.ok("up", "--http", str(free_port()), "--notify", webhook.url, *backup_options)
         self._address = ("127.0.0.1", 0)
         #: Options of `funker deploy` for functions that write into the ledger.
         self.noted: tuple[str, ...] = ("-e", f"LEDGER={ground.seen_at}")
@@ -52,6 +58,16 @@ class Place(Home):
         self.funker("keys", "rm", "users")  # of an earlier day on the same swarm
         created = self.funker.ok("keys", "create", "users", "--call", "*,funker.jobs")
         self.token = next(word for word in created.stderr.split() if word.startswith("funker_"))
+
+    def _prepare_backups(self) -> tuple[str, ...]:
+        """Create the key and the directory, and return the options for `funker up`."""
+        self.backups.mkdir()
+        self.funker.ok("backup", "--new-key", self.backup_key)
+        return (
+            *("--backup", str(self.backups)),
+            *("--backup-schedule", f"@every {BACKUP_INTERVAL_S}s"),
+            *("--backup-keep", str(BACKUPS_KEPT)),
+        )
 
     @property
     def url(self) -> str:  # type: ignore[override]

@@ -43,8 +43,13 @@ _NETWORK_FIELDS = ("Name", "Driver", "Attachable", "Internal", "Labels", "Option
 _TRANSIENT_LABELS = {saved_settings.LABEL, records.MARKER_LABEL}
 
 
-def export(engine: Engine, archive: ArchiveWriter, *, with_images: bool) -> Summary:
-    """Raises `NoController`, `BackupError` or another `BackendError`."""
+def export(
+    engine: Engine, archive: ArchiveWriter, *, with_images: bool, service_prefix: str
+) -> Summary:
+    """The names of temporary services start with `service_prefix`.
+
+    Raises `NoController`, `BackupError` or another `BackendError`.
+    """
     local_node_id = str(engine.require_manager()["Swarm"]["NodeID"])
     require_complete(records.read_marker(engine))
     with engine.errors():
@@ -77,7 +82,7 @@ def export(engine: Engine, archive: ArchiveWriter, *, with_images: bool) -> Summ
         )
         archive.expect(images.size)
         archive.add_bytes(swarm_state.STATE_MEMBER, state.model_dump_json(indent=1).encode())
-        extractor = Extractor(engine, controller["anchor"], local_node_id)
+        extractor = Extractor(engine, controller["anchor"], local_node_id, service_prefix)
         _add_secrets(archive, extractor, secret_objects)
         job_count = _add_volumes(archive, extractor, owners)
         if images.names:

@@ -46,7 +46,8 @@ _SLEEP = ["sleep", "infinity"]
 class Extractor:
     """Runs the temporary services, with the image and the network of the controller's anchor."""
 
-    def __init__(self, engine: Engine, anchor: Service, local_node_id: str) -> None:
+    def __init__(self, engine: Engine, anchor: Service, local_node_id: str, prefix: str) -> None:
+        self._prefix = prefix
         self._engine = engine
         self._anchor = anchor
         self._local_node_id = local_node_id
@@ -62,7 +63,7 @@ class Extractor:
             for name, id in ids_by_name.items()
         ]
         container = {"Command": _SLEEP, "Secrets": references}
-        with self._started("funker-backup-secrets", self._local_node_id, container) as (_, task):
+        with self._started(f"{self._prefix}-secrets", self._local_node_id, container) as (_, task):
             yield from self._files(task, "secrets", {}, subject="the secrets")
 
     def volumes(self, owners: Mapping[str, Service]) -> Generator[tuple[str, File]]:
@@ -71,14 +72,14 @@ class Extractor:
             return
         networks = [{"Target": net["Target"]} for net in _template(self._anchor)["Networks"]]
         receiver = self._started(
-            "funker-backup", self._local_node_id, {"Command": _SLEEP}, networks
+            f"{self._prefix}-receiver", self._local_node_id, {"Command": _SLEEP}, networks
         )
         with receiver as (host, task):
             for component, owner in owners.items():
                 public_key, secret_key = (key.decode() for key in zmq.curve_keypair())
                 container = _sender(owner, component, host, public_key)
                 node_id = self._node_of(owner)
-                with self._started(f"funker-backup-{component}", node_id, container, networks):
+                with self._started(f"{self._prefix}-{component}", node_id, container, networks):
                     variables = {helper.KEY_VARIABLE: secret_key}
                     subject = f"the volume of {owner['Spec']['Name']}"
                     for file in self._files(task, "receive", variables, subject=subject):

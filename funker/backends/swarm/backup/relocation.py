@@ -79,6 +79,11 @@ class Relocation:
             name = hostname(self._local_node)
             settings["FUNKER_CADDY_PLACEMENT"] = f"node.hostname=={name}"
             self.warnings.append(f"Caddy runs on {name} only, which has the certificates")
+        settings.pop("FUNKER_BACKUP_PLACEMENT", None)
+        if (directory := settings.get("FUNKER_BACKUP", "")).startswith("/"):
+            name = hostname(self._local_node)
+            settings["FUNKER_BACKUP_PLACEMENT"] = f"node.hostname=={name}"
+            self.warnings.append(f"scheduled backups need the directory {directory} on {name}")
         caddy_image = self._state.settings.get("FUNKER_CADDY_IMAGE", "")
         if caddy_image.startswith("sha256:") and caddy_image not in self._state.images:
             del settings["FUNKER_CADDY_IMAGE"]

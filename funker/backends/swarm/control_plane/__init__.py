@@ -15,6 +15,8 @@ optional_secret    a secret that an option adds, replaces or removes
 certificate        the operator's own TLS certificate
 registry_auth      the reconciler's credentials for private registries
 notification_urls  the secrets with the URLs of `--notify` and `--heartbeat`
+backup_settings    tests the destination of `--backup`, and stores its login
+backup_service     runs a scheduled backup as a temporary service
 jobs_node          chooses the node that runs the job service
 jobs_volumes       inspects the job store's volume on every node
 secrets            the controller's keys

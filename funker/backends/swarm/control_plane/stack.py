@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -25,6 +25,7 @@ from funker.backends.controller_settings import (
 from funker.backends.errors import NetworkUnusable
 from funker.backends.swarm import pruning_job
 from funker.backends.swarm.control_plane import (
+    backup_service,
     builtin_registry,
     certificate,
     compose,
@@ -38,6 +39,7 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     secrets,
 )
+from funker.backends.swarm.control_plane.backup_settings import BackupSettings
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
 from funker.backends.swarm.engine.client import Engine
@@ -82,7 +84,9 @@ _BLOCKED_JOBS_TIMEOUT_S = 3.0
 VOLUME_RELEASE_TIMEOUT_S = 10.0
 
 
-def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str]:
+def up(
+    engine: Engine, overrides: Mapping[str, str], *, reset: bool, backup_key: Callable[[], str]
+) -> list[str]:
     """Deploy the controller, and wait until it is ready. Returns a line for each change.
 
     A running controller gets a rolling update, which is rolled back on failure.
@@ -102,6 +106,9 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     pem = settings.pop("FUNKER_TLS_CERT", "")
     new_urls = notification_urls.take_new_urls(settings)
+    backups = BackupSettings(
+        engine, settings, previous, backup_key=backup_key, is_given="FUNKER_BACKUP" in overrides
+    )
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
     store_choice = jobs_node.StoreChoice(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
@@ -118,6 +125,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         registry_auth.updated(engine, auth_hosts, reset=reset) as auth,
         certificate.updated(engine, pem, reset=reset) as tls,
         notification_urls.updated(engine, new_urls, reset=reset) as url_secrets,
+        backups.login_stored(),
         _store(engine) as store,
     ):
         image = reference_for_nodes(engine, image, before)
@@ -128,12 +136,13 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             caddy = variables.get("FUNKER_CADDY_IMAGE", _DEFAULT_CADDY_IMAGE)
             variables["FUNKER_CADDY_IMAGE"] = reference_for_nodes(engine, caddy, before)
         stack = registry_auth.added_to(_stack(variables, has_store=bool(store)), auth)
-        stack = url_secrets.added_to(certificate.added_to(stack, tls))
+        stack = backups.added_to(url_secrets.added_to(certificate.added_to(stack, tls)))
         if not log_rotation.is_needed(engine, settings, image):
             stack = compose.without_logging(stack)
         specs = compose.specs_by_component(stack, STACK)
         rolling_update.prepare(engine, specs, before)
         port_conflicts = _check_ports(engine, before, specs)
+        lines += backups.test(specs["reconciler"])
         lines += url_secrets.test(engine, specs["reconciler"], settings)
         lines += jobs_node.label_node(engine, specs, store_choice)
         with (
@@ -142,7 +151,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
             engine.errors(),
         ):
             subnet = overrides.get("FUNKER_SUBNET", "")
-            secret_ids = {**store, **auth.ids, **tls.ids, **url_secrets.ids}
+            secret_ids = {**store, **auth.ids, **tls.ids, **url_secrets.ids, **backups.secret_ids}
             lines += _apply_stack(engine, stack, subnet, secret_ids, update, port_conflicts)
             if not any(components.component_of(service) in specs for service in before):
                 _save_settings(engine, settings)  # so that a retry can resume a failed first `up`
@@ -156,7 +165,7 @@ def up(engine: Engine, overrides: Mapping[str, str], *, reset: bool) -> list[str
         ):
             raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
         readiness.wait_for_gateways(engine)
-    lines += [*auth.changes, *tls.changes, *url_secrets.changes]
+    lines += [*auth.changes, *tls.changes, *url_secrets.changes, *backups.changes]
     if lines and (address := components.address(engine, "gateway")):
         lines.append(f"functions have URLs: http://{address}/function/NAME")
     if lines and (address := components.address(engine, "caddy")):
@@ -196,6 +205,7 @@ def down(engine: Engine) -> list[str]:
     with engine.errors():
         pruning_job.remove(engine)
         node_jobs.remove(engine)
+        backup_service.stop(engine)
         node_hold.release(engine)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:

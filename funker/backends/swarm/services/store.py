@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from base64 import b64decode
 from collections.abc import Mapping
 from typing import Any
@@ -16,6 +17,10 @@ from funker.backends.swarm.services.service_reader import container_of, unix_tim
 from funker.spec.content import Kind
 
 _CONFLICT = 409
+#: The end of the name of the service through which a backup reads all secrets, for a few seconds.
+_BACKUP_SERVICE_SUFFIX = "-backup-secrets"
+_BACKUP_TIMEOUT_S = 30.0
+_BACKUP_POLL_INTERVAL_S = 0.5
 
 
 class SwarmStore:
@@ -51,11 +56,20 @@ class SwarmStore:
             self.remove(item)
 
     def remove(self, item: Item) -> None:
-        """Raises `BackendError` if a service uses the item."""
+        """Raises `BackendError` if a service uses the item. Waits for a backup that reads it."""
         api = self._engine.api
         remove = api.remove_secret if item.kind == "secret" else api.remove_config
+        deadline = time.monotonic() + _BACKUP_TIMEOUT_S
         with self._engine.errors(), contextlib.suppress(docker.errors.NotFound):
-            remove(item.id)
+            while True:
+                try:
+                    remove(item.id)
+                    return
+                except docker.errors.APIError as error:
+                    is_backup = _BACKUP_SERVICE_SUFFIX in str(error.explanation)
+                    if not is_backup or time.monotonic() > deadline:
+                        raise
+                time.sleep(_BACKUP_POLL_INTERVAL_S)
 
     def references_text(self) -> str:
         with self._engine.errors():

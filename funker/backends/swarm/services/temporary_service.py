@@ -70,12 +70,17 @@ def available_name(engine: Engine, spec: Mapping[str, Any]) -> str:
 
 
 def poll_tasks(
-    engine: Engine, service: Service, is_done: Callable[[Sequence[Task]], bool], timeout_s: float
+    engine: Engine,
+    service: Service,
+    is_done: Callable[[Sequence[Task]], bool],
+    timeout_s: float,
+    *,
+    interval_s: float = POLL_INTERVAL_S,
 ) -> list[Task]:
     """Poll the service's tasks, and return them once `is_done` holds or the timeout expires."""
     deadline = time.monotonic() + timeout_s
     while True:
-        time.sleep(POLL_INTERVAL_S)  # the swarm emits no task events
+        time.sleep(interval_s)  # the swarm emits no task events
         tasks = Services(engine).tasks(service)
         if is_done(tasks) or time.monotonic() > deadline:
             return tasks

@@ -1,0 +1,33 @@
+"""Runs the worker of a scheduled backup as a child process."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
+
+from funker.backup.errors import BackupError
+from funker.backup.scheduled import task
+from funker.backup.scheduled.task import Backup, Request
+
+
+def run(request: Request, environ: Mapping[str, str]) -> Backup | None:
+    """Raises `BackupError`."""
+    try:
+        reader, writer = os.pipe()  # the worker exits when this process closes the pipe
+        with open(reader, "rb") as stdin, open(writer, "wb"):
+            worker = subprocess.run(
+                [sys.executable, "-P", "-m", task.WORKER_MODULE, request.model_dump_json()],
+                env={**environ, "FUNKER_BACKEND": "local"},
+                stdin=stdin,
+                stdout=subprocess.PIPE,
+                timeout=task.BACKUP_TIMEOUT_S,
+                check=False,
+            )
+    except subprocess.TimeoutExpired:
+        raise task.timed_out() from None
+    except OSError as error:
+        raise BackupError(f"can't start the backup process: {error.strerror}") from None
+    lines = worker.stdout.decode(errors="replace").splitlines()
+    return task.parse_output(lines, f"it exited with status {worker.returncode}")

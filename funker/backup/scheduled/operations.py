@@ -1,0 +1,156 @@
+"""Tests a destination, makes a backup there, and opens the newest one.
+
+Archives are removed only after a new one is complete, and only those of the same controller.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import secrets
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import IO, Protocol
+
+from funker.backup.archive_format import ArchiveInfo
+from funker.backup.errors import BackupError, BadDestination
+from funker.backup.scheduled import names, settings
+from funker.backup.scheduled.directory import Directory
+from funker.backup.scheduled.names import ArchiveName
+from funker.backup.scheduled.settings import BucketUrl, Login
+from funker.backup.scheduled.task import Backup, Request
+from funker.backup.streams import chunks_of
+from funker.backup.writer import write_error
+
+
+class Destination(Protocol):
+    """A flat collection of files. Its `str` is its location. Methods raise `BackupError`."""
+
+    def file_names(self) -> list[str]: ...
+
+    def writing(self, name: str) -> AbstractContextManager[IO[bytes]]:
+        """Yield a stream whose file exists only once the block has succeeded."""
+
+    def reading(self, name: str) -> AbstractContextManager[IO[bytes]]:
+        """Yield a seekable file."""
+
+    def remove(self, name: str) -> None: ...
+
+    def remove_unfinished(self, owner: str) -> None:
+        """Remove what this controller's killed backups have left."""
+
+
+def open_destination(
+    location: BucketUrl | Path, variables: Mapping[str, str], login: Login | None = None
+) -> Destination:
+    """Open a bucket with `login` or else the stored one, or a directory. Raises `BackupError`."""
+    if isinstance(location, Path):
+        mount = variables.get(settings.MOUNT)
+        return Directory(location, mount=Path(mount) if mount else None)
+    from funker.backup.scheduled.bucket import Bucket  # only buckets need its large library
+
+    return Bucket(location, login or settings.read_login(variables))
+
+
+def check_access(destination: Destination) -> None:
+    """List, write, read and remove a test file. Raises `BackupError`."""
+    name = f"funker-test-{secrets.token_hex(4)}"
+    destination.file_names()
+    with destination.writing(name) as file:
+        try:
+            file.write(name.encode())
+        except OSError as error:
+            raise write_error(error) from error
+    try:
+        with destination.reading(name) as file:
+            is_stored = file.read(len(name)) == name.encode()
+        if not is_stored or name not in destination.file_names():
+            raise BackupError(f"{destination} doesn't keep a test file", hint="Check the server.")
+    finally:
+        destination.remove(name)
+
+
+def back_up(
+    destination: Destination, request: Request, write: Callable[[IO[bytes]], ArchiveInfo], keep: int
+) -> Backup:
+    """Write an archive unless an earlier attempt has, then apply the retention."""
+    existing = names.archives(destination.file_names())
+    destination.remove_unfinished(request.owner)
+    completed = [
+        name
+        for name in existing
+        if name.owner == request.owner and request.due_at <= name.created <= request.started_at
+    ]
+    if completed:
+        name = completed[-1]
+        size, sha256 = _measure(destination, name)
+        omitted = []
+    else:
+        name = ArchiveName(request.started_at, request.owner)
+        with destination.writing(str(name)) as file:
+            info = write(file)
+        size, sha256, omitted = info.size, info.sha256, info.summary.omitted
+    removed = []
+    retention_error = ""
+    for old in map(str, names.expired(existing, name, keep)):
+        try:
+            destination.remove(old)
+            removed.append(old)
+        except BackupError as error:  # one locked archive must not keep all later ones
+            retention_error = error.message
+    return Backup(
+        created=name.created,
+        location=f"{destination}/{name}",
+        size=size,
+        sha256=sha256,
+        omitted=omitted,
+        removed=removed,
+        retention_error=retention_error,
+    )
+
+
+def _measure(destination: Destination, name: ArchiveName) -> tuple[int, str]:
+    """Return an archive's size and SHA-256."""
+    digest = hashlib.sha256()
+    with destination.reading(str(name)) as file:
+        for chunk in chunks_of(file):
+            digest.update(chunk)
+        return file.tell(), digest.hexdigest()
+
+
+@contextlib.contextmanager
+def open_stored(source: str, variables: Mapping[str, str]) -> Iterator[tuple[str, IO[bytes]]]:
+    """Yield the location and content of the newest archive in a directory or a bucket.
+
+    A URL that ends in `.age` names one archive. Raises `BackupError`.
+    """
+    name = ""
+    if settings.is_url(source):
+        url = settings.parse_url(source)
+        if url.path.endswith(".age"):
+            prefix, _, name = url.path.rpartition("/")
+            url = url._replace(path=prefix)
+        destination = open_destination(url, {}, Login.parse(variables.get(settings.LOGIN, "")))
+    else:
+        destination = Directory(Path(source))
+    name = name or _newest(destination)
+    with destination.reading(name) as file:
+        yield f"{destination}/{name}", file
+
+
+def _newest(destination: Destination) -> str:
+    newest = {name.owner: name for name in names.archives(destination.file_names())}
+    if not newest:
+        raise BadDestination(
+            f"{destination} has no scheduled backup",
+            hint="Give the destination of `funker up --backup`, or the archive itself.",
+        )
+    # After a disaster, the newest archive could be that of a new, empty controller.
+    if len(newest) > 1:
+        listed = ", ".join(map(str, sorted(newest.values())))
+        raise BadDestination(
+            f"{destination} has backups of several controllers. Their newest are {listed}",
+            hint="Add the archive's name to the path.",
+        )
+    return str(*newest.values())

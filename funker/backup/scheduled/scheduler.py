@@ -1,0 +1,135 @@
+"""The loop of scheduled backups: save the attempt, run a worker, save the result.
+
+If a restart loses the result, the next worker finds the complete archive, and makes no second one.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import time
+from collections.abc import Callable
+from typing import NoReturn, Protocol
+
+from pydantic import ValidationError
+
+from funker.backup.errors import BackupError
+from funker.backup.scheduled import state as states
+from funker.backup.scheduled.settings import BackupSettings
+from funker.backup.scheduled.state import State
+from funker.backup.scheduled.task import Backup, Request
+from funker.protocol.errors import FunkerError
+from funker.protocol.status import HealthReport
+
+log = logging.getLogger(__name__)
+
+#: The longest sleep, so that the loop notices a changed clock, or a machine that was suspended.
+MAX_SLEEP_S = 60.0
+
+
+class BackupHost(Protocol):
+    """The part of a backend that the scheduler uses. Methods may raise `FunkerError`."""
+
+    def backup_state(self) -> bytes: ...
+
+    def save_backup_state(self, content: bytes) -> None: ...
+
+    def run_backup_worker(self, request: Request) -> Backup | None: ...
+
+
+class Scheduler:
+    """Makes backups when they are due. Only `health_reports` may be called by other threads."""
+
+    def __init__(
+        self,
+        host: BackupHost,
+        settings: BackupSettings,
+        *,
+        login_name: str = "",
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._host = host
+        self._schedule = settings.schedule
+        self._destination = str(settings.destination)
+        self._login_name = login_name
+        self._clock = clock
+        #: None until the saved state has been loaded.
+        self._state: State | None = None
+        self._load_error = ""
+
+    def health_reports(self) -> list[HealthReport]:
+        if (state := self._state) is not None:
+            return [*states.health_reports(state, self._schedule, self._clock())]
+        return [HealthReport("backup", why=self._load_error)] if self._load_error else []
+
+    def run(self) -> NoReturn:
+        while True:
+            try:
+                delay_s = self.step()
+            except Exception:  # the backup stays due, and is reported once it is overdue
+                log.exception("can't schedule a backup")
+                delay_s = MAX_SLEEP_S
+            time.sleep(min(delay_s, MAX_SLEEP_S))
+
+    def step(self) -> float:
+        """Make a backup if one is due. Return the seconds until the next step."""
+        if (state := self._state or self._load()) is None:
+            return states.RETRY_DELAY_S
+        now = self._clock()
+        self._state = state = states.adjusted(state, self._destination, self._login_name, now)
+        if now >= states.next_attempt_at(state, self._schedule):
+            self._state = state = states.on_started(state, now)
+            self._state = state = self._attempt(state)
+            try:
+                self._save(state)
+            except FunkerError as error:
+                log.warning("can't save the state of scheduled backups: %s", error.message)
+        return max(0.0, states.next_attempt_at(state, self._schedule) - self._clock())
+
+    def _attempt(self, state: State) -> State:
+        request = Request(
+            owner=state.owner,
+            due_at=int(states.due_at(state, self._schedule)),
+            started_at=int(state.attempted_at),
+        )
+        try:
+            self._save(state)
+            if (backup := self._host.run_backup_worker(request)) is None:
+                raise BackupError("the backup process has made no archive")
+        except FunkerError as error:
+            reason = f"{error.message}. {error.hint}" if error.hint else error.message
+            log.warning("the scheduled backup has failed: %s", reason)
+            return states.on_failed(state, error.message, self._clock())
+        _log_backup(backup)
+        return states.on_succeeded(state, backup, self._clock())
+
+    def _load(self) -> State | None:
+        try:
+            content = self._host.backup_state()
+        except FunkerError as error:
+            self._load_error = f"backups can't be scheduled: {error.message}"
+            log.warning(self._load_error)
+            return None
+        if content:
+            try:
+                return State.model_validate_json(content)
+            except ValidationError:
+                log.warning(
+                    "the state of scheduled backups is damaged, or from a later release, so "
+                    "retention won't remove the existing archives"
+                )
+        owner = secrets.token_hex(4)
+        return states.initial(owner, self._destination, self._login_name, self._clock())
+
+    def _save(self, state: State) -> None:
+        self._host.save_backup_state(state.model_dump_json().encode())
+
+
+def _log_backup(backup: Backup) -> None:
+    log.info("backed up to %s: %d bytes, SHA-256 %s", backup.location, backup.size, backup.sha256)
+    for omitted in backup.omitted:
+        log.info("not included in the backup: %s", omitted)
+    for name in backup.removed:
+        log.info("removed the old backup %s", name)
+    if backup.retention_error:
+        log.warning("old backups aren't removed: %s", backup.retention_error)

@@ -1,0 +1,155 @@
+"""Validates the options of scheduled backups, and reads the secret with the bucket's login."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from funker.backup.errors import BadDestination
+from funker.spec.parse.values import SpecError, parse_count
+from funker.spec.policies.schedule import Schedule
+
+#: The setting with the bucket's URL or the directory. Unset if backups aren't scheduled.
+DESTINATION = "FUNKER_BACKUP"
+#: The user's variable with `ID:SECRET`. It is never saved as a setting.
+LOGIN = "FUNKER_BACKUP_LOGIN"
+#: The controller's variable with the path of the login's secret, which is named after its content.
+LOGIN_FILE = "FUNKER_BACKUP_LOGIN_FILE"
+#: The worker's variable with the path at which its container has the directory.
+MOUNT = "FUNKER_BACKUP_MOUNT"
+DEFAULT_SCHEDULE = "0 3 * * *"
+DEFAULT_KEEP = 14
+
+_LOGIN_FORMAT = 1
+_URL = re.compile(
+    r"(?P<endpoint>https?://(?P<host>[\w.-]+|\[[\da-f:]+\])(?::(?P<port>\d{1,5}))?)"
+    r"/(?P<bucket>\w[\w.-]*)(?P<path>(?:/[\w=+-][\w.=+-]*)*)/?(?:\?region=(?P<region>[\w-]+))?",
+    re.ASCII | re.IGNORECASE,
+)
+#: Matches host names that contain the region, such as those of AWS, Backblaze and Wasabi.
+_REGIONAL_HOST = re.compile(r"s3\.(?:dualstack\.)?([a-z]{2}(?:-[a-z]+)+(?:-\d+)?)\.")
+#: Services without regions accept this one.
+_DEFAULT_REGION = "us-east-1"
+_EXAMPLE_URL = "https://s3.example.com/BUCKET/PREFIX"
+
+
+class BucketUrl(NamedTuple):
+    endpoint: str
+    bucket: str
+    #: Without leading and trailing slashes. May be empty.
+    path: str
+    region: str
+
+    def __str__(self) -> str:
+        return f"{self.endpoint}/{self.bucket}/{self.path}".removesuffix("/")
+
+
+def is_url(text: str) -> bool:
+    return bool(re.match(r"(?i)[a-z][a-z0-9+]*://", text))
+
+
+def parse_url(text: str) -> BucketUrl:
+    """Raises `BadDestination`, which doesn't quote the text, because it may contain a login."""
+    match = _URL.fullmatch(text)
+    if match is None or int(match["port"] or 0) > 65535:
+        raise BadDestination(
+            "the bucket's URL isn't valid",
+            hint=f"Write it like {_EXAMPLE_URL}, and put the login into {LOGIN}.",
+        )
+    regional = _REGIONAL_HOST.match(match["host"].lower())
+    region = match["region"] or (regional[1] if regional else _DEFAULT_REGION)
+    return BucketUrl(match["endpoint"].lower(), match["bucket"], match["path"].strip("/"), region)
+
+
+def parse_destination(text: str) -> BucketUrl | Path:
+    """Raises `BadDestination`."""
+    if is_url(text):
+        return parse_url(text)
+    # A swarm would expand `{{` as a template.
+    if not text.startswith("/") or not text.isprintable() or "{{" in text:
+        raise BadDestination(
+            "--backup: expected a bucket's URL, the absolute path of a directory, or `off`",
+            hint=f"Write it like {_EXAMPLE_URL} or /mnt/backups.",
+        )
+    return Path(text)
+
+
+class BackupSettings(NamedTuple):
+    destination: BucketUrl | Path
+    schedule: Schedule
+    #: The number of archives that retention keeps.
+    keep: int
+    with_images: bool
+
+
+def parse(variables: Mapping[str, str]) -> BackupSettings | None:
+    """Return None if backups aren't scheduled. Raises `BadDestination` or `SpecError`."""
+    try:
+        schedule = Schedule(variables.get("FUNKER_BACKUP_SCHEDULE") or DEFAULT_SCHEDULE)
+    except SpecError as error:
+        raise SpecError("backup-schedule", error.problem, hint=error.hint) from None
+    keep = parse_count(
+        variables.get("FUNKER_BACKUP_KEEP") or str(DEFAULT_KEEP), field="backup-keep"
+    )
+    if (text := variables.get(DESTINATION, "")) in ("", "off"):
+        return None
+    with_images = variables.get("FUNKER_BACKUP_IMAGES") != "0"
+    return BackupSettings(parse_destination(text), schedule, keep, with_images)
+
+
+def needs_login(settings: BackupSettings | None) -> bool:
+    return settings is not None and isinstance(settings.destination, BucketUrl)
+
+
+@dataclass(frozen=True)
+class Login:
+    """An access key of an S3-compatible service."""
+
+    id: str = field(repr=False)
+    secret: str = field(repr=False)
+
+    @classmethod
+    def parse(cls, text: str) -> Login:
+        """Parse `ID:SECRET`. Raises `BadDestination`, which doesn't quote the text."""
+        if not text.strip():
+            raise missing_login()
+        id, _, secret = text.strip().partition(":")
+        if not all(re.fullmatch(r"[!-~]{1,1024}", part) for part in (id, secret)):
+            raise BadDestination(
+                f"{LOGIN} isn't valid", hint="Write it like ACCESS_KEY_ID:SECRET_ACCESS_KEY."
+            )
+        return cls(id, secret)
+
+    def encode(self) -> bytes:
+        return json.dumps({"format": _LOGIN_FORMAT, "id": self.id, "secret": self.secret}).encode()
+
+
+def missing_login() -> BadDestination:
+    return BadDestination(
+        "the bucket needs a login", hint=f"Set {LOGIN}=ACCESS_KEY_ID:SECRET_ACCESS_KEY."
+    )
+
+
+def read_login(variables: Mapping[str, str]) -> Login:
+    """Return the login that `funker up` has stored. Raises `BadDestination`."""
+    if not (name := variables.get(LOGIN_FILE)):
+        raise missing_login()
+    # The local backend's path is relative, so that its state directory can be moved.
+    path = Path(variables.get("FUNKER_STATE_DIR", "")) / name
+    try:
+        fields = json.loads(path.read_bytes())
+        if fields["format"] == _LOGIN_FORMAT:
+            return Login.parse(f"{fields['id']}:{fields['secret']}")
+        reason = "it has the format of another release"
+    except OSError as error:
+        reason = str(error.strerror)
+    except (ValueError, KeyError, TypeError):
+        reason = "it is damaged"
+    raise BadDestination(
+        f"can't read the bucket's login from {path}: {reason}",
+        hint=f"Run `funker up` again, with {LOGIN}.",
+    )

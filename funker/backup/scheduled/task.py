@@ -1,0 +1,64 @@
+"""The request that a backup worker gets as its argument, and the result that it prints. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+
+from pydantic import BaseModel, ValidationError
+
+from funker.backup.errors import BackupError
+
+#: The worker's module. Without an argument, it only tests the destination.
+WORKER_MODULE = "funker.backends.backup_worker"
+#: A worker is stopped after this long.
+BACKUP_TIMEOUT_S = 12 * 3600.0
+
+
+class Request(BaseModel, frozen=True):
+    #: The ID of the controller.
+    owner: str
+    #: The Unix time at which the backup became due. An archive since then fulfills the request.
+    due_at: int
+    #: The Unix time for the name of a new archive.
+    started_at: int
+
+
+class Backup(BaseModel, frozen=True):
+    """A complete archive at the destination."""
+
+    created: int
+    location: str
+    size: int
+    sha256: str
+    #: What the archive leaves out.
+    omitted: list[str] = []
+    #: The names of the archives that retention has removed.
+    removed: list[str] = []
+    #: Why retention has failed. Empty if it hasn't.
+    retention_error: str = ""
+
+
+class Result(BaseModel, frozen=True):
+    #: None after an error, and after a test of the destination.
+    backup: Backup | None
+    error: str = ""
+    hint: str = ""
+
+
+def parse_output(lines: Sequence[str], exit_reason: str) -> Backup | None:
+    """Return the result in a worker's output. Raises `BackupError` if it has failed."""
+    for line in reversed(lines):
+        with contextlib.suppress(ValidationError):
+            result = Result.model_validate_json(line)
+            if result.error:
+                raise BackupError(result.error, hint=result.hint)
+            return result.backup
+    raise BackupError(f"the backup process has no result: {exit_reason}")
+
+
+def timed_out() -> BackupError:
+    return BackupError(
+        "the backup process didn't finish in time",
+        hint="Check the destination. `funker up --no-backup-images` makes archives smaller.",
+    )

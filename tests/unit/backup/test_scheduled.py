@@ -1,0 +1,250 @@
+"""The decisions of scheduled backups, and the scheduler with a directory and a simulated clock."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import logging
+from pathlib import Path
+from typing import IO
+
+import pyrage
+import pytest
+
+from funker.backup.archive_format import ArchiveInfo, Summary
+from funker.backup.errors import BackupError, BadDestination
+from funker.backup.scheduled import names, operations, settings
+from funker.backup.scheduled.directory import Directory
+from funker.backup.scheduled.names import ArchiveName
+from funker.backup.scheduled.scheduler import MAX_SLEEP_S, Scheduler
+from funker.backup.scheduled.settings import BucketUrl, Login
+from funker.backup.scheduled.state import MAX_RETRY_DELAY_S, OVERDUE_AFTER_S, RETRY_DELAY_S
+from funker.backup.scheduled.task import Backup, Request
+from funker.backup.writer import write_archive
+from funker.protocol.status import RouterStatus
+from funker.spec import SpecError
+from funker.telemetry.controller_conditions import diagnose_controller
+
+HOUR = 3600
+DAY = 24 * HOUR
+#: 2026-01-01 at 12:00 UTC.
+NOON = 1_767_268_800
+PUBLIC_KEY = str(pyrage.x25519.Identity.generate().to_public())
+
+
+class Killed(BaseException):
+    """The reconciler's process ends."""
+
+
+class Controller:
+    """A backend whose worker writes empty archives, with a reconciler that can be restarted."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.now = float(NOON)
+        self.state = b""
+        self.attempts: list[float] = []
+        #: Raised in the middle of an archive.
+        self.error: BaseException | None = None
+        self.is_killed_after_upload = False
+        self.restart()
+
+    def restart(self, login_name: str = "") -> None:
+        backups = settings.parse({"FUNKER_BACKUP": str(self.directory)})
+        assert backups is not None
+        self.scheduler = Scheduler(self, backups, login_name=login_name, clock=lambda: self.now)
+
+    def run(self, seconds: float) -> None:
+        end = self.now + seconds
+        while self.now < end:
+            try:
+                self.now += max(1.0, min(self.scheduler.step(), MAX_SLEEP_S))
+            except Killed:
+                self.now += 1
+                self.restart()
+
+    def backup_state(self) -> bytes:
+        return self.state
+
+    def save_backup_state(self, content: bytes) -> None:
+        self.state = content
+
+    def run_backup_worker(self, request: Request) -> Backup:
+        self.attempts.append(self.now - NOON)
+        backup = operations.back_up(Directory(self.directory), request, self._write, keep=3)
+        if self.is_killed_after_upload:
+            raise Killed
+        return backup
+
+    def _write(self, output: IO[bytes]) -> ArchiveInfo:
+        if self.error:
+            output.write(b"age-encryption.org/")
+            raise self.error
+        return write_archive(output, PUBLIC_KEY, "local", lambda _: Summary(contents={}))
+
+    def archive_hours(self) -> list[float]:
+        found = names.archives(Directory(self.directory).file_names())
+        return [round((name.created - NOON) / HOUR, 1) for name in found]
+
+    def problems(self) -> list[str]:
+        status = RouterStatus(facts=self.scheduler.health_reports())
+        return [condition.says for condition in diagnose_controller(status)]
+
+
+@pytest.fixture
+def controller(tmp_path: Path) -> Controller:
+    return Controller(tmp_path)
+
+
+def test_the_first_backup_is_made_at_once_and_the_newest_are_kept(controller: Controller) -> None:
+    controller.run(1)
+    assert controller.archive_hours() == [0]
+    controller.run(3 * DAY)
+    assert (controller.archive_hours(), controller.problems()) == ([15, 39, 63], [])
+
+
+def test_restarts_neither_repeat_nor_skip_a_backup(controller: Controller) -> None:
+    for _ in range(48):
+        controller.run(HOUR)
+        controller.restart()
+    assert controller.attempts == [0, 15 * HOUR, 39 * HOUR]
+    controller.now += 7 * DAY  # the machine is off
+    controller.run(HOUR)
+    assert controller.attempts[3:] == [9 * DAY]
+
+
+def test_a_failure_backs_off_removes_nothing_and_is_a_problem_until_a_success(
+    controller: Controller,
+) -> None:
+    controller.run(2 * DAY)
+    before = sorted(controller.directory.iterdir())
+    controller.error = BackupError("no room")
+    controller.run(DAY)
+    retries = controller.attempts[3:]
+    delays = [later - earlier for earlier, later in itertools.pairwise(retries)]
+    assert delays[:3] == [RETRY_DELAY_S, 2 * RETRY_DELAY_S, 4 * RETRY_DELAY_S]
+    assert max(delays) == delays[-1] == MAX_RETRY_DELAY_S
+    assert sorted(controller.directory.iterdir()) == before
+    controller.restart()
+    controller.run(1)
+    assert controller.problems() == ["the scheduled backup has failed: no room"]
+    controller.error = None
+    controller.restart(login_name="new")
+    controller.run(1)
+    assert controller.problems() == []
+
+
+def test_a_backup_that_kills_the_reconciler_backs_off_and_becomes_overdue(
+    controller: Controller,
+) -> None:
+    controller.error = Killed()
+    controller.run(OVERDUE_AFTER_S - 100)
+    assert (len(controller.attempts), controller.problems()) == (9, [])
+    controller.run(200)
+    assert controller.problems() == ["the scheduled backup is overdue"]
+
+
+def test_an_archive_whose_result_was_lost_is_logged_and_not_made_again(
+    controller: Controller, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(logging.getLogger("funker"), "propagate", True)
+    controller.is_killed_after_upload = True
+    controller.run(HOUR)
+    controller.is_killed_after_upload = False
+    with caplog.at_level(logging.INFO, "funker"):
+        controller.run(HOUR)
+    (archive,) = controller.directory.iterdir()
+    assert hashlib.sha256(archive.read_bytes()).hexdigest() in caplog.text
+
+
+def test_a_clock_that_was_set_back_does_not_stop_backups(controller: Controller) -> None:
+    controller.now += 365 * DAY
+    controller.run(3 * DAY)
+    controller.now = NOON
+    controller.run(1)
+    assert controller.archive_hours()[0] == 0
+
+
+@pytest.mark.parametrize("state", [b"{", b'{"format": 2}', b'{"owner": "*"}'])
+def test_without_its_state_a_controller_removes_no_earlier_archive(
+    controller: Controller, state: bytes
+) -> None:
+    controller.run(2 * DAY)
+    controller.state = state
+    controller.restart()
+    controller.run(5 * DAY)
+    assert controller.archive_hours()[:3] == [0, 15, 39]
+    assert len(controller.archive_hours()) == 6
+
+
+def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: Path) -> None:
+    old = ArchiveName(NOON - DAY, "aaaaaaaa")
+    foreign = str(old._replace(owner="bbbbbbbb"))
+    kept = [
+        "shop.age",
+        f"{old}.copy",
+        foreign,
+        f".{foreign}.x",
+        "funker-99999999T999999Z-aaaaaaaa.age",
+    ]
+    for name in (*kept, str(old), f".{old}.x"):
+        (tmp_path / name).touch()
+    request = Request(owner=old.owner, due_at=NOON, started_at=NOON)
+    backup = operations.back_up(Directory(tmp_path), request, Controller(tmp_path)._write, keep=1)
+    assert backup.removed == [str(old)]
+    assert {path.name for path in tmp_path.iterdir()} == {*kept, Path(backup.location).name}
+    with pytest.raises(BadDestination, match="several controllers"):
+        operations.open_stored(str(tmp_path), {}).__enter__()
+
+
+@pytest.mark.parametrize(
+    ("text", "url"),
+    [
+        ("http://10.0.0.1:9000/b/", ("http://10.0.0.1:9000", "b", "", "us-east-1")),
+        (
+            "https://s3.example.com/b/c/d?region=fsn1",
+            ("https://s3.example.com", "b", "c/d", "fsn1"),
+        ),
+        (
+            "https://s3.eu-central-1.amazonaws.com/b",
+            ("https://s3.eu-central-1.amazonaws.com", "b", "", "eu-central-1"),
+        ),
+        ("https://s3.amazonaws.com/b", ("https://s3.amazonaws.com", "b", "", "us-east-1")),
+    ],
+)
+def test_a_url_names_endpoint_bucket_prefix_and_region(text: str, url: tuple[str, ...]) -> None:
+    assert settings.parse_destination(text) == BucketUrl(*url)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "https://id:hunter2@s3.example.com/b",
+        "https://s3.example.com/b?key=hunter2",
+        "https://s3.example.com",
+        "https://s3.example.com:99999/b",
+        "https://s3.example.com/b/../c",
+        "s3://bucket/hunter2",
+        "backups",
+        "/a\nb",
+        "/{{.Node.ID}}",
+    ],
+)
+def test_an_invalid_destination_is_refused_without_being_quoted(text: str) -> None:
+    with pytest.raises(BadDestination) as raised:
+        settings.parse({"FUNKER_BACKUP": text})
+    assert "hunter2" not in raised.value.message + raised.value.hint
+
+
+@pytest.mark.parametrize(
+    "text", ["", "hunter2", ":hunter2", "hunter2:", "é:hunter2", "a\nb:hunter2"]
+)
+def test_an_invalid_login_is_refused_without_being_quoted(text: str) -> None:
+    with pytest.raises(BadDestination) as raised:
+        Login.parse(text)
+    assert "hunter2" not in f"{raised.value.message} {Login.parse('hunter2:hunter2')}"
+
+
+def test_an_invalid_schedule_names_its_option() -> None:
+    with pytest.raises(SpecError, match="backup-schedule"):
+        settings.parse({"FUNKER_BACKUP_SCHEDULE": "nightly"})
