@@ -59,7 +59,7 @@ from funker.protocol import pause
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
 from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
-from funker.service.builtin_function import BuiltinFunction, Handler
+from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 from funker.util import process_log
 
 log = logging.getLogger(__name__)
@@ -124,17 +124,21 @@ async def serve(environ: Mapping[str, str]) -> None:
     overview = Overview(store_thread, Baselines(rollup_store), router, watchdog.is_store_healthy)
     dashboard = DashboardContext(overview, rollup_store, history, store_thread, router)
     limit = max_body()
-    served: list[tuple[str, Handler, int, int]] = [
-        (JOBS, partial(jobs_function.handle, jobs), SLOTS, max_json_size(limit)),
-        (ASYNC, AsyncFunctions(jobs), SLOTS, limit),
-        (CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit),
-        (DASHBOARD_FUNCTION, partial(dashboard_function.handle, dashboard), DASHBOARD_SLOTS, limit),
-        (SIGN_IN, partial(handle_sign_in, dashboard), DASHBOARD_SLOTS, limit),
+    functions = [
+        BuiltinFunction(JOBS, partial(jobs_function.handle, jobs), SLOTS, max_json_size(limit)),
+        BuiltinFunction(ASYNC, AsyncFunctions(jobs), SLOTS, limit),
+        BuiltinFunction(
+            CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit
+        ),
+        BuiltinFunction(
+            DASHBOARD_FUNCTION,
+            partial(dashboard_function.handle, dashboard),
+            DASHBOARD_SLOTS,
+            limit,
+        ),
+        BuiltinFunction(SIGN_IN, partial(handle_sign_in, dashboard), DASHBOARD_SLOTS, limit),
     ]
-    services = [
-        BuiltinFunction(name, handler, router=address, keys=keys, slots=slots, max_body=body_limit)
-        for name, handler, slots, body_limit in served
-    ]
+    server = BuiltinServer(functions, router=address, keys=keys)
     log.info("started")
     await asyncio.wait(
         [*tasks, asyncio.create_task(stopping.wait())], return_when=asyncio.FIRST_COMPLETED
@@ -143,7 +147,7 @@ async def serve(environ: Mapping[str, str]) -> None:
         if task.done():
             task.result()  # raises the task's error
     await history.close()
-    await asyncio.gather(*(service.close(SHUTDOWN_TIMEOUT_S) for service in services))
+    await server.close(SHUTDOWN_TIMEOUT_S)
     with contextlib.suppress(FunkerError, TimeoutError):
         async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
             await store_thread.run(Store.release_lease)

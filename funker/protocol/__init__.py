@@ -12,6 +12,7 @@ retry_policy      per-function call policy, retries and exponential backoff
 defaults          defaults and limits that several processes share
 pause             whether the controller is paused
 connection        a client's ZeroMQ connection to the router
+channels          lets several peers share one connection
 heartbeat         a client's heartbeat and liveness tracking of the router
 router_discovery  finds the active router among several
 dns               a minimal client for Docker's embedded DNS server

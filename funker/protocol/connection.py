@@ -193,12 +193,16 @@ class Connection:
         """
         return bool(int(self.dealer.getsockopt(zmq.EVENTS)) & _POLLIN)
 
-    def send(self, message: Message) -> bool:
-        """Send a message, or queue it for the next connection. Return False if it was dropped."""
+    def send(self, message: Message, *, channel: bytes = b"") -> bool:
+        """Send a message, or queue it for the next connection. Return False if it was dropped.
+
+        `channel` is a frame from `funker.protocol.channels`.
+        """
         if self._immediate and not self._is_up:
             return False
+        frames = [channel, *encode(message)] if channel else encode(message)
         try:
-            send(self.dealer, encode(message), zero_copy_threshold=self.zero_copy_threshold)
+            send(self.dealer, frames, zero_copy_threshold=self.zero_copy_threshold)
         except zmq.Again:  # ZeroMQ doesn't queue messages for a router that rejected the key
             return False
         return True

@@ -537,6 +537,9 @@ class Query(Message, kind="QUERY"):
     seen: Count = 0
     #: Long poll timeout: how long to wait for a newer version.
     wait_ms: Count = 0
+    #: For long polls of `status`: the reply may omit sleeping functions that haven't changed since
+    #: the version `seen`.
+    changes: bool = False
     #: With `controller`, from the job service: its health reports, as a JSON list of
     #: `funker.protocol.status.HealthReport`. Empty in a plain query.
     facts: str = ""

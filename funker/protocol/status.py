@@ -201,6 +201,13 @@ class FunctionStatus:
         """Why required replicas can't start, and what to do about it. Empty if they can."""
         return str((self.scaling or {}).get("saturated") or "")
 
+    @property
+    def is_asleep(self) -> bool:
+        """Whether the function has no replicas, no calls in the last minute, and no failure."""
+        has_replicas = self.free or self.busy or self.leaving or self.starting
+        has_calls = self.queued or self.inflight or self.arrivals
+        return not (has_replicas or has_calls or self.failing or self.crash_loop)
+
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         status = cls(**_known_fields(cls, fields))
@@ -281,12 +288,27 @@ class RouterStatus:
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)
+    #: In a reply with only changes: the functions that it covers. Those that aren't in `functions`
+    #: have been removed. None if the reply covers all functions.
+    changed: Sequence[str] | None = None
 
     @property
     def has_catalogue(self) -> bool:
         """Whether the router has a function catalogue. A new router may still be waiting for it."""
-        has_reports = any(status.wanted is not None for status in self.functions.values())
-        return self.snapshot_age_s is not None or has_reports
+        if self.snapshot_age_s is not None:
+            return True
+        return any(status.wanted is not None for status in self.functions.values())
+
+    def completed_from(self, previous: RouterStatus) -> Self:
+        """Return this status with the functions that it omits. Takes over `previous.functions`."""
+        if self.changed is None:
+            return self
+        functions = previous.functions
+        functions.update(self.functions)
+        for name in self.changed:
+            if name not in self.functions:
+                functions.pop(name, None)
+        return replace(self, functions=functions, environments=previous.environments)
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
@@ -298,7 +320,10 @@ class RouterStatus:
     def to_json(self) -> dict[str, Any]:
         functions = {name: status.to_json() for name, status in self.functions.items()}
         facts = [report.to_json() for report in self.facts]
-        return vars(self) | {"functions": functions, "facts": facts}
+        fields = vars(self) | {"functions": functions, "facts": facts}
+        if self.changed is None:
+            del fields["changed"]
+        return fields
 
 
 def functions_from_json(functions: Mapping[str, Mapping[str, Any]]) -> dict[str, FunctionStatus]:

@@ -7,6 +7,7 @@ rebuilt by observation, so it may be killed at any time.
 loop              the reconcile loop: observe, report, decide, act
 router_link       the connection to the router
 planner           turns observations into commands and log messages (pure)
+listing           finds the functions that changed between two observations (pure)
 commands          the commands that the planner emits
 autoscaling       decides how many replicas each function needs (pure)
 rollout           canary releases and automatic rollbacks

@@ -44,7 +44,7 @@ from funker.reconciler.commands import (
 from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
 from funker.reconciler.rollout import canary_release, deploy_revert
-from funker.reconciler.router_link import Link, RouterSilent, open_link
+from funker.reconciler.router_link import Link, RouterSilent, SnapshotRefused, open_link
 from funker.util import process_log
 
 log = logging.getLogger(__name__)
@@ -238,16 +238,21 @@ class Reconciler:
 
     async def _send_snapshot(self) -> dict[str, Any] | None:
         try:
-            now = time.monotonic()
-            unix = time.time()
-            self._planner.backup_reports = self._backup_reports()
-            status = await self._link.report(
-                self._planner.snapshot(now, unix, self._pending_functions())
-            )
+            try:
+                status = await self._report()
+            except SnapshotRefused:  # a new router needs all functions, which the next one lists
+                status = await self._report()
         except RouterSilent as error:
             self._router.record_failure(error)
             return None
         self._router.record_success()
+        return status
+
+    async def _report(self) -> dict[str, Any]:
+        self._planner.backup_reports = self._backup_reports()
+        body = self._planner.snapshot(time.monotonic(), time.time(), self._pending_functions())
+        status = await self._link.report(body)
+        self._planner.on_snapshot_confirmed(status)
         return status
 
     async def _execute(self, commands: Sequence[Command]) -> bool:
@@ -360,7 +365,7 @@ async def _serve() -> None:
             partial(deploy_revert.execute, backend),
             backups.start(os.environ, backend),
         )
-        services = fleet_function.serve(os.environ, api_handler)
+        server = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:
         log.error(error)
         sys.exit(1)
@@ -376,7 +381,7 @@ async def _serve() -> None:
     if running.done():
         running.result()  # raise its error
     log.info("stopping because of a signal")
-    await asyncio.gather(*(service.close(SHUTDOWN_TIMEOUT_S) for service in services))
+    await server.close(SHUTDOWN_TIMEOUT_S)
     # Exit immediately: an engine request may take a minute, and a blocked thread can't be
     # interrupted. Nothing is lost, since all state is in the engine.
     os._exit(0)

@@ -6,17 +6,21 @@
 - `canary_decision`, `deploy_watch` and `auto_rollback` evaluate new versions.
 - Each change and each problem is logged once. A flapping problem is logged again only after it has
   been absent for `RESOLVED_AFTER_S` seconds.
+- Only *active* functions are evaluated and listed in snapshots. A function becomes inactive once it
+  has been asleep for `INACTIVE_AFTER_S` seconds, and the router has its final state. It is active
+  again as soon as the backend or the router reports anything about it.
 """
 
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from funker.backends.models import DeployedFunction
-from funker.backends.route_conflicts import with_owners
+from funker.names.canaries import canary_of, function_of_canary
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import (
@@ -29,6 +33,7 @@ from funker.protocol.status import (
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
 from funker.reconciler.commands import Command, LogMessage, RepairReplicas, RollBack
 from funker.reconciler.key_grace_period import KeyGracePeriod
+from funker.reconciler.listing import Listing
 from funker.reconciler.rollout.auto_rollback import AutoRollback
 from funker.reconciler.rollout.canary_decision import Canaries
 from funker.reconciler.rollout.deploy_watch import DeployWatch, rollback_note
@@ -47,13 +52,27 @@ REPAIR_GRACE_S = 2.0
 REPAIR_DELAY_S = 2.0
 #: Upper bound of that exponential backoff, in seconds.
 MAX_REPAIR_DELAY_S = 60.0
+#: Seconds for which a function must be asleep before it is no longer evaluated. Longer than the
+#: timers that may still run then, such as `auto_rollback.STABLE_AFTER_S`.
+INACTIVE_AFTER_S = 10.0
+#: Maximum seconds between two snapshots that list all functions.
+RESYNC_INTERVAL_S = 300.0
 #: Maximum number of function names in a log message.
 _MAX_LOGGED_NAMES = 8
 
 
 class Planner:
     def __init__(self) -> None:
+        self._listing = Listing()
         self._functions: dict[str, _FunctionState] = {}
+        self._active: dict[str, _FunctionState] = {}
+        #: The version of the router's catalogue. None unless it confirmed the last snapshot.
+        self._catalogue_version: int | None = None
+        #: When the next snapshot must list all functions, on the monotonic clock.
+        self._resync_at = 0.0
+        #: The keys at the last such snapshot, and the Unix time at which the first one expires.
+        self._sent_keys: Sequence[Key] = ()
+        self._key_expiry = math.inf
         self._autoscaler = Autoscaler()
         self._canaries = Canaries()
         self._started = False
@@ -76,24 +95,28 @@ class Planner:
     def observe(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
         """Process an observation of all functions. `now` is monotonic time."""
         commands: list[Command] = []
-        observed = with_owners(observed)
+        differences = self._listing.update(observed)
+        functions = self._listing.functions
         states = self._functions
-        names = {function.name for function in observed}
+        if differences.is_structural:
+            self._resync_at = 0.0
         if not self._started:
-            commands.append(LogMessage(f"found {_describe_names(sorted(names))}"))
-        for name in sorted(states.keys() - names):
+            commands.append(LogMessage(f"found {_describe_names(sorted(functions))}"))
+        for name in differences.removed:
             del states[name]
+            self._active.pop(name, None)
             self._autoscaler.forget(name)
             commands.append(LogMessage(f"{name} is gone", name))
-        for function in observed:
-            if (state := states.get(function.name)) is None:
-                state = states[function.name] = _FunctionState(function)
+        for name in differences.changed:
+            if name not in states:
+                states[name] = _FunctionState(functions[name])
                 if self._started:
-                    commands.append(
-                        LogMessage(
-                            f"{function.name} is new: {_describe_replicas(function)}", function.name
-                        )
-                    )
+                    replicas = _describe_replicas(functions[name])
+                    commands.append(LogMessage(f"{name} is new: {replicas}", name))
+            self._activate(name)
+            self._activate(function_of_canary(name))  # a canary is compared with its function
+        for name, state in self._active.items():
+            function = functions[name]
             expected_before = self._autoscaler.expected_replicas(function.name)
             commands += self._autoscaler.observe(function, now)
             expected_after = self._autoscaler.expected_replicas(function.name)
@@ -117,7 +140,10 @@ class Planner:
         """
         router = RouterStatus.from_json(status or {})
         commands = self._check_router_epoch(router.epoch, now)
-        for name, state in self._functions.items():
+        for name, function_status in router.functions.items():
+            if not function_status.is_asleep:
+                self._activate(name)
+        for name, state in self._active.items():
             function_status = router.functions.get(name, FunctionStatus())
             commands += state.log_problems(function_status, self._autoscaler.problem(name), now)
             if status:
@@ -126,12 +152,31 @@ class Planner:
                     commands.append(revert)
         if not status:
             return commands
-        labels = {name: state.function.labels for name, state in self._functions.items()}
+        labels = {name: state.function.labels for name, state in self._active.items()}
         canary_labels = {
             name: values[CANARY_LABEL] for name, values in labels.items() if weight_of(values)
         }
         commands += self._canaries.evaluate(canary_labels, router.functions, now)
-        return commands + self._autoscaler.on_status(router.functions, now)
+        statuses = {name: each for name, each in router.functions.items() if name in self._active}
+        commands += self._autoscaler.on_status(statuses, now)
+        for name, state in self._active.items():
+            is_asleep = name in statuses and statuses[name].is_asleep and self._is_asleep(name)
+            state.asleep_since = min(state.asleep_since, now) if is_asleep else math.inf
+        return commands
+
+    def _activate(self, name: str) -> None:
+        if (state := self._functions.get(name)) is not None:
+            state.asleep_since = math.inf
+            self._active[name] = state
+
+    def _is_asleep(self, name: str) -> bool:
+        """Whether the function has no replicas, and no decision about it depends on the time."""
+        state = self._functions[name]
+        function = state.function
+        if function.running or function.updating or function.failing or state.logged_problems:
+            return False
+        has_canary = CANARY_LABEL in function.labels or canary_of(name) in self._functions
+        return not has_canary and self._autoscaler.is_asleep(name)
 
     def retry_canary(self, name: str) -> None:
         """Reevaluate a canary whose promotion or abort has failed."""
@@ -144,6 +189,8 @@ class Planner:
 
     def on_demand(self, functions: Mapping[str, Mapping[str, Any]], now: float) -> list[Command]:
         """Process the metrics of functions whose calls are queued for lack of replicas."""
+        for name in functions:
+            self._activate(name)
         return self._autoscaler.on_status(functions_from_json(functions), now)
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
@@ -158,15 +205,54 @@ class Planner:
         self._lost_nodes = {name: self._lost_nodes.get(name, now) for name in names}
 
     def snapshot(self, now: float, unix: float, pending: Sequence[DeployedFunction] = ()) -> bytes:
-        """Return the body of a SNAPSHOT message: functions and keys. `unix` is wall-clock time.
+        """Return the body of a SNAPSHOT message. `unix` is wall-clock time.
 
-        `pending` functions are being deployed. Their calls queue until the first replica is ready.
+        It lists only the active functions if the router has confirmed the previous snapshot, and
+        has all functions and keys. `pending` functions are being deployed. Their calls queue until
+        the first replica is ready.
         """
+        base = self._catalogue_version
+        self._catalogue_version = None
+        has_new_keys = self.keys != self._sent_keys or unix >= self._key_expiry
+        if base is None or pending or has_new_keys or now >= self._resync_at:
+            body = self._full_snapshot(now, unix, pending)
+        else:
+            body = {"base": base, "changes": self._active_entries(now, unix)}
+            self._deactivate_sleeping(now)
+        problem = self.jobs_problem
+        body["jobs_problem"] = problem and {"message": problem.message, "hint": problem.hint}
+        body["facts"] = [report.to_json() for report in self._health_reports(now)]
+        return json.dumps(body).encode()
+
+    def on_snapshot_confirmed(self, status: Mapping[str, Any]) -> None:
+        """Record that the router has the last snapshot. Earlier releases name no version."""
+        self._catalogue_version = status.get("catalogue_version")
+
+    def _full_snapshot(
+        self, now: float, unix: float, pending: Sequence[DeployedFunction]
+    ) -> dict[str, Any]:
+        self._active = dict(self._functions)
         pending_entries = {
             function.name: {**_snapshot_entry(function), "wanted": function.wanted}
             for function in pending
         }
-        functions = pending_entries | {
+        labels = {name: state.function.labels for name, state in self._functions.items()}
+        all_environments = environments(labels)
+        keys = self._key_grace_period.with_retained_keys(self.keys, now)
+        valid_keys = [key for key in keys if not key.is_expired(unix)]
+        self._sent_keys = self.keys
+        self._key_expiry = min((key.expires for key in valid_keys if key.expires), default=math.inf)
+        # Only another full snapshot can withdraw pending functions and retained keys.
+        is_temporary = pending or len(keys) > len(self.keys)
+        self._resync_at = now if is_temporary else now + RESYNC_INTERVAL_S
+        return {
+            "functions": pending_entries | self._active_entries(now, unix),
+            "keys": [key.to_json() for key in with_environment_names(valid_keys, all_environments)],
+            "environments": [environment.to_json() for environment in all_environments],
+        }
+
+    def _active_entries(self, now: float, unix: float) -> dict[str, dict[str, Any]]:
+        return {
             name: {
                 **_snapshot_entry(state.function),
                 "wanted": self._autoscaler.desired_replicas(name),
@@ -178,24 +264,16 @@ class Planner:
                 "rolled_back": rollback_note(state.function.labels),
                 "scaling": self._autoscaler.report(name, now, unix),
             }
-            for name, state in self._functions.items()
+            for name, state in self._active.items()
         }
-        labels = {name: state.function.labels for name, state in self._functions.items()}
-        all_environments = environments(labels)
-        keys = self._key_grace_period.with_retained_keys(self.keys, now)
-        valid_keys = (key for key in keys if not key.is_expired(unix))
-        problem = self.jobs_problem
-        return json.dumps(
-            {
-                "functions": functions,
-                "keys": [
-                    key.to_json() for key in with_environment_names(valid_keys, all_environments)
-                ],
-                "environments": [environment.to_json() for environment in all_environments],
-                "jobs_problem": problem and {"message": problem.message, "hint": problem.hint},
-                "facts": [report.to_json() for report in self._health_reports(now)],
-            }
-        ).encode()
+
+    def _deactivate_sleeping(self, now: float) -> None:
+        # A new dictionary, because iterating takes as long after deletions as before.
+        active = self._active.items()
+        self._active = {
+            name: state for name, state in active if now < state.asleep_since + INACTIVE_AFTER_S
+        }
+        self._autoscaler.restrict_to(self._active)
 
     def _health_reports(self, now: float) -> Iterator[HealthReport]:
         """Yield the router's health reports on backups, images, the job service and nodes."""
@@ -234,6 +312,7 @@ class Planner:
         if previous_epoch and epoch and epoch != previous_epoch:
             self._autoscaler.on_new_router(now)
             self._key_grace_period.on_new_router(now)
+            self._resync_at = 0.0
             return [LogMessage(f"the router has restarted (epoch {epoch})")]
         return []
 
@@ -295,6 +374,8 @@ class _FunctionState:
     regression: Regression = field(default_factory=Regression)
     #: The total of successful calls in the router's last status.
     successful_calls: int = 0
+    #: Since when the function has been asleep and unchanged. Infinite if it isn't asleep.
+    asleep_since: float = math.inf
 
     def observe(self, function: DeployedFunction, *, skip_replicas: bool) -> list[Command]:
         """Record an observation and log the changes. `skip_replicas` omits the replica count."""

@@ -32,6 +32,10 @@ class RouterSilent(FunkerError):
     """Raised when the router doesn't reply, or its reply isn't a status."""
 
 
+class SnapshotRefused(RouterSilent):
+    """Raised when the router responds with an error, as to changes that don't fit its catalogue."""
+
+
 class Link:
     def __init__(self, address: str, keys: Keys | None) -> None:
         """`address` is HOST:PORT, or a ZeroMQ endpoint. `keys` are None in tests only.
@@ -85,7 +89,7 @@ class Link:
             try:
                 self._handle_message(message)
             except (ValueError, KeyError, TypeError) as error:
-                self._fail_pending(f"the router's reply can't be read: {error}")
+                self._fail_pending(RouterSilent(f"the router's reply can't be read: {error}"))
 
     def _handle_message(self, message: Message) -> None:
         """Raises `ValueError`, `KeyError` or `TypeError` for a bad status."""
@@ -97,16 +101,16 @@ class Link:
                 if isinstance(status, dict):
                     self._pending[1].set_result(status)
                 else:
-                    self._fail_pending("the router's reply isn't a status")
+                    self._fail_pending(RouterSilent("the router's reply isn't a status"))
             case Demand(body=body):
                 self._demand |= json.loads(body or b"{}")["functions"]
                 self._has_demand.set()
             case Error(message=reason):
-                self._fail_pending(f"the router refuses: {reason}")
+                self._fail_pending(SnapshotRefused(f"the router refuses: {reason}"))
 
-    def _fail_pending(self, reason: str) -> None:
+    def _fail_pending(self, error: RouterSilent) -> None:
         if self._pending is not None and not self._pending[1].done():
-            self._pending[1].set_exception(RouterSilent(reason))
+            self._pending[1].set_exception(error)
 
 
 def open_link(environ: Mapping[str, str] = os.environ) -> Link:

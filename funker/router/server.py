@@ -20,7 +20,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import islice
 from pathlib import Path
 
@@ -58,7 +58,7 @@ from funker.router.core.events import (
     read_event,
 )
 from funker.router.core.functions.access import FINGERPRINT_BYTES, Access, fingerprint
-from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
+from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges, ReconcilerReports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import NullDispatchLog
 from funker.router.core.state.liveness import MAX_SEND_DELAY_S
@@ -101,7 +101,6 @@ class RouterServer:
     def __init__(self, settings: RouterSettings) -> None:
         self.epoch = secrets.token_hex(16)
         self._started_at = time.monotonic()
-        self._reports = ReconcilerReports()
         # The peer that sent the last snapshot, and the earliest time of the next DEMAND.
         self._reconciler: bytes | None = None
         self._demand_at = self._started_at
@@ -149,6 +148,7 @@ class RouterServer:
             limits=settings.limits,
             dispatch_log=self._dispatch_log or NullDispatchLog(),
         )
+        self._reports = ReconcilerReports(first_version=self._core.stamp)
         self._log = CallLog(first=self._core.stamp)
         self._settle_at = self._started_at
         self._directory = Path(settings.dispatch_log_dir) if settings.dispatch_log_dir else None
@@ -284,12 +284,19 @@ class RouterServer:
                     return
         self._on_event(event, now)
 
-    def _on_catalogue(self, catalogue: Catalogue, now: float) -> None:
-        self._gateways = frozenset(
-            fingerprint(key.public) for key in catalogue.keys if key.for_others
+    def _on_catalogue(self, catalogue: Catalogue | CatalogueChanges, now: float) -> None:
+        is_complete = isinstance(catalogue, Catalogue)
+        if isinstance(catalogue, Catalogue):
+            gateways = frozenset(
+                fingerprint(key.public) for key in catalogue.keys if key.for_others
+            )
+            if gateways != self._gateways:  # a gateway without a valid key has seen no function
+                self._core.long_polls.changed("status", "")
+            self._gateways = gateways
+        self._log.update(self._reports.functions, None if is_complete else catalogue.changed)
+        self._log.record_replica_counts(
+            catalogue.desired_replicas, time.time(), is_complete=is_complete
         )
-        self._log.update(self._reports.functions)
-        self._log.record_replica_counts(catalogue.desired_replicas, time.time())
         self._on_event(catalogue, now)
 
     def _on_event(self, event: Event, now: float) -> None:
@@ -359,9 +366,12 @@ class RouterServer:
         match message:
             case Snapshot(number=number, body=body) if listener is self._control:
                 now = time.monotonic()
-                self._on_catalogue(self._reports.update(body or b"", now), now)
-                self._cache_catalogue(body or b"")
-                return _json_reply(number, self._status(for_reconciler=True).to_json())
+                catalogue = self._reports.update(body or b"", now)
+                self._on_catalogue(catalogue, now)
+                self._cache_catalogue()
+                listed = None if isinstance(catalogue, Catalogue) else catalogue.desired_replicas
+                status = self._status(for_reconciler=True, changed=listed).to_json()
+                return _json_reply(number, status | {"catalogue_version": self._reports.version})
             case Query(number=number, what=takeover.STANDING_QUERY) if listener is self._control:
                 epoch, catalogue_age_s = self.standing()
                 return _json_reply(number, {"epoch": epoch, "told_s": catalogue_age_s})
@@ -378,8 +388,8 @@ class RouterServer:
             case _:
                 raise ProtocolError(f"{message.kind} isn't accepted on the control socket")
 
-    def _cache_catalogue(self, catalogue: bytes) -> None:
-        if self._directory is None:
+    def _cache_catalogue(self) -> None:
+        if self._directory is None or (catalogue := self._reports.take_unsaved()) is None:
             return
         try:
             catalogue_cache.save(self._directory, catalogue)
@@ -395,8 +405,11 @@ class RouterServer:
                     if not self._core.access.may_serve(peer, JOBS):
                         raise Unauthorized("only the job service may send health reports")
                     self._job_service_health.update(peer, query.facts, time.monotonic())
-                status = self._status(has_functions=what == "status")
-                if self._core.access.may_serve(peer, JOBS):
+                changed = self._core.long_polls.changed_since(query)
+                status = self._status(has_functions=what == "status", changed=changed)
+                if changed is not None:
+                    status.changed = [*filter(may_see, {*changed, *status.functions})]
+                elif self._core.access.may_serve(peer, JOBS):
                     status.environments = self._reports.environments
                 status.functions = {
                     name: function_status
@@ -456,15 +469,21 @@ class RouterServer:
         reply = _json_reply(query.number, {"epoch": self.epoch, **body})
         return reply.replace(version=last)
 
-    def _status(self, *, for_reconciler: bool = False, has_functions: bool = True) -> RouterStatus:
+    def _status(
+        self,
+        *,
+        for_reconciler: bool = False,
+        has_functions: bool = True,
+        changed: Collection[str] | None = None,
+    ) -> RouterStatus:
         """Return the status. For the reconciler, omit the replica lists and its own reports.
 
-        Those are slow to collect for a thousand functions.
+        Those are slow to collect for a thousand functions. See `Router.status` for `changed`.
         """
         now = time.monotonic()
         functions: dict[str, FunctionStatus] = {}
         if has_functions:
-            functions = self._core.status(now, include_replicas=not for_reconciler)
+            functions = self._core.status(now, include_replicas=not for_reconciler, changed=changed)
             if not for_reconciler:
                 self._reports.add_to(functions)
             self._log.add_to(functions, time.time())

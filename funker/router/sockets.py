@@ -6,17 +6,26 @@ from collections.abc import Sequence
 
 import zmq
 
+from funker.protocol.channels import has_channel
 from funker.protocol.connection import receive, send, set_socket_limits
 from funker.protocol.key_files import RouterKeys
 from funker.router.core.functions.access import FINGERPRINT_BYTES, NO_KEY
 
 #: The listen backlog. After a restart, a thousand replicas may connect at once.
 BACKLOG = 4096
+#: Precedes the channel's frame in a peer id. ZeroMQ reserves routing ids that begin with a zero
+#: byte for its own, which have five bytes. Short, because the dispatch log has 40 bytes for a peer.
+_CHANNEL_PREFIX = b"\0chan"
+_CHANNEL_START = FINGERPRINT_BYTES + len(_CHANNEL_PREFIX)
+_CHANNEL_END = _CHANNEL_START + 2
 _NOBLOCK = int(zmq.NOBLOCK)
 
 
 class Listener:
-    """A non-blocking ROUTER socket. A peer id is the key's fingerprint plus the routing id."""
+    """A non-blocking ROUTER socket.
+
+    A peer id is the key's fingerprint, the channel if there is one, and the routing id.
+    """
 
     def __init__(
         self,
@@ -49,12 +58,19 @@ class Listener:
         """Return the next message's sender and frames. Raises `zmq.Again` if there is none."""
         first = self.socket.recv(_NOBLOCK, False, False)
         owner = str(first.get("User-Id")).encode() if self._has_keys else NO_KEY
-        return owner + first.bytes, receive(self.socket)
+        frames = receive(self.socket)
+        if has_channel(frames):
+            return owner + _CHANNEL_PREFIX + frames[0] + first.bytes, frames[1:]
+        return owner + first.bytes, frames
 
     def send(self, peer: bytes, frames: Sequence[bytes]) -> bool:
         """Send a message. Return False if the peer is disconnected."""
+        if peer.startswith(_CHANNEL_PREFIX, FINGERPRINT_BYTES):
+            frames = [peer[_CHANNEL_END:], peer[_CHANNEL_START:_CHANNEL_END], *frames]
+        else:
+            frames = [peer[FINGERPRINT_BYTES:], *frames]
         try:
-            send(self.socket, [peer[FINGERPRINT_BYTES:], *frames])
+            send(self.socket, frames)
         except zmq.ZMQError as error:
             if error.errno in (zmq.EHOSTUNREACH, zmq.EAGAIN):
                 return False

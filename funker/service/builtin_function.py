@@ -1,7 +1,7 @@
-"""Serves a built-in function, such as `funker.fleet`, from inside a controller process.
+"""Serves built-in functions, such as `funker.fleet`, from inside a controller process.
 
-Clients call it through the router, like any function. `builtin_session` is the pure state machine.
-This module adds the connection, the timers, and a task for each call.
+Clients call them through the router, like any function. `builtin_session` is the pure state
+machine. This module adds the connection, the timers, and a task for each call.
 """
 
 from __future__ import annotations
@@ -13,17 +13,19 @@ import logging
 import secrets
 import socket
 import traceback
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 import zmq
 
 from funker.client.call_encoding import encode_value
 from funker.client.transport.event_loop import LoopWatcher
-from funker.protocol.connection import Connection
-from funker.protocol.errors import CallError, FunkerError
+from funker.protocol.channels import channel_frame, has_channel
+from funker.protocol.connection import Connection, receive
+from funker.protocol.errors import CallError, FunkerError, ProtocolError
 from funker.protocol.heartbeat import Connected
 from funker.protocol.key_files import Keys
-from funker.protocol.messages import MAX_BODY, Call, Error, Result
+from funker.protocol.messages import MAX_BODY, Call, Error, Result, decode
 from funker.service.builtin_request import text_error
 from funker.service.builtin_session import (
     Action,
@@ -43,149 +45,218 @@ log = logging.getLogger(__name__)
 Handler = Callable[[Call], Awaitable[object]]
 
 
-class BuiltinFunction:
-    """Serves one function from the running event loop, over its own connection."""
+class BuiltinFunction(NamedTuple):
+    name: str
+    handler: Handler
+    #: The limit of concurrent calls.
+    slots: int
+    max_body: int = MAX_BODY
+
+
+class BuiltinServer:
+    """Serves functions from the running event loop, each on a channel of one connection.
+
+    A router of an earlier release rejects channels. Each function then gets its own connection.
+    """
 
     def __init__(
-        self,
-        function: str,
-        handler: Handler,
-        *,
-        router: str,
-        keys: Keys | None,
-        slots: int,
-        max_body: int = MAX_BODY,
+        self, functions: Sequence[BuiltinFunction], *, router: str, keys: Keys | None
     ) -> None:
-        """`router` is "host:port" or a ZeroMQ endpoint, `slots` limits concurrent calls.
-
-        Raises `FunkerError` for an invalid address.
-        """
-        self._function = function
-        self._handler = handler
-        self._session = BuiltinFunctionSession(
-            function,
-            replica=socket.gethostname(),
-            session=secrets.token_hex(16),
-            slots=slots,
-            max_body=max_body,
-        )
+        """`router` is "host:port" or a ZeroMQ endpoint. Raises `FunkerError` if it is invalid."""
+        self._router = router
+        self._keys = keys
         self._loop = asyncio.get_running_loop()
-        self._tasks: dict[str, asyncio.Task[Result | Error]] = {}
+        self._served = [_Served(function) for function in functions]
         self._timer: asyncio.TimerHandle | None = None
         self._last_warning = ""
         self._done = asyncio.Event()
         self._closed = False
-        # The routing id must be unguessable: any peer that knew it could impersonate the function.
-        name = b"R" + secrets.token_hex(8).encode()
-        self._connection = Connection(router, name=name, keys=keys, immediate=True)
-        self._connection.watch(LoopWatcher(self._read))
+        self._links: list[_Link] = []
+        self._connect({channel_frame(number): each for number, each in enumerate(self._served)})
 
     async def close(self, timeout_s: float) -> None:
         """Drain: accept no new calls, and wait up to `timeout_s` for the running ones to finish."""
-        self._process(self._session.close(self._loop.time()))
+        for served in self._served:
+            self._execute(served, served.session.close(self._loop.time()))
+        self._process()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._done.wait()
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
-        for task in self._tasks.values():
-            task.cancel()
-        self._connection.close(linger=0)
+        for served in self._served:
+            for task in served.tasks.values():
+                task.cancel()
+        for link in self._links:
+            link.connection.close(linger=0)
 
-    def _read(self, sock: zmq.Socket[bytes]) -> None:
-        changes = self._connection.changes() if sock is self._connection.monitor else []
-        self._warn_once(self._connection.refusal)
+    def _connect(self, channels: Mapping[bytes, _Served]) -> None:
+        # The routing id must be unguessable: any peer that knew it could impersonate the functions.
+        name = b"R" + secrets.token_urlsafe(9).encode()
+        link = _Link(Connection(self._router, name=name, keys=self._keys, immediate=True), channels)
+        for channel, served in channels.items():
+            served.link = link
+            served.channel = channel
+        self._links.append(link)
+        link.connection.watch(LoopWatcher(functools.partial(self._read, link)))
+
+    def _connect_separately(self) -> None:
+        """Replace the shared connection. Needed until 0.3, for routers without channels."""
+        self._links.pop().connection.close(linger=0)
+        for served in self._served:
+            served.session.disconnected()
+            self._connect({b"": served})
+
+    def _read(self, link: _Link, sock: zmq.Socket[bytes]) -> None:
+        connection = link.connection
+        changes = connection.changes() if sock is connection.monitor else []
+        self._warn_once(link.channels.values(), connection.refusal)
         # Handle messages from the previous connection first.
-        self._process([])
-        if Connected() in changes:
-            self._process(self._session.connected(self._loop.time()))
+        self._process()
+        if Connected() in changes and link in self._links:
+            now = self._loop.time()
+            for served in link.channels.values():
+                self._execute(served, served.session.connected(now))
+            self._process()
 
-    def _process(self, actions: Iterable[Action]) -> None:
-        """Execute actions, handle pending messages, and schedule the timer.
+    def _process(self) -> None:
+        """Handle pending messages, and schedule the timer. Must follow each `_execute`.
 
         Messages are polled here because ZeroMQ's edge-triggered descriptor doesn't signal those
         that arrive during a send.
         """
-        self._execute(actions)
-        while self._connection.is_readable():
-            for message in self._connection.messages():
-                if isinstance(message, Error):
-                    self._warn_once(message.message)
-                self._execute(self._session.on_message(message, self._loop.time()))
-        if self._session.is_done:
+        for link in self._links[:]:
+            while link in self._links and link.connection.is_readable():
+                self._on_frames(link, receive(link.connection.dealer))
+        if all(served.session.is_done for served in self._served):
             self._done.set()
         # An earlier timer can stay: firing too early is harmless.
-        due = min(self._session.due(), self._connection.dial_at)
+        due = min(
+            *(served.session.due() for served in self._served),
+            *(link.connection.dial_at for link in self._links),
+        )
         if due < (self._timer.when() if self._timer is not None else float("inf")):
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._loop.call_at(due, self._on_time)
 
-    def _execute(self, actions: Iterable[Action]) -> None:
+    def _on_frames(self, link: _Link, frames: list[bytes]) -> None:
+        channel = frames.pop(0) if has_channel(frames) else b""
+        try:
+            message = decode(frames)
+        except ProtocolError:  # of another protocol version
+            return
+        if (served := link.channels.get(channel)) is not None:
+            if isinstance(message, Error):
+                self._warn_once([served], message.message)
+            self._execute(served, served.session.on_message(message, self._loop.time()))
+        elif not channel and isinstance(message, Error):
+            self._connect_separately()
+
+    def _execute(self, served: _Served, actions: Iterable[Action]) -> None:
         for action in actions:
             match action:
                 case StartHandler(call):
-                    task = self._tasks[call.id] = self._loop.create_task(self._outcome(call))
-                    task.add_done_callback(functools.partial(self._on_task_done, call.id))
+                    task = self._loop.create_task(_outcome(served.function, call))
+                    served.tasks[call.id] = task
+                    task.add_done_callback(functools.partial(self._on_task_done, served, call.id))
                 case CancelHandler(id):
-                    self._tasks[id].cancel()
+                    served.tasks[id].cancel()
                 case Redial():
-                    self._connection.redial()
+                    for other in served.link.channels.values():
+                        if other is not served:
+                            other.session.timed_out()
+                    served.link.connection.redial()
                 case message:
-                    if not self._connection.send(message):
-                        self._session.disconnected()
+                    if not served.link.connection.send(message, channel=served.channel):
+                        served.session.disconnected()
 
     def _on_time(self) -> None:
         self._timer = None
+        # One time for all sessions, so that their heartbeats share a wake-up.
         now = self._loop.time()
-        if now >= self._connection.dial_at:
-            self._connection.redial()
-        self._process(self._session.on_time(now))
+        for link in self._links:
+            if now >= link.connection.dial_at:
+                link.connection.redial()
+        for served in self._served:
+            self._execute(served, served.session.on_time(now))
+        self._process()
 
-    def _on_task_done(self, id: str, task: asyncio.Task[Result | Error]) -> None:
-        del self._tasks[id]
+    def _on_task_done(self, served: _Served, id: str, task: asyncio.Task[Result | Error]) -> None:
+        del served.tasks[id]
         if self._closed:
             return
-        cancelled = Error(id=id, code="cancelled", message="the caller cancelled it")
-        outcome = cancelled if task.cancelled() else task.result()
-        self._process(self._session.on_handler_done(id, outcome, self._loop.time()))
-
-    async def _outcome(self, call: Call) -> Result | Error:
-        limits = [ms / 1000 for ms in (call.timeout_ms, call.deadline_ms) if ms is not None]
-        try:
-            async with asyncio.timeout(min(limits, default=None)) as timeout:
-                value = await self._handler(call)
-                if isinstance(value, Result):
-                    return value.replace(id=call.id)
-                content_type, body = encode_value(value)
-        except CallError as error:
-            # A name from the request could make the message too large to send.
-            texts = {name: elide_middle(getattr(error, name)) for name in ("message", "function")}
-            return Error(**error.fields() | texts | {"id": call.id, "retry_safe": False})
-        except Exception as error:
-            if isinstance(error, TimeoutError) and timeout.expired():
-                message = f"the call exceeded its time limit of {min(limits):g} s"
-                return Error(id=call.id, code="deadline_exceeded", message=message)
-            cause = text_error(call, error) or error
-            is_bug = not isinstance(cause, FunkerError)
-            if is_bug:
-                log.exception("%s: a call has failed", self._function)
-            return Error(
-                id=call.id,
-                code="function_error",
-                message=str(cause),
-                hint=getattr(cause, "hint", ""),
-                exception_type=type(cause).__name__,
-                invalid_arguments=_is_callers_error(cause),
-                traceback=traceback.format_exc() if is_bug else "",
+        if task.cancelled():
+            outcome: Result | Error = Error(
+                id=id, code="cancelled", message="the caller cancelled it"
             )
-        return Result(id=call.id, content_type=content_type, body=body)
+        else:
+            outcome = task.result()
+        self._execute(served, served.session.on_handler_done(id, outcome, self._loop.time()))
+        self._process()
 
-    def _warn_once(self, reason: str) -> None:
+    def _warn_once(self, affected: Iterable[_Served], reason: str) -> None:
         if reason and reason != self._last_warning:
-            log.warning("%s isn't served: %s", self._function, reason)
+            for served in affected:
+                log.warning("%s isn't served: %s", served.function.name, reason)
         self._last_warning = reason or self._last_warning
+
+
+class _Served:
+    """A function's calls, and where its messages go."""
+
+    link: _Link
+    #: Empty on a connection without channels.
+    channel: bytes
+
+    def __init__(self, function: BuiltinFunction) -> None:
+        self.function = function
+        self.tasks: dict[str, asyncio.Task[Result | Error]] = {}
+        self.session = BuiltinFunctionSession(
+            function.name,
+            replica=socket.gethostname(),
+            session=secrets.token_hex(16),
+            slots=function.slots,
+            max_body=function.max_body,
+        )
+
+
+class _Link(NamedTuple):
+    connection: Connection
+    channels: Mapping[bytes, _Served]
+
+
+async def _outcome(function: BuiltinFunction, call: Call) -> Result | Error:
+    limits = [ms / 1000 for ms in (call.timeout_ms, call.deadline_ms) if ms is not None]
+    try:
+        async with asyncio.timeout(min(limits, default=None)) as timeout:
+            value = await function.handler(call)
+            if isinstance(value, Result):
+                return value.replace(id=call.id)
+            content_type, body = encode_value(value)
+    except CallError as error:
+        # A name from the request could make the message too large to send.
+        texts = {name: elide_middle(getattr(error, name)) for name in ("message", "function")}
+        return Error(**error.fields() | texts | {"id": call.id, "retry_safe": False})
+    except Exception as error:
+        if isinstance(error, TimeoutError) and timeout.expired():
+            message = f"the call exceeded its time limit of {min(limits):g} s"
+            return Error(id=call.id, code="deadline_exceeded", message=message)
+        cause = text_error(call, error) or error
+        is_bug = not isinstance(cause, FunkerError)
+        if is_bug:
+            log.exception("%s: a call has failed", function.name)
+        return Error(
+            id=call.id,
+            code="function_error",
+            message=str(cause),
+            hint=getattr(cause, "hint", ""),
+            exception_type=type(cause).__name__,
+            invalid_arguments=_is_callers_error(cause),
+            traceback=traceback.format_exc() if is_bug else "",
+        )
+    return Result(id=call.id, content_type=content_type, body=body)
 
 
 def _is_callers_error(error: Exception) -> bool:

@@ -77,6 +77,10 @@ class BuiltinFunctionSession:
         """Record a failed send. Everything is sent again on the next connection."""
         self._router.disconnected()
 
+    def timed_out(self) -> None:
+        """Record that another session has dropped the shared connection to a silent router."""
+        self._router.timed_out()
+
     def on_message(self, message: Message, now: float) -> list[Action]:
         self._router.record_activity(now)
         match message:

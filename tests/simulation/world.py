@@ -16,6 +16,7 @@ from funker.backends.models import DeployedFunction
 from funker.client.transport import router_session
 from funker.protocol import heartbeat, retry_policy
 from funker.protocol.call_ledger import Identity
+from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import (
     Ack,
     Bye,
@@ -363,7 +364,7 @@ class SimulatedRouter:
         self._outbox: list[events.Send] = []
         self._decided_at = world.now
         self._not_before: dict[str, float] = {}
-        self._reports = ReconcilerReports()
+        self._reports = ReconcilerReports(first_version=self.machine.stamp)
         self._demand_at = 0.0
         self._sleeps_until = 0.0
         self._wake_at = float("inf")
@@ -399,13 +400,16 @@ class SimulatedRouter:
             self._note_backoff(message.id)
 
     def told(self, body: bytes) -> dict[str, Any] | None:
-        """Take in a snapshot, and return the status."""
+        """Take in a snapshot, and return the status. Raises `ProtocolError` for stale changes."""
         if not self.alive or self.world.now < self._sleeps_until:
             return None
-        self._feed(self._reports.update(body, self.world.now))
-        functions = self.machine.status(self.world.now)
+        catalogue = self._reports.update(body, self.world.now)
+        self._feed(catalogue)
+        listed = None if isinstance(catalogue, Catalogue) else catalogue.desired_replicas
+        functions = self.machine.status(self.world.now, changed=listed)
         self._reports.add_to(functions)
-        return RouterStatus(epoch=self.epoch, functions=functions).to_json()
+        status = RouterStatus(epoch=self.epoch, functions=functions).to_json()
+        return status | {"catalogue_version": self._reports.version}
 
     def sleep(self, seconds: float) -> None:
         self._sleeps_until = self.world.now + seconds
@@ -713,7 +717,14 @@ class SimulatedReconciler:
         world = self.world
         if not world.routers or world.strikes(0.1):
             return None
-        return world.random.choice(world.routers).told(self.plan.snapshot(world.now, world.now))
+        router = world.random.choice(world.routers)
+        try:
+            status = router.told(self.plan.snapshot(world.now, world.now))
+        except ProtocolError:
+            status = router.told(self.plan.snapshot(world.now, world.now))
+        if status is not None:
+            self.plan.on_snapshot_confirmed(status)
+        return status
 
     def _obey(self, commands: Sequence[Command]) -> bool:
         scaled = False

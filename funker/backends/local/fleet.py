@@ -36,13 +36,30 @@ class LocalFleet:
         self._observed: dict[str, _Observation] = {}
         #: Caches each function's public key, with the key file's identity (inode, mtime).
         self._keys: dict[str, tuple[tuple[int, int], str]] = {}
+        #: The agent's status of the functions, and the version of their files, when last observed.
+        self._statuses: Mapping[str, Any] = {}
+        self._files_version: int | None = None
+        self._function_keys: list[Key] = []
 
     def observe(self) -> list[DeployedFunction]:
         status = agent_api.send_request(self._state, "status")
-        self._edition = status["edition"]
+        files_version = self._state.functions_version()
+        # Hundreds of functions take a while to read, and usually none has changed.
+        has_new_files = files_version is None or files_version != self._files_version
+        if has_new_files or (status["edition"], status["functions"]) != (
+            self._edition,
+            self._statuses,
+        ):
+            self._edition = status["edition"]
+            self._files_version = None  # in case reading fails
+            self._read_functions(status)
+            self._statuses = status["functions"]
+            self._files_version = files_version
+        return [observation.function for observation in self._observed.values()]
+
+    def _read_functions(self, status: agent_api.Status) -> None:
         stored = self._state.stored()
         previous = self._observed
-        # Reuse observations: usually only a few of hundreds of functions have changed.
         self._observed = {
             name: previous[name]
             if name in previous and previous[name].is_current(entry, _status_of(name, status))
@@ -57,7 +74,14 @@ class LocalFleet:
             if isinstance(entry, Record) or name in self._records
         }
         self._keys = {name: key for name, key in self._keys.items() if name in stored}
-        return [observation.function for observation in self._observed.values()]
+        self._function_keys = []
+        for name, record in self._records.items():
+            with contextlib.suppress(Unauthorized):  # the agent is about to create the key
+                valid_keys = dict.fromkeys((self._public_key(name), *record.retired))
+                self._function_keys += [
+                    function_key(name, public_key, record.spec.may_call)
+                    for public_key in valid_keys
+                ]
 
     def lost_nodes(self) -> list[str]:
         return []
@@ -66,16 +90,7 @@ class LocalFleet:
         return []
 
     def keys(self) -> list[Key]:
-        keys = KeyStore(FileStore(self._state)).all()
-        for name, record in self._records.items():
-            with contextlib.suppress(Unauthorized):  # the agent is about to create the key
-                public = self._public_key(name)
-                valid_keys = dict.fromkeys((public, *record.retired))
-                keys += [
-                    function_key(name, public_key, record.spec.may_call)
-                    for public_key in valid_keys
-                ]
-        return keys
+        return [*KeyStore(FileStore(self._state)).all(), *self._function_keys]
 
     def _public_key(self, name: str) -> str:
         path = self._state.function_key(name)

@@ -257,6 +257,17 @@ class StateDirectory:
         entries = ((name, self._record(name)) for name in names)
         return {name: entry for name, entry in entries if entry is not None}
 
+    def functions_version(self) -> int | None:
+        """Return a number that changes whenever a function's file or key is replaced.
+
+        Returns None if the last change is too recent to be told from the next one.
+        """
+        with self.translate_errors():
+            if not self.functions.exists():
+                return None
+            mtime_ns = self.functions.stat().st_mtime_ns
+        return mtime_ns if time.time_ns() > mtime_ns + _MTIME_GRANULARITY_NS else None
+
     def _record(self, name: str) -> Record | NotUnderstood | None:
         path = self.functions / f"{name}.json"
         with self.translate_errors():

@@ -129,7 +129,7 @@ class Supervisor:
         now = time.monotonic()
         deadlines = [self._next_scan, *(process.kill_at for process in self._processes.values())]
         if len(starting := self._starting()) < self._max_concurrent_starts:
-            deadlines += [function.pool.wakeup(now) for function in self._all()]
+            deadlines += [function.pool.wakeup(now) for function in self._awake()]
         return min([*deadlines, *starting])
 
     # Desired state
@@ -188,6 +188,8 @@ class Supervisor:
         Starting the replacements reinstalls the packages.
         """
         for function in self._functions.values():
+            if not function.pool.replicas:
+                function.dependencies = ()
             # `os.path.exists` also returns False for an unreadable directory.
             if not all(map(os.path.exists, function.dependencies)):
                 function.dependencies = ()
@@ -225,7 +227,7 @@ class Supervisor:
 
     def reconcile(self, with_orphans: Container[str] = ()) -> None:
         """Start and stop replicas. `with_orphans` still have replicas of a previous agent."""
-        for function in sorted(self._all(), key=Function.start_priority):
+        for function in sorted(self._awake(), key=Function.start_priority):
             if function.pool.stops_first and function.name in with_orphans:
                 continue
             for step in function.pool.plan(time.monotonic()):
@@ -246,10 +248,14 @@ class Supervisor:
     def _all(self) -> list[Function]:
         return [*self._functions.values(), *self._preflights.values()]
 
+    def _awake(self) -> list[Function]:
+        """Return the functions and preflights that have replicas, or should have some."""
+        return [each for each in self._all() if each.pool.replicas or each.pool.desired]
+
     def _starting(self) -> list[float]:
         """Return, for each starting replica, when it stops counting against the start limit."""
         now = time.monotonic()
-        pools = (function.pool for function in self._all())
+        pools = (function.pool for function in self._awake())
         replicas = (
             replica
             for pool in pools

@@ -213,12 +213,9 @@ class LoopTransport:
 
     async def watch(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
         """Long-poll the router: yield the current value and each change, like `RouterQueries`."""
-        wait_ms = round(LONG_POLL_S * 1000)
-        query = Query(number=0, what=what, function=function, limit=limit, wait_ms=wait_ms)
-        while True:
-            reply = await self._send_query(query)
-            query = query.replace(seen=reply.version)
-            yield json_value(reply)
+        query = Query(number=0, what=what, function=function, limit=limit)
+        async for value in self._long_poll(query):
+            yield value
 
     #: The released name of `watch`, which `funker.aio.Client` inherits.
     news = watch
@@ -226,14 +223,27 @@ class LoopTransport:
     async def statuses(self) -> AsyncIterator[RouterStatus]:
         """Yield the router's status now and after changes, at most every `MIN_STATUS_INTERVAL_S`.
 
-        Continues across router failovers, and ends when the transport is closed.
+        Each status has all functions, and is valid until the next one. The figures of sleeping
+        functions, such as `last_call_s`, aren't updated. Continues across router failovers, and
+        ends when the transport is closed.
         """
+        query = Query(number=0, what="status", changes=True)
         while not self.is_closed:
+            status = RouterStatus()
             with contextlib.suppress(CallError):  # retry with the next router
-                async for status in self.watch("status"):
-                    yield RouterStatus.from_json(status)
+                async for fields in self._long_poll(query):
+                    status = RouterStatus.from_json(fields).completed_from(status)
+                    if status.changed is None or status.changed:
+                        yield status
                     await asyncio.sleep(MIN_STATUS_INTERVAL_S)
             await asyncio.sleep(MIN_STATUS_INTERVAL_S)
+
+    async def _long_poll(self, query: Query) -> AsyncIterator[Any]:
+        query = query.replace(wait_ms=round(LONG_POLL_S * 1000))
+        while True:
+            reply = await self._send_query(query)
+            query = query.replace(seen=reply.version)
+            yield json_value(reply)
 
     @property
     def is_attached(self) -> bool:

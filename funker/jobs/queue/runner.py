@@ -31,6 +31,8 @@ from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, ret
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call, Error, Result, Withdraw
 from funker.protocol.retry_policy import CallPolicy
+from funker.protocol.status import FunctionStatus
+from funker.telemetry.function_conditions import is_stopped
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -59,9 +61,9 @@ class Runner:
         self._router = router
         #: Stopped functions, which have no replicas until a user scales them up. Each is limited to
         #: one call, which waits at the router, so that its backlog can't block other functions.
-        self.stopped: Container[str] = ()
+        self.stopped: set[str] = set()
         #: The functions' call policies, which are the defaults for their jobs' steps.
-        self.policies: Mapping[str, CallPolicy | None] = {}
+        self.policies: dict[str, CallPolicy] = {}
         self._running: dict[str, Job] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
@@ -75,6 +77,17 @@ class Runner:
 
     def wake(self) -> None:
         self._wake.set()
+
+    def update_function(self, name: str, status: FunctionStatus) -> None:
+        """Record the router's status of a function, which is empty if the function was removed."""
+        if is_stopped(status):
+            self.stopped.add(name)
+        else:
+            self.stopped.discard(name)
+        if status.policy is None:
+            self.policies.pop(name, None)
+        else:
+            self.policies[name] = status.policy
 
     @property
     def running(self) -> int:

@@ -32,9 +32,8 @@ from funker.jobs.triggers.events import read_event, subscribers
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call
-from funker.protocol.status import HealthReport, RouterStatus
+from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
 from funker.spec import SpecError, Triggers
-from funker.telemetry.function_conditions import is_stopped
 
 log = logging.getLogger(__name__)
 
@@ -59,6 +58,7 @@ class TriggeredJobs:
         # When the last status query to the router started, and the task that runs it.
         self._queried_at = -math.inf
         self._query_task: asyncio.Task[None]
+        self._update_lock = asyncio.Lock()
         self._has_functions = asyncio.Event()
         self._changed = asyncio.Event()
 
@@ -201,30 +201,41 @@ class TriggeredJobs:
             await self._update(status)
 
     async def _update(self, status: RouterStatus) -> None:
-        functions = {
-            name: _triggers(name, function.triggers)
-            for name, function in status.functions.items()
-            if function.triggers is not None
-        }
         if not status.has_catalogue:
             return
-        self.environments = Environments(map(Environment.from_json, status.environments))
-        self._runner.stopped = {name for name in functions if is_stopped(status.functions[name])}
-        self._runner.policies = {name: each.policy for name, each in status.functions.items()}
-        if functions != self._functions:
-            removed = [
-                metadata_key(name)
-                for name, triggers in self._functions.items()
-                if triggers.schedule and not functions.get(name, Triggers()).schedule
-            ]
-            # Forget the last run, so that a schedule that is added back has no missed runs.
-            with contextlib.suppress(FunkerError):
-                await self._store_thread.run(
-                    lambda store: store.add([], 0, dict.fromkeys(removed, ""))
-                )
-            self._functions = functions
-            self._changed.set()
+        async with self._update_lock:  # an older status must not overwrite a newer one
+            names = status.changed
+            if names is None:
+                self.environments = Environments(map(Environment.from_json, status.environments))
+                names = [*(self._functions | status.functions)]
+            changes: dict[str, Triggers | None] = {}
+            for name in names:
+                function = status.functions.get(name) or FunctionStatus()
+                self._runner.update_function(name, function)
+                triggers = None if function.triggers is None else _triggers(name, function.triggers)
+                if triggers != self._functions.get(name):
+                    changes[name] = triggers
+            if changes:
+                await self._change_triggers(changes)
         self._has_functions.set()
+
+    async def _change_triggers(self, changes: Mapping[str, Triggers | None]) -> None:
+        """Replace the triggers of these functions. None means that a function was removed."""
+        unscheduled = [
+            metadata_key(name)
+            for name, triggers in changes.items()
+            if self._functions.get(name, Triggers()).schedule
+            and not (triggers and triggers.schedule)
+        ]
+        # Forget the last run, so that a schedule that is added back has no missed runs.
+        with contextlib.suppress(FunkerError):
+            await self._store_thread.run(
+                lambda store: store.add([], 0, dict.fromkeys(unscheduled, ""))
+            )
+        # A new dictionary, because the store's thread may be reading the old one.
+        functions = {**self._functions, **changes}
+        self._functions = {name: each for name, each in functions.items() if each is not None}
+        self._changed.set()
 
 
 def _triggers(name: str, fields: Mapping[str, Any]) -> Triggers:

@@ -47,7 +47,7 @@ from funker.reconciler.api.function_requests import (
 )
 from funker.reconciler.api.secret_requests import SecretRm, Secrets, SecretSet
 from funker.reconciler.router_link import router_client_keys
-from funker.service.builtin_function import BuiltinFunction
+from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 from funker.service.builtin_request import read_request
 
 log = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class FleetFunction:
         )
 
     async def __call__(self, call: Call) -> object:
-        """Handle a call on behalf of `BuiltinFunction`. Raises `FunkerError`."""
+        """Handle a call on behalf of `BuiltinServer`. Raises `FunkerError`."""
         request_type, fields = read_request(call, SCOPES.get(call.function, REQUESTS))
         if request_type.requires_remote_deploy and not self.context.remote_deploy:
             raise Unauthorized(
@@ -91,17 +91,14 @@ def open_fleet_function(environ: Mapping[str, str], backend: Backend) -> FleetFu
     return FleetFunction(context)
 
 
-def serve(environ: Mapping[str, str], handler: FleetFunction) -> list[BuiltinFunction]:
+def serve(environ: Mapping[str, str], handler: FleetFunction) -> BuiltinServer:
     """Serve `funker.fleet` and its restricted scopes through the router at FUNKER_ROUTER.
 
     Authenticates with the router's own key, as `open_link` does. Raises `FunkerError`.
     """
     router = environ.get("FUNKER_ROUTER") or f"{ROUTER_NAME}:{ROUTER_PORT}"
-    keys = router_client_keys(environ)
-    return [
-        BuiltinFunction(name, handler, router=router, keys=keys, slots=MAX_CONCURRENT_CALLS)
-        for name in (FLEET, *SCOPES)
-    ]
+    functions = [BuiltinFunction(name, handler, MAX_CONCURRENT_CALLS) for name in (FLEET, *SCOPES)]
+    return BuiltinServer(functions, router=router, keys=router_client_keys(environ))
 
 
 #: The request classes, by the value of `do`.

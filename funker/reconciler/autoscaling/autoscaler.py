@@ -8,7 +8,7 @@ changes (rate-limited), limits that keep calls queued, and manual changes that i
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -47,18 +47,34 @@ STOPPING_REPLICA_TIMEOUT_S = 10.0
 class Autoscaler:
     def __init__(self) -> None:
         self._states: dict[str, _ScaleState] = {}
+        #: The functions that take part in decisions. See `restrict_to`.
+        self._active: dict[str, _ScaleState] = {}
 
     @property
     def has_queued_calls(self) -> bool:
         """Whether any autoscaled function has queued calls."""
-        return any(state.is_autoscaled and state.status.queued for state in self._states.values())
+        return any(state.is_autoscaled and state.status.queued for state in self._active.values())
 
     def observe(self, function: DeployedFunction, now: float) -> list[Command]:
         state = self._states.get(function.name)
         if state is None:
-            self._states[function.name] = _ScaleState(function, ScaleHistory(since=now))
+            state = _ScaleState(function, ScaleHistory(since=now))
+            self._states[function.name] = self._active[function.name] = state
             return []
+        self._active[function.name] = state
         return state.observe(function, now)
+
+    def is_asleep(self, name: str) -> bool:
+        """Whether the function stays at zero replicas until it is called or changed."""
+        state = self._states[name]
+        history = state.history
+        has_replicas = state.function.wanted or state.applied_replicas or state.target_replicas
+        is_backing_off = state.scale_error or history.is_suspended or history.is_probing
+        return not (has_replicas or state.logged_replicas or is_backing_off or history.limit)
+
+    def restrict_to(self, names: Iterable[str]) -> None:
+        """Skip all other functions, which must be asleep, until they are reported again."""
+        self._active = {name: self._states[name] for name in names}
 
     def expected_replicas(self, name: str) -> int | None:
         """Return the count that the autoscaler set. None if the function isn't autoscaled."""
@@ -71,6 +87,7 @@ class Autoscaler:
 
     def forget(self, name: str) -> None:
         del self._states[name]
+        self._active.pop(name, None)
 
     def on_new_router(self, now: float) -> None:
         """Restart the idle timers, since a new router has no record of earlier calls."""
@@ -79,17 +96,19 @@ class Autoscaler:
 
     def on_status(self, functions: Mapping[str, FunctionStatus], now: float) -> list[Command]:
         """Record the router's metrics for these functions, and return the resulting commands."""
-        for name in functions.keys() & self._states.keys():
+        names = sorted(name for name in functions if name in self._states)
+        for name in names:
+            self._active[name] = self._states[name]
             self._states[name].on_status(functions[name], now)
-        capacities = start_capacity({name: state.stats() for name, state in self._states.items()})
-        for name in sorted(functions.keys() & self._states.keys()):
+        capacities = start_capacity({name: state.stats() for name, state in self._active.items()})
+        for name in names:
             state = self._states[name]
             if state.is_autoscaled:
                 state.decide(capacities[name], now)
         self._divide_start_capacity(max(capacities.values(), default=0))
         return [
             command
-            for _, state in sorted(self._states.items())
+            for _, state in sorted(self._active.items())
             for command in state.next_commands(now)
         ]
 
@@ -132,7 +151,7 @@ class Autoscaler:
                 state.stats().starting,
                 not state.applied_replicas,
             )
-            for name, state in self._states.items()
+            for name, state in self._active.items()
             if state.is_autoscaled and state.target_replicas > state.applied_replicas
         }
         if len(growths) < 2:

@@ -931,7 +931,7 @@ class CallStates:
 
     def fail_blocked_calls(self, now: float) -> None:
         """Shed queued calls that can't start before their deadline, and break deadlocks."""
-        late = calls_to_shed(self._replicas.pools.values(), now)
+        late = calls_to_shed(self._replicas.active.values(), now)
         for call, error in chain(late, self._deadlocks.break_deadlocks(now)):
             self._fail(call, error, now)
 

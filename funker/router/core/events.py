@@ -8,7 +8,7 @@ from typing import NamedTuple
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import Message, decode
 from funker.router.core.fast_codec import read_id
-from funker.router.core.functions.catalogue import Catalogue
+from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges
 from funker.router.core.stats.records import RawPayloadSample
 
 
@@ -40,7 +40,7 @@ class Tick(NamedTuple):
     """Time has passed."""
 
 
-Event = Received | Passthrough | Unreachable | Catalogue | Tick
+Event = Received | Passthrough | Unreachable | Catalogue | CatalogueChanges | Tick
 
 
 def read_event(peer: bytes, frames: Sequence[bytes]) -> Passthrough | Received:

@@ -9,11 +9,14 @@ as the version differs, or when the timeout expires.
   gets an immediate reply.
 - Replies on a topic are at least `MIN_REPLY_INTERVAL_S` apart, which coalesces the many changes of
   a busy function.
+- The topic of all functions' status records which functions have changed, so that a reply can omit
+  the others.
 """
 
 from __future__ import annotations
 
 import itertools
+from collections import OrderedDict
 from typing import NamedTuple
 
 from funker.protocol.messages import Query
@@ -28,6 +31,9 @@ MAX_LONG_POLL_S = 60.0
 IDLE_TOPIC_TTL_S = 10.0
 #: Maximum number of pending long polls. Further queries get an immediate reply.
 MAX_PENDING_POLLS = 10_000
+#: Maximum number of changed functions to record. A client that has missed more gets all functions.
+MAX_RECORDED_CHANGES = 1024
+_ALL_STATUSES = ("status", "")
 
 
 class PendingQuery(NamedTuple):
@@ -38,12 +44,33 @@ class PendingQuery(NamedTuple):
 
 
 class _Topic:
-    __slots__ = ("pending", "replied_at", "version")
+    __slots__ = ("_changes", "_recorded_since", "pending", "replied_at", "version")
 
     def __init__(self, version: int) -> None:
         self.version = version
         self.replied_at = float("-inf")
         self.pending: list[PendingQuery] = []
+        # The version of each function's last change, oldest first. Has all changes after the
+        # version `_recorded_since`.
+        self._changes: OrderedDict[str, int] = OrderedDict()
+        self._recorded_since = version
+
+    def record_change(self, function: str) -> None:
+        """Record what the current version has changed. An empty name means all functions."""
+        if not function:
+            self._changes.clear()
+            self._recorded_since = self.version
+            return
+        self._changes[function] = self.version
+        self._changes.move_to_end(function)
+        if len(self._changes) > MAX_RECORDED_CHANGES:
+            _, self._recorded_since = self._changes.popitem(last=False)
+
+    def changed_since(self, version: int) -> list[str] | None:
+        if not self._recorded_since <= version <= self.version:
+            return None
+        changes = self._changes
+        return [*itertools.takewhile(lambda name: changes[name] > version, reversed(changes))]
 
     def due_at(self) -> float:
         if not self.pending:
@@ -85,6 +112,15 @@ class LongPolls:
             if (topic := self._topics.get(key)) is not None:
                 topic.version = next(self._versions)
                 self.due_at = min(self.due_at, topic.due_at())
+                if key == _ALL_STATUSES:
+                    topic.record_change(function)
+
+    def changed_since(self, query: Query) -> list[str] | None:
+        """Return the functions that changed since the version `seen`. None if it needs all."""
+        if not query.changes or (query.what, query.function) != _ALL_STATUSES:
+            return None
+        topic = self._topics.get(_ALL_STATUSES)
+        return None if topic is None else topic.changed_since(query.seen)
 
     def pop_ready(self, now: float) -> list[tuple[PendingQuery, int]]:
         """Remove and return the queries that are due for a reply, each with the reply's version."""

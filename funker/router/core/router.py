@@ -7,7 +7,7 @@ themselves and keep across reconnects.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 
 from funker.protocol.call_record import CallRecord
@@ -45,7 +45,7 @@ from funker.router.core.events import (
 )
 from funker.router.core.fast_codec import encode_pong, json_text
 from funker.router.core.functions.access import Access
-from funker.router.core.functions.catalogue import Catalogue, NameResolver
+from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges, NameResolver
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, recall_leases
 from funker.router.core.long_polls import LongPolls
@@ -146,7 +146,7 @@ class Router:
             self._on_received(event.peer, event.message, event.frames, now)
         elif type(event) is Unreachable:
             self._on_unreachable(event.peer, event.call, now)
-        elif type(event) is Catalogue:
+        elif type(event) is Catalogue or type(event) is CatalogueChanges:
             self._on_catalogue(event, now)
         if now >= self._sweep_at:
             self._sweep(now)
@@ -184,19 +184,24 @@ class Router:
 
     # Queries
 
-    def status(self, now: float, *, include_replicas: bool = True) -> dict[str, FunctionStatus]:
-        """Return the status of all functions that have replicas, calls or a desired count."""
+    def status(
+        self, now: float, *, include_replicas: bool = True, changed: Iterable[str] | None = None
+    ) -> dict[str, FunctionStatus]:
+        """Return the status of all functions that have replicas, calls or a desired count.
+
+        With `changed`, omit the sleeping functions that it doesn't name.
+        """
         pools = self._replicas.pools
         desired = self._replicas.desired_replicas
-        functions = {
-            name: FunctionStatus(starting=count)
-            for name, count in desired.items()
-            if name not in pools
-        }
-        for name, pool in pools.items():
-            status = functions[name] = pool.status(now)
-            if include_replicas:
-                status.replicas = [replica.status(now) for replica in pool.replicas.values()]
+        names = [*desired, *pools] if changed is None else [*changed, *self._replicas.active]
+        functions = {}
+        for name in dict.fromkeys(names):
+            if (pool := pools.get(name)) is not None:
+                status = functions[name] = pool.status(now)
+                if include_replicas:
+                    status.replicas = [replica.status(now) for replica in pool.replicas.values()]
+            elif name in desired:
+                functions[name] = FunctionStatus(starting=desired[name])
         return functions
 
     def resolve(
@@ -387,7 +392,7 @@ class Router:
         elif (caller := self._callers.get(peer)) is not None:
             caller.mark_unreachable(now)
 
-    def _on_catalogue(self, catalogue: Catalogue, now: float) -> None:
+    def _on_catalogue(self, catalogue: Catalogue | CatalogueChanges, now: float) -> None:
         for function in catalogue.changed:
             self.long_polls.changed("status", function)
         for function in catalogue.redeployed:
@@ -396,6 +401,16 @@ class Router:
                 pool.load_failures.on_redeployed()
             if function in catalogue.stop_first:
                 self._replicas.pool(function).load_failures.expect_rollback(now)
+        if isinstance(catalogue, Catalogue):
+            self._replace_catalogue(catalogue, now)
+        else:
+            self._names.confirm(now)
+            self._replicas.update_some(catalogue.desired_replicas, catalogue.policies, now)
+        self._lookup.jobs_problem = catalogue.jobs_problem
+        self._resolve_unknown(now)
+        self._calls.fail_unserved(now)
+
+    def _replace_catalogue(self, catalogue: Catalogue, now: float) -> None:
         self._names.update(catalogue.functions, now, catalogue.environments)
         self.access.update(
             catalogue.keys, catalogue.public, catalogue.partly_public, is_cached=catalogue.is_cached
@@ -405,18 +420,15 @@ class Router:
                 self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid
         self._replicas.update(catalogue.desired_replicas, catalogue.policies, now)
         self._lookup.unrouted = catalogue.unrouted
-        self._lookup.jobs_problem = catalogue.jobs_problem
-        self._resolve_unknown(now)
-        self._calls.fail_unserved(now)
 
     def _resolve_unknown(self, now: float) -> None:
         """Resolve calls again if their function has no replicas and isn't in the catalogue."""
-        for function in [name for name in self._replicas.pools if name not in self._names]:
+        for function in [name for name in self._replicas.active if name not in self._names]:
             pool = self._replicas.pools[function]
             # With replicas, the function is being removed, and its remaining calls finish first.
             if not pool.replicas:
                 self.long_polls.changed("status", function)
-                del self._replicas.pools[function]
+                self._replicas.drop(function)
                 self._calls.reresolve(pool, now)
 
     def _sweep(self, now: float) -> None:
@@ -467,7 +479,8 @@ class Router:
         if self._names.is_overdue(now):
             self._resolve_unknown(now)  # don't keep waiting for a catalogue
         self._calls.ended.prune(now)
-        for function in self._replicas.drop_empty(self._names):
+        dropped = self._replicas.drop_empty(self._names)
+        for function in [*dropped, *self._replicas.deactivate_sleeping(now)]:
             self.long_polls.changed("status", function)
 
     @staticmethod

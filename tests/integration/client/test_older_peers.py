@@ -5,11 +5,17 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 
 import funker
-from tests.releases import WITHOUT_STREAMS, unpacked
+from funker.client.call_encoding import decode_result, request
+from funker.client.transport.event_loop import LoopTransport
+from funker.protocol.key_files import router_keys
+from funker.protocol.messages import JSON
+from funker.service.builtin_function import BuiltinFunction, BuiltinServer
+from tests.releases import PREVIOUS, WITHOUT_STREAMS, unpacked
 
 COUNT = """
     def handle(to=3):
@@ -64,3 +70,32 @@ def test_an_older_replica_neither_streams_nor_gets_streams(hub, pool, older):
     large = (b"x" * 1_000_000 for _ in range(30))
     with pytest.raises(funker.PayloadTooLarge, match="earlier release"):
         funker.function("count")(large)
+
+
+@pytest.mark.parametrize("release", [PREVIOUS, None], ids=["older", "current"])
+async def test_built_in_functions_share_a_connection_if_the_router_has_channels(
+    hub, release, tmp_path_factory
+):
+    if release:
+        tree = unpacked(release, tmp_path_factory.mktemp("release"))
+        hub.environment |= {"PYTHONPATH": f"{tree}:{tree}/runtime/python", "PYTHONSAFEPATH": "1"}
+    hub.start()
+    keys = router_keys(hub.environment["FUNKER_ROUTER_KEY_FILE"]).as_client
+    names = ["funker.one", "funker.two", "funker.three"]
+
+    async def own_name(name, _call):
+        return name
+
+    functions = [BuiltinFunction(name, partial(own_name, name), slots=1) for name in names]
+    server = BuiltinServer(functions, router=hub.endpoint, keys=keys)
+    try:
+        for _ in ("the first router", "its successor"):
+            async with LoopTransport(hub.endpoint, keys=keys) as router:
+                for name in names:
+                    call = request(name, b"{}", JSON, deadline=30)
+                    assert decode_result(await router.run_routed(call, waits=True)) == name
+            assert len(server._links) == (len(names) if release else 1)
+            hub.stop()
+            hub.start()
+    finally:
+        await server.close(0)

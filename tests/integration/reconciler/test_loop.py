@@ -31,6 +31,7 @@ from funker.util import process_log
 from tests.deployed import deployed
 from tests.limits import NEVER_S
 from tests.ports import free_port
+from tests.releases import PREVIOUS, unpacked
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
@@ -63,6 +64,10 @@ class Router:
         )
         first = self._process.stderr.readline().decode()
         assert "serving" in first, first + self._process.stderr.read().decode()
+
+    def use(self, tree):
+        """Start the next router from this source tree."""
+        self._environment |= {"PYTHONPATH": f"{tree}:{tree}/runtime/python", "PYTHONSAFEPATH": "1"}
 
     def kill(self):
         self._process.kill()
@@ -263,6 +268,36 @@ async def test_the_router_hears_of_all_functions(said, router, fleet):
         "mul: no suitable node",
     ]
     assert len(fleet.threads) == 1
+
+
+@pytest.mark.parametrize("release", [PREVIOUS, None], ids=["older", "current"])
+async def test_a_watcher_follows_changes_across_a_failover(
+    said, router, fleet, release, tmp_path_factory
+):
+    fleet.put(name="mul", wanted=0, running=0, image="mul:1")
+    async with LoopTransport(router.address, keys=router.keys()) as watcher:
+        statuses = watcher.statuses()
+
+        async def sees(**images):
+            async with asyncio.timeout(PATIENCE):
+                async for status in statuses:
+                    if {name: each.image for name, each in status.functions.items()} == images:
+                        return status
+            raise AssertionError("the connection was closed")
+
+        await sees(shop_add="add:1", mul="mul:1")
+        fleet.put(fleet.functions["mul"], image="mul:2")
+        assert (await sees(shop_add="add:1", mul="mul:2")).changed == ["mul"]
+        router.kill()
+        if release:
+            router.use(unpacked(release, tmp_path_factory.mktemp("release")))
+        router.start()
+        fleet.put(fleet.functions["mul"], image="mul:3")
+        await sees(shop_add="add:1", mul="mul:3")
+        del fleet.functions["mul"]
+        fleet.wake()
+        await sees(shop_add="add:1")
+    assert not [line for line in said.lines if "refuses" in line]
 
 
 async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):

@@ -100,6 +100,9 @@ class Access:
         """Register a token for the peer's key. This way, function tokens needn't be stored."""
         key = self._keys.get(peer[:FINGERPRINT_BYTES])
         if credential and key is not None:
+            replaced = self._credentials.get(peer[:FINGERPRINT_BYTES], "")
+            if replaced not in (credential, key.token) and self._tokens.get(replaced) is key:
+                del self._tokens[replaced]
             self._credentials[peer[:FINGERPRINT_BYTES]] = credential
             self._tokens.setdefault(credential, key)
 

@@ -12,6 +12,12 @@ The body of a SNAPSHOT is a JSON object:
 A function's other fields are copied into its status (`status.REPORTED_FIELDS`). Only `names` is
 required, and unknown fields are ignored, so the router and the reconciler can run different
 releases.
+
+Instead of the first three fields, a SNAPSHOT may have only changes:
+
+    base           the version of the catalogue that the changes apply to
+    changes        like `functions`, for some of the known functions, with the same
+                   `_STRUCTURAL_FIELDS` as before
 """
 
 from __future__ import annotations
@@ -30,6 +36,8 @@ from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
 
 #: The next catalogue is overdue this long after the previous one.
 CATALOGUE_OVERDUE_S = 5.0
+#: The fields of a function that only a complete catalogue may change.
+_STRUCTURAL_FIELDS = ("names", "routed", "http")
 
 
 class Catalogue(NamedTuple):
@@ -62,6 +70,17 @@ class Catalogue(NamedTuple):
     stop_first: Collection[str] = frozenset()
 
 
+class CatalogueChanges(NamedTuple):
+    """An event for a SNAPSHOT that lists only some functions. The fields are as in `Catalogue`."""
+
+    desired_replicas: Mapping[str, int]
+    policies: Mapping[str, CallPolicy]
+    changed: Collection[str]
+    jobs_problem: Error | None
+    redeployed: Collection[str]
+    stop_first: Collection[str]
+
+
 class NameResolver:
     """Resolves the names that callers use to full function names.
 
@@ -85,6 +104,10 @@ class NameResolver:
         self._function_names = FunctionNames(functions)
         self._updated_at = now
         self.environments = Environments(environments)
+
+    def confirm(self, now: float) -> None:
+        """Record that the names are still current."""
+        self._updated_at = now
 
     def may_appear(self, name: str, now: float) -> bool:
         """Return whether the name is unknown, but may appear in the next catalogue."""
@@ -148,52 +171,49 @@ class NameResolver:
 
 
 class ReconcilerReports:
-    """The reconciler's last report. `received_at` is None until the first one arrives."""
+    """The reconciler's last reports. `received_at` is None until the first one arrives."""
 
-    def __init__(self) -> None:
+    def __init__(self, first_version: int = 0) -> None:
+        """`first_version` differs between routers, so that changes for another one don't apply."""
         self.received_at: float | None = None
+        #: Increases with each SNAPSHOT.
+        self.version = first_version
         #: The status fields that come from the reconciler, by function.
         self.functions: dict[str, dict[str, Any]] = {}
         self.environments: list[Mapping[str, Any]] = []
         self._health_reports: list[HealthReport] = []
+        # The members of the complete SNAPSHOT and of its `functions`, each encoded as JSON.
+        self._encoded: dict[str, str] = {}
+        self._encoded_functions: dict[str, str] = {}
+        self._is_saved = True
 
-    def update(self, body: bytes, now: float) -> Catalogue:
+    def update(self, body: bytes, now: float) -> Catalogue | CatalogueChanges:
         """Apply a SNAPSHOT. If it is invalid, raises `ProtocolError` and changes nothing."""
         try:
-            catalogue = json.loads(body)
-            reports = catalogue["functions"]
-            keys = [Key.from_json(fields) for fields in catalogue.get("keys", ())]
+            snapshot = json.loads(body)
+            is_complete = "changes" not in snapshot
+            reports = snapshot["functions" if is_complete else "changes"]
+            keys = [Key.from_json(fields) for fields in snapshot.get("keys", ())]
             functions = {function: _parse_report(report) for function, report in reports.items()}
-            environments = list(catalogue.get("environments", ()))
-            jobs_problem = _unavailable(catalogue.get("jobs_problem"))
+            environments = list(snapshot.get("environments", ()))
+            jobs_problem = _unavailable(snapshot.get("jobs_problem"))
             health_reports = [
-                HealthReport.from_json(fields) for fields in catalogue.get("facts", ())
+                HealthReport.from_json(fields) for fields in snapshot.get("facts", ())
             ]
             parsed_environments = tuple(Environment.from_json(fields) for fields in environments)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"SNAPSHOT: not a catalogue: {error!r}") from None
+        if not is_complete:
+            self._require_applicable(snapshot.get("base"), functions)
         before = self.functions
         changed = [
             name
-            for name in before.keys() | functions.keys()
+            for name in (before.keys() | functions.keys() if is_complete else functions)
             if _without_scaling(before.get(name)) != _without_scaling(functions.get(name))
         ]
-        if self.received_at is None or self.environments != environments:
-            changed.append("")
-        self.received_at = now
-        self.functions = functions
-        self.environments = environments
-        self._health_reports = health_reports
-        return Catalogue(
-            {name: fields["names"] for name, fields in functions.items()},
-            unrouted=frozenset(name for name, fields in functions.items() if not fields["routed"]),
+        changes = CatalogueChanges(
             desired_replicas={name: fields["wanted"] for name, fields in functions.items()},
             policies={name: fields["policy"] for name, fields in functions.items()},
-            keys=keys,
-            public=_with_http_setting(functions, "public"),
-            partly_public=_with_http_setting(functions, "public_paths"),
-            stop_first=_with_http_setting(functions, "stop_first"),
-            environments=parsed_environments,
             changed=changed,
             jobs_problem=jobs_problem,
             redeployed=tuple(
@@ -201,11 +221,54 @@ class ReconcilerReports:
                 for name in changed
                 if name in before and _is_redeployed(before[name], functions.get(name))
             ),
+            stop_first=_with_http_setting(functions, "stop_first"),
         )
+        if is_complete and (self.received_at is None or self.environments != environments):
+            changed.append("")
+        if is_complete or changed or health_reports != self._health_reports:
+            self._is_saved = False
+        self.received_at = now
+        self.version += 1
+        self._health_reports = health_reports
+        if not is_complete:
+            self.functions.update(functions)
+            self._encoded |= _encode_members({"facts": snapshot.get("facts", ())})
+            self._encoded_functions |= _encode_members(reports)
+            return changes
+        self.functions = functions
+        self.environments = environments
+        self._encoded_functions = _encode_members(snapshot.pop("functions"))
+        self._encoded = _encode_members(snapshot)
+        return Catalogue(
+            {name: fields["names"] for name, fields in functions.items()},
+            unrouted=frozenset(name for name, fields in functions.items() if not fields["routed"]),
+            keys=keys,
+            public=_with_http_setting(functions, "public"),
+            partly_public=_with_http_setting(functions, "public_paths"),
+            environments=parsed_environments,
+            **changes._asdict(),
+        )
+
+    def _require_applicable(self, base: object, changes: Mapping[str, Mapping[str, Any]]) -> None:
+        if self.received_at is None or base != self.version:
+            raise ProtocolError("SNAPSHOT: the changes apply to another version of the catalogue")
+        for name, fields in changes.items():
+            before = self.functions.get(name)
+            if before is None or any(before[each] != fields[each] for each in _STRUCTURAL_FIELDS):
+                raise ProtocolError(f"SNAPSHOT: the change of {name} needs a complete catalogue")
+
+    def take_unsaved(self) -> bytes | None:
+        """Return the body of a complete SNAPSHOT, unless nothing changed since the last call."""
+        if self._is_saved:
+            return None
+        self._is_saved = True
+        functions = f'"functions":{{{",".join(self._encoded_functions.values())}}}'
+        return f"{{{','.join([functions, *self._encoded.values()])}}}".encode()
 
     def load_cached(self, body: bytes) -> Catalogue:
         """Load a previous router's cached catalogue, to use until the reconciler sends one."""
         catalogue = self.update(body, 0.0)
+        assert isinstance(catalogue, Catalogue)  # a new router refuses changes
         self.received_at = None
         return catalogue._replace(is_cached=True, jobs_problem=None)
 
@@ -214,9 +277,14 @@ class ReconcilerReports:
         return [report.aged_by(now - (self.received_at or now)) for report in self._health_reports]
 
     def add_to(self, functions: Mapping[str, FunctionStatus]) -> None:
-        """Fill in the reconciler's fields. `functions` must include all reported functions."""
-        for name, fields in self.functions.items():
-            vars(functions[name]).update(fields)
+        """Fill in the reconciler's fields."""
+        for name, status in functions.items():
+            vars(status).update(self.functions.get(name, ()))
+
+
+def _encode_members(members: Mapping[str, object]) -> dict[str, str]:
+    """Encode each member of a JSON object by itself, so that one can be replaced cheaply."""
+    return {name: f"{json.dumps(name)}:{json.dumps(value)}" for name, value in members.items()}
 
 
 def _without_scaling(fields: Mapping[str, Any] | None) -> Mapping[str, Any] | None:

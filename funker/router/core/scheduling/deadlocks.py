@@ -145,7 +145,7 @@ class DeadlockDetector:
 
     def break_deadlocks(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
         """Yield a queued call to fail for each current deadlock, with its error."""
-        for pool in self._replicas.pools.values():
+        for pool in self._replicas.active.values():
             if pool.deadlock is not None:
                 self._replicas.unblocked.add(pool)  # another chain may be the oldest now
                 if now >= pool.deadlock.broken_at + AVOIDANCE_PERIOD_S:
@@ -221,7 +221,7 @@ class DeadlockDetector:
         pools = self._replicas.pools
         stuck = dict[str, OpenCall]()
         progressing = list[OpenCall]()
-        full = {pool for pool in pools.values() if self._is_full(pool)}
+        full = {pool for pool in self._replicas.active.values() if self._is_full(pool)}
         for call in self._graph.calls.values() if full else ():
             if call.phase is Phase.QUEUED and call.parent is None:
                 continue  # no other call is waiting for this one

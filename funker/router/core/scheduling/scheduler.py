@@ -112,7 +112,7 @@ class Scheduler:
                 message = f"calls are queued for {pool_count} unknown functions, which is the limit"
                 hint = "the router has no list of functions: is the reconciler running?"
                 return queue_full_error(call, message, hint)
-            pool = self._replicas.pool(function)
+        pool = self._replicas.pool(function)
         call.function = function
         is_resend = call.message.resend
         call.served_before = pool.queue.served

@@ -11,6 +11,8 @@ Only this module changes the counts of free slots and running calls.
 - `FunctionPool.inflight` is the number of `running` calls and orphans across the pool's replicas.
 - A draining replica's slots aren't freed again, and it is removed when its last call finishes.
 - An orphan is a call that a replica holds, but that its caller hasn't yet resent to this router.
+- Every pool that has replicas or queued calls is in `Replicas.active`. Periodic work skips the
+  other pools, whose functions are asleep.
 """
 
 from __future__ import annotations
@@ -258,6 +260,14 @@ class FunctionPool:
             circle=self.deadlock.functions if self.deadlock else (),
         )
 
+    def is_asleep(self, now: float) -> bool:
+        """Whether nothing in the pool changes until it gets a call, a replica or a new version."""
+        if self.replicas or self.queue or self.desired_replicas or self.deadlock:
+            return False
+        if self.load_failures.last or self.crashes.loop(now):
+            return False
+        return self.demand.last_at is None or now > self.demand.last_at + STABLE_WINDOW_S + 1
+
     def _running_probes(self) -> int:
         """Count the probes in `inflight`. They must not keep the function from scaling to zero."""
         return sum(
@@ -278,12 +288,13 @@ class Replicas:
         self._limits = limits
         self._deadlines = deadlines
         self._since = now
-        self.desired_replicas: Mapping[str, int] = {}
-        self._policies: Mapping[str, CallPolicy] = {}
+        self.desired_replicas: dict[str, int] = {}
+        self._policies: dict[str, CallPolicy] = {}
         #: Pools that may be able to dispatch again, for example after falling below `max_inflight`.
         self.unblocked: set[FunctionPool] = set()
         self.budget = Budget(limits.queued_bytes)
         self.pools: dict[str, FunctionPool] = {}
+        self.active: dict[str, FunctionPool] = {}
         self._by_peer: dict[bytes, Replica] = {}
         # Replicas that left gracefully, each with the calls that it still held at that time.
         self._departed: OrderedDict[bytes, Container[str]] = OrderedDict()
@@ -304,6 +315,10 @@ class Replicas:
     # Functions
 
     def pool(self, function: str) -> FunctionPool:
+        """Return the function's pool for a change, which makes it active."""
+        pool = self.active.get(function)
+        if pool is not None:
+            return pool
         pool = self.pools.get(function)
         if pool is None:
             queue: Queue[OpenCall] = Queue(limit=self._limits.queue, budget=self.budget)
@@ -314,6 +329,7 @@ class Replicas:
                 desired_replicas=self.desired_replicas.get(function, 0),
                 since=self._since,
             )
+        self.active[function] = pool
         return pool
 
     def policy(self, function: str) -> CallPolicy:
@@ -330,29 +346,60 @@ class Replicas:
     def update(
         self, desired: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
     ) -> None:
-        self.desired_replicas = desired
-        self._policies = policies
-        for function, pool in self.pools.items():
-            was_scaled_to_zero = not pool.desired_replicas
-            pool.desired_replicas = desired.get(function, 0)
-            if was_scaled_to_zero:
-                pool.cold_start_began_at = (
-                    now if pool.desired_replicas and not pool.replicas else None
-                )
-            if pool.policy != (policy := self.policy(function)):
-                pool.policy = policy
-                self.unblocked.add(pool)
+        """Replace the desired counts and the policies of all functions."""
+        self.desired_replicas = dict(desired)
+        self._policies = dict(policies)
+        for pool in self.pools.values():
+            self._update_pool(pool, now)
+
+    def update_some(
+        self, desired: Mapping[str, int], policies: Mapping[str, CallPolicy], now: float
+    ) -> None:
+        """Like `update`, but leave the other functions as they are."""
+        self.desired_replicas.update(desired)
+        self._policies.update(policies)
+        for function in desired:
+            if (pool := self.pools.get(function)) is not None:
+                self._update_pool(pool, now)
+
+    def _update_pool(self, pool: FunctionPool, now: float) -> None:
+        function = pool.function
+        was_scaled_to_zero = not pool.desired_replicas
+        pool.desired_replicas = self.desired_replicas.get(function, 0)
+        if was_scaled_to_zero:
+            pool.cold_start_began_at = now if pool.desired_replicas and not pool.replicas else None
+        if pool.policy != (policy := self.policy(function)):
+            pool.policy = policy
+            self.unblocked.add(pool)
+        if pool.desired_replicas or function not in self.desired_replicas:
+            self.active[function] = pool
+
+    def drop(self, function: str) -> None:
+        del self.pools[function], self.active[function]
 
     def drop_empty(self, catalogue: Container[str]) -> list[str]:
         """Remove unknown functions that have neither replicas nor calls. Return their names."""
         dropped = [
             function
-            for function, pool in self.pools.items()
+            for function, pool in self.active.items()
             if pool.joined_at is None and not pool.queue and function not in catalogue
         ]
         for function in dropped:
-            del self.pools[function]
+            self.drop(function)
         return dropped
+
+    def deactivate_sleeping(self, now: float) -> list[str]:
+        """Take the catalogue's sleeping functions out of `active`. Return their names."""
+        asleep = [
+            function
+            for function, pool in self.active.items()
+            if pool.is_asleep(now) and function in self.desired_replicas
+        ]
+        for function in asleep:
+            del self.active[function]
+        if asleep:  # iterating takes as long after deletions as before, unless it is copied
+            self.active = dict(self.active.items())
+        return asleep
 
     # Replicas joining and leaving
 

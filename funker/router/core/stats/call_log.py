@@ -7,7 +7,7 @@ log is full, it evicts the oldest calls and the least recently called functions.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Any
@@ -146,7 +146,7 @@ class CallLog:
         self.record_outbox = self.outboxes["receipts"]
         # The reconciler's last reports.
         self._reports: Mapping[str, Mapping[str, Any]] = {}
-        self._replica_counts: Mapping[str, int] = {}
+        self._replica_counts: dict[str, int] = {}
         # The current minute, counted from the Unix epoch.
         self._minute = 0
         self._max_calls = calls
@@ -218,19 +218,26 @@ class CallLog:
             if not is_reserved(function):
                 self.outboxes["minutes"].add(RollupRow(rollup))
 
-    def record_replica_counts(self, counts: Mapping[str, int], at: float) -> None:
+    def record_replica_counts(
+        self, counts: Mapping[str, int], at: float, *, is_complete: bool = True
+    ) -> None:
         """Record which desired replica counts have changed. `at` is a Unix timestamp."""
         for name, count in counts.items():
             if (before := self._replica_counts.get(name, count)) != count:
                 change = ReplicaChange(name, round(at, 3), before, count)
                 self.outboxes["replicas"].add(ReplicaChangeRow(change))
-        self._replica_counts = counts
+        if is_complete:
+            self._replica_counts.clear()
+        self._replica_counts.update(counts)
 
-    def update(self, functions: Mapping[str, Mapping[str, Any]]) -> None:
-        """Update each function's current version from the reconciler's reports."""
+    def update(
+        self, functions: Mapping[str, Mapping[str, Any]], changed: Iterable[str] | None = None
+    ) -> None:
+        """Update the current version of the `changed` functions, or of all, from their reports."""
         self._reports = functions
-        for name in self.totals:
-            self._apply_report(name)
+        for name in self.totals if changed is None else changed:
+            if name in self.totals:
+                self._apply_report(name)
 
     def on_joined(self, function: str, image: str) -> None:
         """Record a new replica, except during a rollout, when old replicas may also start."""

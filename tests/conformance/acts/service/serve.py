@@ -11,7 +11,7 @@ import handler
 
 from funker.protocol.key_files import client_keys
 from funker.protocol.messages import Call
-from funker.service.builtin_function import BuiltinFunction
+from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 
 
 async def answer(call: Call) -> object:
@@ -21,12 +21,11 @@ async def answer(call: Call) -> object:
 async def main() -> None:
     leaving = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, leaving.set)
-    service = BuiltinFunction(
-        os.environ["FUNKER_FUNCTION"],
-        answer,
+    slots = int(os.environ.get("FUNKER_SLOTS", "1"))
+    service = BuiltinServer(
+        [BuiltinFunction(os.environ["FUNKER_FUNCTION"], answer, slots)],
         router=os.environ["FUNKER_ROUTER"],
         keys=client_keys(os.environ),
-        slots=int(os.environ.get("FUNKER_SLOTS", "1")),
     )
     await leaving.wait()
     await service.close(10)
