@@ -82,7 +82,7 @@ class Requests(socketserver.StreamRequestHandler):
             else:
                 port = self.client_address[1]
                 got = dict(method=method, target=target, headers=headers, size=len(body), port=port)
-                text = json.dumps(got).encode()
+                text = json.dumps({**got, "pid": os.getpid()}).encode()
                 self.wfile.write(b"HTTP/1.1 200 OK\\r\\ncontent-length: %d\\r\\n\\r\\n" % len(text))
                 self.wfile.write(text)
             if named.get("x-then") == "reset":

@@ -19,6 +19,7 @@ from funker.gateway.proxy import leases
 from tests.integration.client.conftest import Hub
 from tests.integration.conftest import Served
 from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report
+from tests.processes import is_gone
 from tests.waiting import until
 
 
@@ -364,8 +365,12 @@ def test_a_killed_server_fails_its_open_requests_alone(
     web()
     gateway = start()
     await_visits(gateway)
+    pid = gateway("/function/web/").json()["pid"]
     answer = gateway("/function/web/kill", b"")
     assert (answer.status, answer.json()["error"]) == (502, "replica_lost")
+    # The kernel closes a killed process's sockets one by one. Until it gets to the listening one, it
+    # still accepts connections, and their requests are open requests too.
+    assert is_gone(pid)
     after = gateway("/function/web/again")
     assert after.json().get("target") == "/again", after.body
 
