@@ -27,6 +27,8 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+import uvloop
+
 from funker.client.caller_settings import max_body
 from funker.client.jobs import max_json_size
 from funker.client.transport.event_loop import LoopTransport
@@ -197,7 +199,7 @@ class NoStore(FunkerError):
 def main() -> None:
     process_log.start("funker-jobs")
     try:
-        asyncio.run(serve(os.environ))
+        uvloop.run(serve(os.environ))
     except NoStore as error:
         log.error(error)
         sys.exit(EXIT_NO_STORE)

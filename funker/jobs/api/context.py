@@ -97,12 +97,11 @@ class JobsContext:
             may_learn_id = not existing or anonymous_keys.may_learn_id(existing, job)
             return id if may_learn_id else "", [], []
 
-        id, replaced, dispatched = await self.store_thread.run(add)
+        id, replaced, dispatched = await self.runner.run_and_wake(add)
         for earlier in dispatched:  # only the router knows whether it has started
             self.runner.withdraw(earlier)
         for replaced_id in replaced:
             self.runner.notify_ended(replaced_id)
-        self.runner.wake()
         return id
 
     async def find(
@@ -150,16 +149,15 @@ class JobsContext:
 
     async def wait_until_finished(self, id: str, caller: str, wait_s: float) -> Job:
         """Long-poll a job: return it once it has finished, or after `wait_s` seconds."""
-        job = await self.find(id, caller)
-        if job.state in FINAL or not wait_s:
-            return job
-        with self.runner.watch_completion(job.id) as finished:
-            # The job may have finished before the waiter was registered.
-            job = await self.find(job.id, caller)
-            if job.state not in FINAL:
-                await asyncio.wait([finished], timeout=wait_s)
-                job = await self.find(job.id, caller)
-        return job
+        # Watch first, because the job may finish right after it is read.
+        with self.runner.watch_completion(id) as finished:
+            job = await self.find(id, caller)
+            if job.state in FINAL or not wait_s:
+                return job
+            if job.id != id:  # found by its idempotency key
+                return await self.wait_until_finished(job.id, caller, wait_s)
+            await asyncio.wait([finished], timeout=wait_s)
+        return await self.find(id, caller)
 
 
 class JobsRequest(Request):

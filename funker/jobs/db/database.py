@@ -248,11 +248,13 @@ def distinct_values(
 
 
 def _create_engine(url: sa.URL) -> sa.Engine:
-    """Return an engine with a single connection, which is pinged before each use."""
-    options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0, "pool_pre_ping": True}
+    """Return an engine with a single connection. PostgreSQL's is pinged before each use."""
+    options: dict[str, Any] = {"pool_size": 1, "max_overflow": 0}
     if url.get_backend_name() == "postgresql":
         try:
-            engine = sa.create_engine(url, connect_args=_POSTGRESQL_OPTIONS, **options)
+            engine = sa.create_engine(
+                url, connect_args=_POSTGRESQL_OPTIONS, pool_pre_ping=True, **options
+            )
         except ModuleNotFoundError:
             hint = "pip install 'psycopg[binary]'"
             raise BadStore(

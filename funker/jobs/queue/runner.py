@@ -26,7 +26,7 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, retries, steps
 from funker.jobs.queue.lease import Lease
-from funker.jobs.queue.store import FINAL, DueJob, Job, State, Store
+from funker.jobs.queue.store import FINAL, MAX_DUE_PER_FUNCTION, DueJob, Job, State, Store
 from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, retry_until_available
 from funker.protocol.errors import CallError, FunkerError
 from funker.protocol.messages import Call, Error, Result, Withdraw
@@ -65,6 +65,8 @@ class Runner:
         #: The functions' call policies, which are the defaults for their jobs' steps.
         self.policies: dict[str, CallPolicy] = {}
         self._running: dict[str, Job] = {}
+        # The IDs of the running jobs whose call has ended, and whose outcome is being stored.
+        self._ending: set[str] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._wake = asyncio.Event()
         # The futures of `watch_completion`, by job ID.
@@ -77,6 +79,12 @@ class Runner:
 
     def wake(self) -> None:
         self._wake.set()
+
+    async def run_and_wake(self, work: Callable[[Store], T]) -> T:
+        """Run a query that may make jobs due, and start them, if possible in the same commit."""
+        # The loop resumes once `work` is queued, and queries run in the order in which they queue.
+        self.wake()
+        return await self._store_thread.run(work)
 
     def update_function(self, name: str, status: FunctionStatus) -> None:
         """Record the router's status of a function, which is empty if the function was removed."""
@@ -101,7 +109,10 @@ class Runner:
         return [name for name, count in counts if count >= max_in_flight(name, self.stopped)]
 
     def _counts(self) -> Counter[str]:
-        return Counter(job.function for job in self._running.values())
+        return Counter(job.function for job in self._in_flight())
+
+    def _in_flight(self) -> list[Job]:
+        return [job for job in self._running.values() if job.id not in self._ending]
 
     async def run(self) -> None:
         """Run jobs until the connection to the router is closed."""
@@ -218,22 +229,25 @@ class Runner:
         self._router.noted(routers)
         counts = self._counts()
         busy = self.saturated_functions
-        in_flight_bytes = sum(len(job.body) for job in self._running.values())
+        in_flight_bytes = sum(len(job.body) for job in self._in_flight())
+        free = MAX_CALLS - counts.total()
 
-        def begin(store: Store) -> tuple[bool, list[Job]]:
+        def begin(store: Store) -> tuple[list[Job], float | None]:
+            """Return the jobs to start, and when to look for more."""
             now = time.time()
-            due = store.due(now, limit=MAX_CALLS - len(self._running), saturated=busy)
+            due = store.due(now, limit=free, saturated=busy)
             ids = choose(due, counts, in_flight_bytes, self.stopped)
-            return bool(ids), store.begin(ids, now, routers) if ids else []
+            started = store.begin(ids, now, routers) if ids else []
+            if ids and not started:  # another process has taken the jobs
+                return [], now + POLL_INTERVAL_S / 100
+            has_more = len(started) < len(due) or len(due) >= MAX_DUE_PER_FUNCTION
+            return started, now if started and has_more else store.next_due()
 
-        if len(self._running) >= MAX_CALLS:
+        if free <= 0:
             return POLL_INTERVAL_S  # the next job to finish wakes the loop
-        found_any, started = await self._query(begin)
+        started, next_due_at = await self._query(begin)
         for job in started:
             self._start(job)
-        if found_any:  # another process may have taken the jobs
-            return 0.0 if started else POLL_INTERVAL_S / 100
-        next_due_at = await self._query(Store.next_due)
         return (
             POLL_INTERVAL_S
             if next_due_at is None
@@ -274,13 +288,25 @@ class Runner:
             callback = callbacks.create(owned, ended, now, max_body=max_body())
             return ended.state, store.end(job, ended, now, callback)
 
-        state, is_stored = await self._query(end)
+        state, is_stored = await self._store_outcome(job, end)
         if is_stored:
             self._router.settle(call.id)
         del self._running[job.id]
         if state in FINAL:
             self.notify_ended(job.id)
+
+    async def _store_outcome(self, job: Job, end: Callable[[Store], T]) -> T:
+        """Run `end`, and let the next job take this one's place in the same commit."""
+        self._ending.add(job.id)
+        try:
+            with contextlib.suppress(FunkerError):
+                return await self.run_and_wake(end)
+        finally:
+            self._ending.discard(job.id)
+        # The job counts against the limits again, so that unstored outcomes can't pile up.
+        result = await self._query(end)
         self.wake()
+        return result
 
     async def _query(self, work: Callable[[Store], T]) -> T:
         """Run a query, and retry until it succeeds."""

@@ -202,6 +202,42 @@ _attempt_is_running = (
 _database_clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
 _update_owned = jobs.update().where(*_attempt_is_running, _c.owner == sa.bindparam("me"))
 _locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
+_select_job = sa.select(*_job_columns).where(_c.id == sa.bindparam("id"))
+_select_owned = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == sa.bindparam("me"))
+_newly_due = (
+    sa.select(_c.id)
+    .where(IS_SCHEDULED, _c.due_at <= sa.bindparam("now"))
+    .order_by(_c.due_at)
+    .limit(DUE_BATCH_SIZE)
+    .with_for_update(skip_locked=True)
+)
+_mark_due = (
+    jobs.update()
+    .where(_c.id.in_(_newly_due))
+    .values(is_due=~HAS_CONCURRENCY_KEY, is_held=HAS_CONCURRENCY_KEY)
+    .returning(_c.function, _c.share)
+)
+_functions_due = distinct_values(_c.function, IS_DUE)
+_select_head = (
+    sa.select(_c.priority, _c.due_at, _c.id, _c.function, sa.func.length(_c.body))
+    .where(IS_DUE, _c.function == sa.bindparam("of_function"))
+    .order_by(_c.priority.desc(), _c.due_at)
+    .limit(sa.bindparam("limit", type_=sa.Integer))
+)
+_select_next_due = (
+    sa.select(_c.due_at).where(IS_SCHEDULED, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
+)
+_still_waiting = (
+    sa.select(_c.id)
+    .where(_c.id.in_(sa.bindparam("ids", expanding=True)), _c.state == State.WAITING)
+    .with_for_update(skip_locked=True)
+)
+_mark_running = (
+    jobs.update()
+    .where(_c.id.in_(_still_waiting))
+    .values(state=State.RUNNING, is_due=False)
+    .returning(*_job_columns)
+)
 _awaits_child = (
     HAS_CHILD,
     steps.c.child == sa.bindparam("of_child"),
@@ -244,59 +280,28 @@ class Store(Database):
 
     def due(self, now: float, *, limit: int, saturated: Collection[str]) -> list[DueJob]:
         """Return the due jobs in queue order, except those of the `saturated` functions."""
-        newly_due = (
-            sa.select(_c.id)
-            .where(IS_SCHEDULED, _c.due_at <= now)
-            .order_by(_c.due_at)
-            .limit(DUE_BATCH_SIZE)
-            .with_for_update(skip_locked=True)
-        )
         with self.transaction() as connection:
-            mark_due = (
-                jobs.update()
-                .where(_c.id.in_(newly_due))
-                .values(is_due=~HAS_CONCURRENCY_KEY, is_held=HAS_CONCURRENCY_KEY)
-            )
-            for function, concurrency_key in {
-                *connection.execute(mark_due.returning(_c.function, _c.share))
-            }:
+            for function, concurrency_key in {*connection.execute(_mark_due, {"now": now})}:
                 concurrency_keys.admit(self, function, concurrency_key, now)
             heads: list[Any] = []
             for function in connection.execute(_functions_due).scalars().all():
                 if function not in saturated:
-                    query = (
-                        sa.select(_c.priority, _c.due_at, _c.id, _c.function, _size_of_body)
-                        .where(IS_DUE, _c.function == function)
-                        .order_by(_c.priority.desc(), _c.due_at)
-                        .limit(min(limit, MAX_DUE_PER_FUNCTION))
-                    )
-                    heads += connection.execute(query).all()
+                    values = {"of_function": function, "limit": min(limit, MAX_DUE_PER_FUNCTION)}
+                    heads += connection.execute(_select_head, values).all()
         heads.sort(key=lambda row: (-row.priority, row.due_at))
         return [DueJob(*row[2:]) for row in heads[:limit]]
 
     def next_due(self) -> float | None:
         """Return when the next waiting job is due, or None."""
         with self.transaction() as connection:
-            query = (
-                sa.select(_c.due_at).where(IS_SCHEDULED, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
-            )
-            due_at: float | None = connection.execute(query).scalar()
+            due_at: float | None = connection.execute(_select_next_due).scalar()
             return due_at
 
     def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
         """Mark waiting jobs as running and return them. `routers` may receive their calls."""
-        waiting = sa.select(_c.id).where(_c.id.in_(ids), _c.state == State.WAITING)
-        values = {
-            "state": State.RUNNING, "started_at": now, "routers": json.dumps(routers),
-            "is_due": False, "owner": self._owner_id,
-        }  # fmt: skip
+        values = {"started_at": now, "routers": json.dumps(routers), "owner": self._owner_id}
         with self.transaction() as connection:
-            rows = connection.execute(
-                jobs.update()
-                .where(_c.id.in_(waiting.with_for_update(skip_locked=True)))
-                .values(**values)
-                .returning(*_job_columns)
-            )
+            rows = connection.execute(_mark_running, {"ids": ids, **values})
             started = {row.id: Job(*row) for row in rows}
         return [started[id] for id in ids if id in started]
 
@@ -334,8 +339,8 @@ class Store(Database):
         with self.transaction() as connection:
             if self.is_shared:
                 self._take_over(connection)
-            query = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == self._owner_id)
-            return {row.id: row.unwanted for row in connection.execute(query)}
+            rows = connection.execute(_select_owned, {"me": self._owner_id})
+            return {row.id: row.unwanted for row in rows}
 
     def _take_over(self, connection: sa.Connection) -> None:
         name = runners.c.name
@@ -550,9 +555,8 @@ class Store(Database):
     # Reading
 
     def get(self, id: str) -> Job | None:
-        with self.transaction():
-            matches = self._select(sa.select(*_job_columns).where(_c.id == id))
-            return matches[0] if matches else None
+        with self.transaction() as connection:
+            return next((Job(*row) for row in connection.execute(_select_job, {"id": id})), None)
 
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
@@ -700,8 +704,6 @@ def _select_duplicate(job: NewJob) -> sa.Select[str]:
     )
 
 
-_functions_due = distinct_values(_c.function, IS_DUE)
-_size_of_body = sa.func.length(_c.body)
 _other = steps.alias()
 _has_later_step = sa.exists().where(
     _other.c.job == steps.c.job, steps.c.position > 0, _other.c.position > steps.c.position

@@ -97,6 +97,8 @@ class TriggeredJobs:
         `service` is the caller's service, or empty. An unknown name is returned unchanged, so that
         the job later fails with the router's error.
         """
+        if not service and name in self._functions:  # a full name
+            return name
         try:
             reply = await self._router.query("function", function=name, id=service)
         except CallError:
@@ -138,8 +140,7 @@ class TriggeredJobs:
             for event in parsed_events
             for function in subscribers(event.attributes["type"], reachable_functions)
         ]
-        ids = await self._store_thread.run(lambda store: event_jobs.add(store, jobs, now))
-        self._runner.wake()
+        ids = await self._runner.run_and_wake(lambda store: event_jobs.add(store, jobs, now))
         ids_by_source: dict[str, dict[str, str]] = {}
         for job, id in zip(jobs, ids, strict=True):
             ids_by_source.setdefault(job.source, {})[job.function] = id
