@@ -72,6 +72,20 @@ def hammer(ground: Ground, seed: int) -> Plan:
     )
 
 
+def prefetching(ground: Ground, seed: int) -> Plan:
+    """Short calls queue up for one slot, so the router prefetches, while processes are killed."""
+    callers = 6
+    # The replica may hold a call of each caller.
+    target = Target(f"prefetch-{seed}", idempotent=False, replicas=1, slots=callers)
+    return Plan(
+        {target: {"replicas": 1, "isolation": "none"}},
+        kinds=[kind for kind in ground.kinds if kind in KILLS],
+        rate=HAMMER_RATE,
+        load={"callers": callers, "takes": (0.001, 0.003), "pause": 0.0},
+        soon=HAMMER_SOON_S,
+    )
+
+
 def promises(ground: Ground, seed: int, *, longest: float) -> Plan:
     """Jobs and events of several clients at once. Some jobs take `longest` seconds."""
     quick = Target(f"quick-{seed}", idempotent=False, replicas=2, slots=4)

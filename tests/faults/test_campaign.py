@@ -47,3 +47,10 @@ def test_no_call_runs_twice_however_often_processes_are_killed(
     ground: Ground, seed: int, say: Callable[[str], None]
 ) -> None:
     campaign(ground, plans.hammer, seed, HAMMER_SECONDS, say)
+
+
+@pytest.mark.release
+def test_no_prefetched_call_runs_twice(
+    ground: Ground, seed: int, say: Callable[[str], None]
+) -> None:
+    campaign(ground, plans.prefetching, seed, HAMMER_SECONDS, say)

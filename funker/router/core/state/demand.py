@@ -8,7 +8,8 @@ calls per second.
         Knative's autoscaler). A sliding window counter with 1 s buckets, which prorates the oldest
         bucket. A window that reaches back before the start of measurement is shortened, to no less
         than 6 s, so that a new router doesn't underreport the load.
-    S   the time from dispatching a call to its outcome
+    S   the time from dispatching a call to its outcome. For a replica that prefetches, the time
+        for which the call ran (see `prefetch`)
     R   the time from a one-shot replica's outcome to the READY of its replacement, which is matched
         by the NAME.SLOT prefix of the replica name NAME.SLOT.TASK
 
