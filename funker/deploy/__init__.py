@@ -5,6 +5,7 @@ deployer              plans and applies deploys, with canaries and smoke tests
 remote                deploys through the controller with a key, without engine access
 typed_schema          gets the JSON schema of a typed handler's arguments
 source_warnings       warnings about source that won't work as it suggests
+propagation           waits until the router applies new settings
 smoke_tests           calls that a new version must pass before it gets traffic
 ownership             decides whether a deploy may replace an existing function
 pending_deploys       tracks incomplete project deploys

@@ -14,7 +14,7 @@ from funker.backends.deployment import needs_release
 from funker.backends.errors import NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.route_conflicts import require_free_address
-from funker.deploy import pending_deploys
+from funker.deploy import pending_deploys, propagation
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import build_spec, open_source
 from funker.deploy.smoke_tests import validate_checks
@@ -236,6 +236,7 @@ class Deployer:
             raise
         if checks or self._is_canary(canary_name):  # the canary has been promoted
             self.backend.remove(canary_name, wait=False)
+        propagation.wait_for_router(self.backend, deployment)
         return deployment
 
     def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:

@@ -101,6 +101,7 @@ def rollback(
         output.note(f"{', '.join(canaries)} gets no more calls; {name} stays as it is")
         return
     from funker.backends.route_conflicts import require_free_address
+    from funker.deploy import propagation
     from funker.spec.versions import rollback_target
 
     target = rollback_target(name, backend.versions(name), version)
@@ -109,6 +110,7 @@ def rollback(
     with output.progress():
         deployment = backend.roll_back(target, about=deploy_metadata(message))
     _abort_canaries(backend, deployment.name, message)
+    propagation.wait_for_router(backend, deployment)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(f"{deployment.name}\n")

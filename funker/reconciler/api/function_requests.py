@@ -15,7 +15,7 @@ from funker import __version__
 from funker.backends.errors import NoPolicy
 from funker.backends.models import DeployedFunction, LogLine
 from funker.backends.route_conflicts import require_free_address
-from funker.deploy import pending_deploys
+from funker.deploy import pending_deploys, propagation
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound
@@ -186,6 +186,7 @@ class Rollback(_FunctionRequest):
         fleet.deploys.cancel(name)
         metadata = DeployInfo(by=self.by, message=self.message)
         deployment = backend.roll_back(target, about=metadata)
+        propagation.wait_for_router(backend, deployment)
         return {"version": target.number, "replicas": deployment.replicas}
 
 

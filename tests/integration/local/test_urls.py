@@ -7,13 +7,16 @@ import os
 import signal
 import socket
 import subprocess
+import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from funker.backends.errors import ControllerFailed, NoController
 from funker.deploy.keys import create_key, remove_key
+from tests.command_line import Funker
 from tests.integration.local.conftest import PATIENCE, Machine, kill
 from tests.ports import free_port
 from tests.waiting import until
@@ -58,6 +61,31 @@ def test_a_function_that_isn_t_public_is_called_with_the_token_of_a_key(machine:
     remove_key(machine.backend, "shop")
     refused = ask(port, "-H", f"Authorization: Bearer {made.token}")
     assert json.loads(refused)["error"] == "unauthorized"
+
+
+def test_deploy_and_rollback_return_only_when_the_router_has_the_new_settings(
+    machine: Machine,
+) -> None:
+    port = free_port()
+    up(machine, str(port))
+    funker = Funker(machine.environ)
+    source = machine.write(ADD, "add")
+    funker.ok("deploy", source)
+    reconciler = machine.controller()["reconciler"]
+
+    def ask_after(*words: str | Path) -> bytes:
+        """Run a command while the reconciler is late, and call the function at once."""
+        os.kill(reconciler, signal.SIGSTOP)
+        resume = threading.Timer(1.5, os.kill, (reconciler, signal.SIGCONT))
+        resume.start()
+        try:
+            funker.ok(*words)
+            return ask(port)
+        finally:
+            resume.join()
+
+    assert ask_after("deploy", "--public", source) == b"3"
+    assert json.loads(ask_after("rollback", "add"))["error"] == "unauthorized"
 
 
 def test_options_stay_after_down_and_after_a_crash_until_they_are_reset(machine: Machine) -> None:

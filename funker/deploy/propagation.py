@@ -1,0 +1,33 @@
+"""Waits until the router applies a function's new settings, such as `--public`."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from funker.backends.base import Backend
+from funker.backends.models import Deployment
+from funker.protocol.errors import FunkerError
+from funker.protocol.status import RouterStatus
+
+#: The reconciler passes a change on within a fraction of this, unless it is down.
+_TIMEOUT_S = 5.0
+_POLL_INTERVAL_S = 0.05
+
+
+def wait_for_router(backend: Backend, deployment: Deployment) -> None:
+    """Return once the router has the deployed version. Without a working controller, give up."""
+    has_waited_for_replicas = deployment.restarted and deployment.replicas
+    if deployment.outcome != "updated" or has_waited_for_replicas:
+        return
+    deadline = time.monotonic() + _TIMEOUT_S
+    with contextlib.suppress(FunkerError), backend.controller() as controller:
+        number = max((version.number for version in backend.versions(deployment.name)), default=0)
+        while time.monotonic() < deadline:
+            status = RouterStatus.from_json(controller.query("status"))
+            function = status.functions.get(deployment.name)
+            if function is not None and (function.version or 0) >= number:
+                return
+            if (status.snapshot_age_s or 0.0) > _TIMEOUT_S:
+                return
+            time.sleep(_POLL_INTERVAL_S)
