@@ -21,6 +21,8 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.docker_context import Endpoint
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.backends.swarm.storage.monitor import StorageMonitor
 from funker.images.builder import Image
 from funker.images.registry import push
@@ -211,10 +213,23 @@ def test_the_registry_frees_unused_images_and_keeps_all_versions(site: Site) -> 
     def used_bytes() -> int:
         return int(site.run_in("funker_registry", "du", "-sb", "/var/lib/registry").split()[0])
 
+    def collect_thrice() -> None:
+        for _ in range(3):
+            site.run_in("funker_registry", "python3", "-c", AGE_FILES)
+            site.monitor().collect()
+
     before = used_bytes()
-    for _ in range(3):
-        site.run_in("funker_registry", "python3", "-c", AGE_FILES)
-        site.monitor().collect()
+    for name in (MANUAL_BACKUP, SCHEDULED_BACKUP):
+        backup = site.engine.client.services.create(
+            site.cluster.env["FUNKER_BASE"],
+            name=name,
+            labels={STACK_LABEL: STACK},
+            mode=docker.types.ServiceMode("replicated", 0),
+        )
+        collect_thrice()
+        backup.remove()
+        assert used_bytes() == before, "a running backup may need any image"
+    collect_thrice()
     assert used_bytes() < before - 5_000_000
 
     site.remove_images("kept")

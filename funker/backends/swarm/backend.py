@@ -365,9 +365,9 @@ class Swarm(StoreBackend):
     ) -> Summary:
         """Raises `NoController`, because the controller's image reads secrets and volumes."""
         from funker.backends.swarm.backup import exporter
-        from funker.backends.swarm.control_plane import backup_service
+        from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 
-        prefix = backup_service.NAME if scheduled else "funker-backup"
+        prefix = SCHEDULED_BACKUP if scheduled else MANUAL_BACKUP
         return exporter.export(self._engine, archive, with_images=images, service_prefix=prefix)
 
     def run_backup_worker(self, request: Request) -> Backup | None:

@@ -14,6 +14,7 @@ from typing import Any
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components, logs, temporary_service
 from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import NETWORK, STACK, STACK_LABEL, find_network
 from funker.backends.swarm.services.service_reader import Service, stack_of, unix_time, variables_of
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
@@ -29,7 +30,7 @@ from funker.backup.scheduled.task import (
 )
 
 #: The name of the worker's service, and the prefix of the services that it starts.
-NAME = "funker-scheduled-backup"
+NAME = temporary_service.SCHEDULED_BACKUP
 #: The setting with a constraint for the worker's node.
 PLACEMENT = "FUNKER_BACKUP_PLACEMENT"
 _TEST_NAME = "funker-backup-test"
@@ -140,7 +141,7 @@ def _spec(
             "Resources": _RESOURCES,
             "RestartPolicy": {"Condition": "none"},
             # The output must be readable, whatever the engine's default log driver is.
-            "LogDriver": {"Name": "json-file"},
+            "LogDriver": LOG_DRIVER,
         },
         "Mode": {"Replicated": {"Replicas": 1}},
         "EndpointSpec": {"Mode": "dnsrr"},

@@ -28,6 +28,9 @@ from funker.spec.parse.values import MAX_NAME_CHARS
 
 #: The resource limits of one-off programs: 256 MiB of memory.
 ONE_OFF_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
+#: The prefixes of the names of the services that a backup starts.
+MANUAL_BACKUP = "funker-backup"
+SCHEDULED_BACKUP = "funker-scheduled-backup"
 
 
 @contextlib.contextmanager

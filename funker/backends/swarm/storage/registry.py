@@ -20,6 +20,7 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.tasks import Task, state_of
+from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.backends.swarm.storage import node_jobs
 from funker.images.plan import TAG_DIGITS
 from funker.images.unused_images import hashes, retention_s
@@ -30,8 +31,6 @@ _PROGRAM = "funker.images.registry_storage"
 _ROOT = "/var/lib/registry"
 #: The variable with which compose.registry.yaml turns off the registry's blob cache.
 _NO_CACHE = "REGISTRY_STORAGE_CACHE_BLOBDESCRIPTOR=none"
-#: The prefix of the names of a backup's temporary services.
-_BACKUP_PREFIX = "funker-backup"
 #: The hashes are part of a service spec, which has a size limit.
 _MAX_NEEDED_HASHES = 35_000
 #: Matches a reference to an image in the registry. The groups are its repository and short digest.
@@ -91,7 +90,8 @@ class Registry(NamedTuple):
         return self._run("collect", [str(retention_s(variables)), *sorted(needed)])
 
     def _belongs_to_backup(self, service: Service) -> bool:
-        return bool(stack_of(service)) and service["Spec"]["Name"].startswith(_BACKUP_PREFIX)
+        name: str = service["Spec"]["Name"]
+        return bool(stack_of(service)) and name.startswith((MANUAL_BACKUP, SCHEDULED_BACKUP))
 
     def _run(self, command: str, arguments: Sequence[str]) -> dict[str, Any]:
         mounts = [
