@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 
 from funker.backends.base import Backend
+from funker.backup.scheduled import settings
 from funker.protocol.errors import FunkerError
 from funker.protocol.pause import is_paused
 from funker.protocol.status import HealthReport
@@ -16,14 +17,13 @@ log = logging.getLogger(__name__)
 
 def start(environ: Mapping[str, str], backend: Backend) -> Callable[[], Sequence[HealthReport]]:
     """Start the thread, and return a function that returns its health reports."""
-    if not environ.get("FUNKER_BACKUP"):
+    if not environ.get(settings.DESTINATION):
         return lambda: ()
     if is_paused(environ):
         log.info("the controller is paused, so it makes no backups")
         return lambda: ()
 
-    # Imported here, so that a controller without backups doesn't load them.
-    from funker.backup.scheduled import settings
+    # Imported here, so that a controller without backups doesn't load it.
     from funker.backup.scheduled.scheduler import Scheduler
 
     try:

@@ -2,5 +2,6 @@
 
 layout     reads the registry's files
 collector  removes unused images
-__main__   the program that the reconciler runs on the registry's node
+
+The reconciler runs this package as a program on the registry's node.
 """

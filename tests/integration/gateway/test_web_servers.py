@@ -368,8 +368,8 @@ def test_a_killed_server_fails_its_open_requests_alone(
     pid = gateway("/function/web/").json()["pid"]
     answer = gateway("/function/web/kill", b"")
     assert (answer.status, answer.json()["error"]) == (502, "replica_lost")
-    # The kernel closes a killed process's sockets one by one. Until it gets to the listening one, it
-    # still accepts connections, and their requests are open requests too.
+    # The kernel closes a killed process's sockets one by one. Until it gets to the listening one,
+    # it still accepts connections, and their requests are open requests too.
     assert is_gone(pid)
     after = gateway("/function/web/again")
     assert after.json().get("target") == "/again", after.body

@@ -150,7 +150,8 @@ class UpdatableSwarm(PretendSwarm):
     def answer(self, method: str, path: str, filters: Any, body: Any) -> Any:
         match method, path.strip("/").split("/"):
             case "GET", ["info"]:
-                return {"Swarm": {"LocalNodeState": "active", "ControlAvailable": True}}
+                swarm = {"LocalNodeState": "active", "ControlAvailable": True}
+                return {"Swarm": swarm, "LoggingDriver": "local"}
             case "GET", ["networks"]:
                 return [{"Id": identity, "Name": name} for identity, name in NETWORK_NAMES.items()]
             case "POST", ["services", identity, "update"]:

@@ -13,6 +13,8 @@ round trip, this halves the throughput.
 
 from __future__ import annotations
 
+import math
+
 from funker.router.core.fast_codec import read_stats
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import Replica
@@ -31,8 +33,8 @@ def prefetch_count(replica: Replica) -> int:
     service_s = pool.demand.service.value
     if not replica.running or replica.draining or not replica.accepted or service_s is None:
         return 0
-    if pool.policy.max_inflight is not None or pool.deadlock is not None:
-        return 0  # both depend on the router deciding when each call starts
+    if pool.spare_concurrency < math.inf or pool.deadlock is not None:
+        return 0  # for a concurrency limit or a deadlock, the router decides when each call starts
     limit = replica.ready.prefetch
     if limit * service_s > PREFETCH_WINDOW_S:
         limit = int(PREFETCH_WINDOW_S / service_s)
