@@ -85,14 +85,21 @@ def decode_result(outcome: Result | Error) -> Any:
 
 def encode_arguments(value: Any) -> tuple[str, bytes]:
     """Like `encode_value`, but dates, enums, models and similar values become JSON, too."""
-    try:
+    with contextlib.suppress(TypeError):
         return encode_value(value)
-    except TypeError:
-        from funker.util.json_values import to_json_value
+    from funker.util.json_values import has_secret, to_json_value
 
-        with contextlib.suppress(TypeError, ValueError, RecursionError):
-            return encode_value(to_json_value(value))
-        raise
+    try:
+        converted = to_json_value(value)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise _unsendable(error) from None
+    content_type, body = encode_value(converted)
+    if b"**********" in body and has_secret(value):
+        raise TypeError(
+            "the arguments can't be sent (a model would replace its secret with asterisks): "
+            "pass its fields, with the secret's get_secret_value()"
+        )
+    return content_type, body
 
 
 def encode_value(value: Any) -> tuple[str, bytes]:
@@ -102,10 +109,14 @@ def encode_value(value: Any) -> tuple[str, bytes]:
     try:
         return JSON, json.dumps(value, allow_nan=False, separators=(",", ":")).encode()
     except (TypeError, ValueError, RecursionError) as error:
-        raise TypeError(
-            f"the arguments can't be sent ({error}): use JSON values or bytes,"
-            " or one file: funker.function(NAME)(file)"
-        ) from None
+        raise _unsendable(error) from None
+
+
+def _unsendable(cause: Exception) -> TypeError:
+    return TypeError(
+        f"the arguments can't be sent ({cause}): use JSON values or bytes,"
+        " or one file: funker.function(NAME)(file)"
+    )
 
 
 def decode_value(content_type: str, body: bytes) -> Any:

@@ -44,6 +44,18 @@ def to_json_value(value: Any) -> Any:
     raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
 
 
+def has_secret(value: Any) -> bool:
+    """Whether the value contains one of pydantic's secrets, which a model masks in its JSON."""
+    if hasattr(type(value), "get_secret_value"):
+        return True
+    if hasattr(type(value), "__pydantic_fields_set__"):
+        value = value.model_dump()
+    elif hasattr(type(value), "__dataclass_fields__"):
+        value = [getattr(value, field.name) for field in sys.modules["dataclasses"].fields(value)]
+    items = [*value.values()] if isinstance(value, Mapping) else value
+    return isinstance(items, list | tuple | set | frozenset) and any(map(has_secret, items))
+
+
 def _to_key(key: object) -> object:
     if not isinstance(converted := to_json_value(key), _JSON_SCALARS):
         raise TypeError(f"a {type(key).__name__} can't be the key of a JSON object")

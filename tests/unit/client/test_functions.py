@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import threading
 from typing import Any
 
+import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -161,6 +163,31 @@ def direct(monkeypatch: pytest.MonkeyPatch) -> Direct:
     monkeypatch.setattr(pool, "transport", lambda _: transport)
     monkeypatch.setattr(pool, "direct", lambda _: transport)  # used by coroutines
     return transport
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+class RevealingLogin(Login):
+    @pydantic.field_serializer("password", when_used="json")
+    def reveal(self, password: pydantic.SecretStr) -> str:
+        return password.get_secret_value()
+
+
+@dataclasses.dataclass
+class Account:
+    logins: list[Login]
+
+
+@pytest.mark.parametrize(
+    "wrap", [lambda login: login, lambda login: {"a": (login,)}, lambda login: Account([login])]
+)
+def test_a_secret_is_never_sent_as_asterisks(direct: Direct, wrap: Any) -> None:
+    with pytest.raises(TypeError, match="get_secret_value"):
+        functions.call("add", value=wrap(Login(password="hunter2")))
+    assert direct.calls == []
+    assert "hunter2" in str(functions.call("add", value=wrap(RevealingLogin(password="hunter2"))))
 
 
 def test_every_keyword_of_call_goes_to_the_handler(direct: Direct) -> None:
