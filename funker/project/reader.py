@@ -167,7 +167,7 @@ class Project(NamedTuple):
     def names_of(self, words: Sequence[str]) -> tuple[str, ...] | None:
         """Resolve function names or source paths to names. Return None if any word is neither.
 
-        Raises `FileError` for a shared function.
+        A path stands for all functions with that source. Raises `FileError` for a shared function.
         """
         if shared := {*words} & {*self.shared}:
             hint = "Remove it from `shared`, and the environment gets a copy."
@@ -180,12 +180,15 @@ class Project(NamedTuple):
             for function in self.functions
             for name in (function.key, function.name)
         }
-        names_by_source = {
-            Path(str(function.config.source)).resolve(): function.name
-            for function in self.functions
-        }
-        resolved = [names.get(word) or names_by_source.get(Path(word).resolve()) for word in words]
-        return None if None in resolved else tuple(filter(None, resolved))
+        names_by_source: dict[Path, list[str]] = {}
+        for function in self.functions:
+            source = Path(str(function.config.source)).resolve()
+            names_by_source.setdefault(source, []).append(function.name)
+        resolved = [
+            [names[word]] if word in names else names_by_source.get(Path(word).resolve(), [])
+            for word in words
+        ]
+        return tuple(name for each in resolved for name in each) if all(resolved) else None
 
     def select(self, names: tuple[str, ...]) -> tuple[DesiredFunction, ...]:
         """Return the functions with these names, or all if there are none. Raises `FileError`."""

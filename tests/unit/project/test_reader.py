@@ -91,6 +91,11 @@ def test_a_function_s_own_directory_has_a_say(project: Callable[..., Project]) -
     assert read_function_settings("functions/resize", {}) == {}
 
 
+def test_a_path_stands_for_all_functions_with_that_source(project: Callable[..., Project]) -> None:
+    read = project("functions:\n  a: {source: functions/thumb}\n  b: {source: functions/thumb}\n")
+    assert read.names_of(["functions/thumb"]) == ("a", "b")
+
+
 def test_a_project_is_found_from_below(
     project: Callable[..., Project], monkeypatch: pytest.MonkeyPatch
 ) -> None:
