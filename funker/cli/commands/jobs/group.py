@@ -75,7 +75,8 @@ def submit(
         ),
     ] = None,
     priority: Annotated[
-        int, typer.Option(metavar="N", help="Jobs with a higher priority run first.")
+        int,
+        typer.Option(metavar="N", help="Start this job before waiting ones with a lower priority."),
     ] = 0,
     idempotency_key: Annotated[
         str | None,
