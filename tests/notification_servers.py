@@ -103,8 +103,11 @@ class Mailbox:
         self.port = free_port()
         self.url = f"mailto://127.0.0.1:{self.port}?from=funker@example.com&to=ops@example.com"
         self.mails: list[EmailMessage] = []
+        self.response = "250 OK"
 
     async def handle_DATA(self, _server: object, _session: object, envelope: Any) -> str:  # noqa: N802
+        if self.response != "250 OK":
+            return self.response
         self.mails.append(email.message_from_bytes(envelope.content, policy=email.policy.default))
         return "250 OK"
 

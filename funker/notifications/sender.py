@@ -24,6 +24,15 @@ if TYPE_CHECKING:
 HEARTBEAT_TIMEOUT_S = 10.0
 #: Apprise's plugins for services that show plain text as it is.
 _PLAIN_TEXT_PLUGINS = ("NotifyEmail", "NotifyNtfy")
+#: Explanations, by a phrase in the library's error.
+_CONNECTION_ERRORS = {
+    "Connection refused": "the connection was refused",
+    "Name or service not known": "its host name can't be resolved",
+    "name resolution": "its host name can't be resolved",
+    "CERTIFICATE_VERIFY_FAILED": "its TLS certificate isn't trusted",
+    "STARTTLS": "it doesn't offer TLS",
+    "timed out": "it doesn't respond",
+}
 
 
 def send_message(url: str, message: Message) -> str:
@@ -51,6 +60,7 @@ def send_message(url: str, message: Message) -> str:
     library_log = io.StringIO()
     handler = logging.StreamHandler(library_log)
     apprise.logger.addHandler(handler)
+    apprise.logger.setLevel(logging.DEBUG)  # only this level has the causes of failures
     try:
         is_sent = apprise.Apprise(plugin, asset=asset).notify(
             body, message.title, notify_type=message.type, body_format=text_format
@@ -58,10 +68,25 @@ def send_message(url: str, message: Message) -> str:
     finally:
         apprise.logger.removeHandler(handler)
     if not is_sent:
-        if status := re.search(r"error=(\d{3})\b", library_log.getvalue()):
-            raise DeliveryFailed(f"{service} responded with HTTP status {status[1]}")
-        raise DeliveryFailed(f"{service} is unreachable, or has refused the message")
+        raise _failure(service, library_log.getvalue())
     return service
+
+
+def _failure(service: str, library_log: str) -> DeliveryFailed:
+    """Return the error for a failed delivery, with the cause that Apprise has logged."""
+    # Other lines may quote the message, which is a user's text.
+    causes = "\n".join(re.findall(r"(?m)^(?:Socket Exception: |Failed to ).*", library_log))
+    if status := re.search(r"(?m)\berror=(\d{3})\.?$", library_log):
+        return DeliveryFailed(f"{service} responded with HTTP status {status[1]}")
+    if status := re.search(r"\((\d{3}), b['\"]", causes):
+        hint = (
+            "Check the addresses and the login. Percent-encode a password's `#`, `/`, `?` and `%`."
+        )
+        return DeliveryFailed(f"the mail server responded with status {status[1]}", hint=hint)
+    for phrase, cause in _CONNECTION_ERRORS.items():
+        if phrase in causes:
+            return DeliveryFailed(f"{service} is unreachable: {cause}")
+    return DeliveryFailed(f"{service} is unreachable, or has refused the message")
 
 
 def _plugin(url: str, asset: AppriseAsset) -> NotifyBase:

@@ -99,7 +99,7 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
         remedy = _DISK_REMEDIES.get(report.why, "free some space")
         return ControllerCondition("disk", f"the disk of {reason} is nearly full", remedy)
     if report.kind == "backup":
-        remedy = "it is retried; see the reconciler's log"
+        remedy = "see the reconciler's log"
         return ControllerCondition("backup", reason, remedy, report.age_s)
     if report.kind == "store" and report.age_s >= DOWN_THRESHOLD_S:
         remedy = "check the disk or the database that stores the jobs"

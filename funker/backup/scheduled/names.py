@@ -42,7 +42,7 @@ def archives(file_names: Iterable[str]) -> list[ArchiveName]:
 def expired(existing: Iterable[ArchiveName], new: ArchiveName, keep: int) -> list[ArchiveName]:
     """Return the archives to remove once `new` is complete, oldest first.
 
-    `new` always stays, even if the clock has been set back.
+    Archives with a later time than `new` stay and don't count, because either clock may be wrong.
     """
-    earlier = sorted(name for name in existing if name.owner == new.owner and name != new)
+    earlier = sorted(name for name in existing if name.owner == new.owner and name < new)
     return earlier[: max(0, len(earlier) - (keep - 1))]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import secrets
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -22,6 +23,9 @@ from funker.backup.scheduled.settings import BucketUrl, Login
 from funker.backup.scheduled.task import Backup, Request
 from funker.backup.streams import chunks_of
 from funker.backup.writer import write_error
+
+#: How far the clock of the machine that made a backup may be ahead of this one's.
+_MAX_CLOCK_SKEW_S = 3600.0
 
 
 class Destination(Protocol):
@@ -153,4 +157,10 @@ def _newest(destination: Destination) -> str:
             f"{destination} has backups of several controllers. Their newest are {listed}",
             hint="Add the archive's name to the path.",
         )
-    return str(*newest.values())
+    (name,) = newest.values()
+    if name.created > time.time() + _MAX_CLOCK_SKEW_S:
+        raise BadDestination(
+            f"{destination}/{name} is dated in the future, so it may not be the newest backup",
+            hint="Add an archive's name to the path.",
+        )
+    return str(name)

@@ -58,7 +58,8 @@ def parse_url(text: str) -> BucketUrl:
     if match is None or int(match["port"] or 0) > 65535:
         raise BadDestination(
             "the bucket's URL isn't valid",
-            hint=f"Write it like {_EXAMPLE_URL}, and put the login into {LOGIN}.",
+            hint=f"Write it like {_EXAMPLE_URL}, with only ASCII letters, digits and `_.=+-` "
+            f"between the slashes. Put the login into {LOGIN}.",
         )
     regional = _REGIONAL_HOST.match(match["host"].lower())
     region = match["region"] or (regional[1] if regional else _DEFAULT_REGION)
@@ -118,9 +119,10 @@ class Login:
         if not text.strip():
             raise missing_login()
         id, _, secret = text.strip().partition(":")
-        if not all(re.fullmatch(r"[!-~]{1,1024}", part) for part in (id, secret)):
+        if not (re.fullmatch(r"[!-~]{1,1024}", id) and re.fullmatch(r"[!-~][ -~]{0,1023}", secret)):
             raise BadDestination(
-                f"{LOGIN} isn't valid", hint="Write it like ACCESS_KEY_ID:SECRET_ACCESS_KEY."
+                f"{LOGIN} isn't valid",
+                hint="Write it like ACCESS_KEY_ID:SECRET_ACCESS_KEY, in ASCII.",
             )
         return cls(id, secret)
 

@@ -98,6 +98,9 @@ def list_functions(
         ]
         output.data(render(items, output_format, columns={}))
         return
+    for report in status.facts if status else ():
+        if report.kind == "last_backup":
+            output.note(f"last backup: {output.age(report.age_s)} ago")
     now = time.time()
     for warning in (*_warnings(states), *preview_rows.warnings(states, now)):
         output.warn(warning)

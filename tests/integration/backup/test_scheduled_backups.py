@@ -183,6 +183,7 @@ def test_a_failed_backup_is_shown_everywhere_until_one_succeeds(
             return str(response.read().decode())
 
     until(lambda: "\nfunker_backup_age_seconds " in get("/metrics"), "the metric")
+    assert "last backup: " in funker.ok("ls").stderr
     moved = directory.rename(directory.with_name("unmounted"))
     says = f"the scheduled backup has failed: can't list {directory}: No such file or directory"
     until(lambda: says in get("/page/controller"), "the dashboard's warning")

@@ -73,6 +73,15 @@ def test_an_email_is_plain_text() -> None:
     assert mail.get_content().strip() == MARKUP
 
 
+def test_a_failed_email_names_its_cause() -> None:
+    with mailbox() as box:
+        box.response = "554 no thanks"
+        with pytest.raises(DeliveryFailed, match="the mail server responded with status 554"):
+            delivery.send_message(box.url, MESSAGE)
+    with pytest.raises(DeliveryFailed, match="the connection was refused"):
+        delivery.send_message(box.url, MESSAGE)
+
+
 def test_slack_gets_no_mentions_or_markup(server: Webhook, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(NotifySlack, "webhook_url", f"http://{server.address}")
     assert sender.send_message(f"slack://T0001/B0001/{SECRET}", MESSAGE) == "Slack"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import itertools
 import logging
+import time
 from pathlib import Path
 from typing import IO
 
@@ -163,6 +164,15 @@ def test_a_clock_that_was_set_back_does_not_stop_backups(controller: Controller)
     controller.now = NOON
     controller.run(1)
     assert controller.archive_hours()[0] == 0
+    controller.run(DAY)
+    assert controller.archive_hours()[:2] == [0, 15], "archives from the future use up no places"
+
+
+def test_an_archive_from_the_future_is_not_taken_for_the_newest(tmp_path: Path) -> None:
+    for created in (time.time() - DAY, time.time() + DAY):
+        (tmp_path / str(ArchiveName(int(created), "aaaaaaaa"))).touch()
+    with pytest.raises(BadDestination, match="dated in the future"):
+        operations.open_stored(str(tmp_path), {}).__enter__()
 
 
 @pytest.mark.parametrize("state", [b"{", b'{"format": 2}', b'{"owner": "*"}'])

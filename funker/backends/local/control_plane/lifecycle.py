@@ -9,6 +9,7 @@ import contextlib
 import fcntl
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -34,6 +35,8 @@ from funker.protocol.status import FunctionStatus, RouterStatus
 
 #: Lines of the controller's log to include in an error.
 _ERROR_TAIL_LINES = 10
+#: A disk with less free space counts as full.
+_FULL_DISK_BYTES = 1024 * 1024
 #: How long to wait for the router's first reply after it starts.
 _ROUTER_START_TIMEOUT_S = 20.0
 #: How long to wait for the previous agent's gateway to release the port.
@@ -289,7 +292,10 @@ def _start(state: StateDirectory, environ: Mapping[str, str], parent: int | None
 
 
 def _log_tail(state: StateDirectory) -> str:
-    return "\n".join(state.agent_log.read_text(errors="replace").splitlines()[-_ERROR_TAIL_LINES:])
+    lines = state.agent_log.read_text(errors="replace").splitlines()[-_ERROR_TAIL_LINES:]
+    if shutil.disk_usage(state.agent_log).free < _FULL_DISK_BYTES:  # the log can't say so
+        lines.append(f"No space is left on the disk of {state.agent_log.parent}.")
+    return "\n".join(lines)
 
 
 def _other_is_up(state: StateDirectory) -> bool:
