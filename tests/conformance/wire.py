@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import zmq
 
+from funker.protocol.channels import has_channel
 from funker.protocol.connection import set_socket_limits
 from funker.protocol.messages import (
     JSON,
@@ -147,6 +148,8 @@ class Router(Peer):
         self.echoes: list[int] = []
         #: The routing id of the last sender.
         self.name = b""
+        #: The frame of its channel, if it has one.
+        self._channel: list[bytes] = []
         self.socket = context.socket(zmq.ROUTER)
         self.socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
         self.socket.setsockopt(zmq.ROUTER_HANDOVER, 1)
@@ -164,12 +167,13 @@ class Router(Peer):
         self.address = f"127.0.0.1:{self.port}"
 
     def send(self, message: Message) -> None:
-        self.socket.send_multipart([self.name, *encode(message)])
+        self.socket.send_multipart([self.name, *self._channel, *encode(message)])
 
     def next(self, seconds: float) -> Message | None:
         give_up = time.monotonic() + seconds
         while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
             self.name, *frames = self.socket.recv_multipart()
+            self._channel = [frames.pop(0)] if has_channel(frames) else []
             message = decode(frames)
             if not isinstance(message, Ping):
                 return message
