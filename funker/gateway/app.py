@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Callable
 
 from starlette.applications import Starlette
@@ -118,6 +119,8 @@ class App:
         self._clients = clients
         self._sessions = sessions
         self._cache = refresher.cache
+        # The last domains for which a request to a gateway endpoint has refreshed the cache.
+        self._checked_domains: deque[str] = deque(maxlen=64)
         # Total bytes of the request and response bodies that are currently in memory.
         self._buffered_bytes = 0
         self._max_buffered_bytes = max_buffered_bytes
@@ -134,8 +137,12 @@ class App:
             _isolate_cross_function_request(cycle)
         headers = cycle.head.headers
         target = self._cache.target(headers, path)
-        if self._needs_refresh(target, cycle.head):
-            if not await self._refresher.refresh() and target is None:
+        needs_refresh = self._needs_refresh(target, cycle.head)
+        if needs_refresh or (target is None and self._is_new_domain(host_of(headers), path)):
+            is_current = await self._refresher.refresh()
+            if not needs_refresh:
+                self._checked_domains.append(host_of(headers))
+            elif not is_current and target is None:
                 await cycle.respond(
                     *error_response(503, _NO_ROUTER_ERROR, [(b"retry-after", b"1")])
                 )
@@ -241,6 +248,12 @@ class App:
         # The router can route calls to a new function, but handling a browser's request (a
         # preflight or a page view) requires the function's HTTP settings.
         return head.method == "OPTIONS" or b"text/html" in dict(head.headers).get(b"accept", b"")
+
+    def _is_new_domain(self, host: str, path: str) -> bool:
+        """Whether the host may belong to an app that was just deployed, and has this path too."""
+        is_known = host in self._checked_domains or self._cache.hosts.is_dashboard(host)
+        is_routerless = path[1:].partition("/")[0] in _ROUTERLESS_PATHS
+        return _is_domain(host) and not (is_known or is_routerless)
 
     def _is_gateway_endpoint(self, headers: Headers, path: str) -> bool:
         """Whether the request is for a gateway endpoint, whichever functions have been deployed."""
