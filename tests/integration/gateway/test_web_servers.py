@@ -218,7 +218,7 @@ def test_a_new_host_name_works_at_once(
             until=b"hello",
         )
         assert got.startswith(b"HTTP/1.1 101 Go\r\n")
-        for number, path in enumerate(("/", "/one", "/page/one")):
+        for number, path in enumerate(("/", "/one", "/page/one", "/events", "/mcp")):
             name = f"www{number}{host}"
             report(hub, web={"http": {"host": name, "port": 1}})
             assert gateway(path, host=name).json()["target"] == path
