@@ -6,7 +6,7 @@ import io
 import os
 import resource
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn
 
@@ -44,7 +44,19 @@ def assert_none(problems: list[str] | dict[str, str]) -> None:
     if isinstance(problems, dict):
         problems = [f"{case}: {problem}" for case, problem in problems.items() if problem]
     if problems:
-        pytest.fail("\n".join(problems), pytrace=False)
+        pytest.fail(_printable("\n".join(problems)), pytrace=False)
+
+
+def _printable(text: str) -> str:
+    """Escape lone surrogates, on which xdist would abort the whole run."""
+    return text.encode(errors="backslashreplace").decode()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    report.sections = [(title, _printable(text)) for title, text in report.sections]
+    return report
 
 
 class Outcome(NamedTuple):
