@@ -214,7 +214,9 @@ def costs(sleeping: int) -> dict[str, tuple[int, int]]:
 @pytest.mark.parametrize("sleeping", [1000, pytest.param(10_000, marks=pytest.mark.release)])
 def test_the_work_for_a_change_does_not_grow_with_the_sleeping_functions(sleeping: int) -> None:
     costs(1)  # fills caches
-    assert costs(sleeping) == costs(10)
+    few = costs(10)
+    # Caches and finalizers add a few lines. One line for each function would add at least 1000.
+    assert costs(sleeping) == {kind: pytest.approx(cost, abs=100) for kind, cost in few.items()}
 
 
 NAMES = st.sampled_from(["add", "mul", "add--next"])
