@@ -237,7 +237,7 @@ def test_the_registry_frees_unused_images_and_keeps_all_versions(site: Site) -> 
     assert funker.ok("call", "kept").stdout == "1\n"
     funker.ok("deploy", large, *SLEEPS)
     site.remove_images("large")
-    assert funker.ok("call", "large").stdout == "large\n"
+    assert funker.ok("call", "large").stdout == "large"
     site.api.inspect_distribution(site.template("funker_router")["ContainerSpec"]["Image"])
 
 
@@ -271,7 +271,7 @@ def test_a_full_registry_and_its_lost_images_are_reported(site: Site) -> None:
     assert leave_free(0.2) == []
 
     site.engine.client.services.get("funker_registry").scale(0)
-    until(lambda: not site.api.containers(filters={"name": "funker_registry."}), "its stop")
+    until(lambda: not site.api.containers(filters={"name": r"funker_registry\."}), "its stop")
     monitor.check_elsewhere()
     assert monitor.health_reports() == [], "an unreachable registry says nothing about its images"
 
