@@ -5,8 +5,8 @@ forwarder then connects to the server, confirms this with one byte, and relays b
 directions. The confirmation lets a gateway tell a refused connection from a request that the server
 may have read.
 
-Every request passes through here, so the loop uses epoll directly. asyncio's transports would
-double its CPU time.
+Every request passes through here, so the loop uses epoll directly, without the overhead of
+asyncio's transports.
 """
 
 from __future__ import annotations
