@@ -116,11 +116,14 @@ def request(answer: bytes, first: str = "GET %s HTTP/1.1", *lines: str, path: st
     ids=lambda value: value if isinstance(value, str) and ": " in value else "",
 )
 def test_an_answer_is_framed_for_its_client(gateway, path, rule, first, answer, expected):
-    lines = ("Connection: close", "X-Then: close")
+    lines = ["Connection: close"]
+    # After a complete response, an unannounced close could hit the next test's request.
+    if expected is FAILED or rule.startswith(("6.3: until the end", "8: ")):
+        lines.append("X-Then: close")
     with connect(gateway) as client:
         client.sendall(request(answer, first or "GET %s HTTP/1.1", *lines, path=path))
         got = received(client)
-    assert got.startswith(FAILED) if expected is FAILED else got == expected
+    assert got.startswith(FAILED) if expected is FAILED else got == expected, got
 
 
 def test_an_error_says_what_is_wrong_with_an_answer(gateway):
