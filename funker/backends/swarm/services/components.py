@@ -8,7 +8,7 @@ from typing import Any
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.service_reader import Service, container_of, variables_of
-from funker.backends.swarm.services.tasks import state_of
+from funker.backends.swarm.services.tasks import serving_node
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
@@ -66,16 +66,19 @@ def variable(engine: Engine, component: str, name: str) -> str:
 
 
 def address(engine: Engine, name: str) -> str:
-    """Return a component's published `host:port`, or an empty string if it isn't reachable."""
+    """Return a component's published `host:port`, or an empty string if it has none.
+
+    A component that is restarting or moving to another node has an address, too.
+    """
     service = services_by_component(engine).get(name)
     if service is None or not (port := published_port(service)):
         return ""
     with engine.errors():
-        tasks = engine.api.tasks(filters={"service": service["ID"], "desired-state": "running"})
-        running = next((task for task in tasks if state_of(task) == "running"), None)
-        if running is None:
+        nodes = {node["ID"]: node for node in engine.api.nodes()}
+        node_id = serving_node(engine.api.tasks(filters={"service": service["ID"]}), nodes)
+        if not node_id:
             return ""
-        host = str(engine.api.inspect_node(running["NodeID"])["Status"].get("Addr") or "")
+        host = str(nodes[node_id]["Status"].get("Addr") or "")
         if host in ("", "0.0.0.0", "127.0.0.1"):  # noqa: S104 - the node reports no usable address
             host = str(engine.api.info()["Swarm"]["NodeAddr"])
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -58,6 +58,21 @@ ACTIVE_STATES = (
 )
 
 
+def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
+    """Return the node on which a service runs, else is starting, else ran last. Empty if none."""
+
+    def rank(task: Task) -> tuple[bool, bool, int]:
+        # A task on a lost node stays in the state `running`, but is no longer wanted.
+        is_wanted = task["DesiredState"] not in TERMINAL_STATES
+        if is_wanted and state_of(task) == "running":
+            return True, True, 0
+        return is_wanted, False, task["Version"]["Index"]
+
+    placed = [task for task in tasks if task.get("NodeID", "") in nodes]
+    wanted = [task for task in tasks if task["DesiredState"] not in TERMINAL_STATES]
+    return str(max(placed, key=rank)["NodeID"]) if placed and wanted else ""
+
+
 def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
     """Return the number of desired replicas that aren't running and won't be started."""
     return max(0, (desired_replicas(spec) or 0) - len(live_slots(tasks)))

@@ -14,6 +14,7 @@ from funker.backends.swarm.services.tasks import (
     crash_loop_reason,
     dead_slots,
     missing_replicas_reason,
+    serving_node,
     stopping_tasks,
     surplus_replicas,
 )
@@ -35,6 +36,27 @@ def task(
         "DesiredState": desired,
         "Status": {"State": state, "Err": error, "Timestamp": f"2026-01-01T{ended}:00.123456789Z"},
     }
+
+
+@pytest.mark.parametrize(
+    ("states", "node"),
+    [
+        ([], ""),
+        ([("a", "running", "running")], "a"),
+        ([("a", "running", "running"), ("b", "starting", "running")], "a"),
+        ([("a", "running", "shutdown"), ("b", "preparing", "running")], "b"),  # node a is lost
+        ([("b", "ready", "ready"), ("a", "failed", "shutdown")], "b"),
+        ([("a", "failed", "shutdown"), ("b", "failed", "shutdown"), ("", "new", "running")], "b"),
+        ([("removed", "running", "shutdown"), ("", "pending", "running")], ""),
+        ([("a", "running", "remove")], ""),  # scaled to zero
+    ],
+)
+def test_a_service_has_a_node_while_it_restarts_or_moves(states, node) -> None:
+    tasks = [
+        task(1, state, desired) | ({"NodeID": on} if on else {}) | {"Version": {"Index": index}}
+        for index, (on, state, desired) in enumerate(states)
+    ]
+    assert serving_node(tasks, {"a", "b"}) == node
 
 
 @pytest.mark.parametrize(
