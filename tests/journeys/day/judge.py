@@ -11,10 +11,12 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from funker.router.core.scheduling.deadlocks import AVOIDANCE_PERIOD_S
 from tests.faults.ledger import Started
 from tests.journeys.day.ledger import Call, Fault, Job, Listing, Promise, Trouble
 from tests.journeys.day.symptoms import (
     CALLEE_LOST,
+    DEADLOCK,
     DISCONNECTED,
     NO_ROUTER,
     REPLICA_LOST,
@@ -43,7 +45,8 @@ COSTS = {
     "gateways": Cost(45.0, (DISCONNECTED,)),
     # A lost node doesn't close its connections, so a client may only notice by its timeout.
     "node": Cost(
-        100.0, (DISCONNECTED, TIMEOUT, REPLICA_LOST, CALLEE_LOST, UNAVAILABLE, UNVERIFIED)
+        100.0,
+        (DISCONNECTED, TIMEOUT, REPLICA_LOST, CALLEE_LOST, DEADLOCK, UNAVAILABLE, UNVERIFIED),
     ),
 }
 #: Seconds until the loss of a node has been noticed. Later calls don't go there.
@@ -58,6 +61,8 @@ REPORT_DELAY_S = 60.0
 MIN_WINDOW_S, MAX_WINDOW_S = 240.0, 390.0
 #: `funker ls` doesn't report fewer failed calls than these.
 MIN_FAILURES = 3
+#: Seconds for which `funker ls` names the functions of a deadlock, with a margin.
+DEADLOCK_SHOWN_S = AVOIDANCE_PERIOD_S + 30
 #: Faults that may replace the router. A new router learns of earlier calls with a delay.
 REPLACES_ROUTER = ("router", "agent", "node", "drain", "gateways")
 FAILED_STATES = ("lost", "dead")
@@ -169,6 +174,8 @@ def judge_listings(
                 own_errors = [error for error in errors if error.user in users.get(name, ())]
                 own_jobs = [job for job in jobs if job.function == name]
                 for problem in function["troubles"]:
+                    if problem["kind"] == "circle" and _follows_deadlock(listing, errors):
+                        continue
                     if _is_false_alarm(problem, listing, own_errors, own_jobs, is_disrupted):
                         now[name] = f"nothing is wrong, but it says: {problem['says']}"
         for name in sorted(now.keys() - before.keys()):
@@ -204,13 +211,23 @@ def _has_to_report(
     if _is_disrupted(listing, troubles, REPLACES_ROUTER):
         return False
     for version in _bad_versions(name, troubles):
-        if listing.ended <= version.ended:
+        if listing.ended <= min(version.ended, version.repair_began):
             first = max(version.began, listing.ended - MIN_WINDOW_S)
             last = listing.began - REPORT_DELAY_S
             counted = [call for call in calls if call.function == name and first <= call.at <= last]
             if sum(call.failed for call in counted) >= MIN_FAILURES:
                 return True
     return False
+
+
+def _follows_deadlock(listing: Listing, errors: Iterable[Promise]) -> bool:
+    """Whether a call has failed by a deadlock so recently that the listing has to show it."""
+    return any(
+        error.symptom == DEADLOCK
+        and error.at <= listing.ended
+        and listing.began <= error.ended + DEADLOCK_SHOWN_S
+        for error in errors
+    )
 
 
 def _is_false_alarm(

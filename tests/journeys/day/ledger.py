@@ -47,6 +47,8 @@ class Trouble:
     target: str
     began: float
     ended: float = math.inf
+    #: When a deploy began to replace a bad version. It takes effect before the command exits.
+    repair_began: float = math.inf
 
 
 @dataclass(frozen=True)

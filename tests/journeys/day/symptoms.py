@@ -24,6 +24,8 @@ TIMEOUT = "client timeout"
 REPLICA_LOST = "replica_lost"
 #: A function failed because its own call of another function ended with `replica_lost`.
 CALLEE_LOST = "callee lost"
+#: The router has ended a call, or a call that it made, to break a deadlock.
+DEADLOCK = "deadlock"
 #: A command exited with 125: the engine, the network or the controller is unavailable.
 UNAVAILABLE = "exit 125"
 #: A request has waited for a router in vain, and hasn't run.
@@ -33,6 +35,7 @@ UNVERIFIED = "unverified"
 
 #: The hint of `replica_lost`. Error pages and errors in plain text have the hint, but not the code.
 _LOST_HINT = "The function may have run. Retry only"
+_DEADLOCK_REASON = "deadlock, all replicas are held by waiting calls"
 _GATEWAY_STOPS = "the gateway is shutting down"
 _BROKEN = (ConnectionError, ConnectionClosed, InvalidMessage, http.client.IncompleteRead)
 
@@ -88,4 +91,6 @@ def of_tool_error(text: str) -> str:
 
 
 def _of_code(code: str, message: str) -> str:
+    if code in ("queue_full", "function_error") and _DEADLOCK_REASON in message:
+        return DEADLOCK
     return CALLEE_LOST if code == "function_error" and "ReplicaLost" in message else code

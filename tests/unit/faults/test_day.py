@@ -24,6 +24,7 @@ from tests.journeys.day.ledger import Call, Job, Listing, Promise, Trouble, Usag
 from tests.journeys.day.symptoms import CALLEE_LOST, DISCONNECTED, REPLICA_LOST, TIMEOUT, WRONG
 from tests.journeys.day.user import User
 
+DEADLOCK_MESSAGE = "a and b wait for each other: deadlock, all replicas are held by waiting calls"
 NODE_LOSS = Trouble("node", "node2", 1000.0, 1030.0)
 
 
@@ -76,6 +77,8 @@ def refusal(code, message=""):
         (500, refusal("function_error", "ReplicaLost: the replica is gone"), CALLEE_LOST),
         (503, refusal("router_unavailable", "the gateway is shutting down"), DISCONNECTED),
         (503, refusal("router_unavailable", "no router answers"), "router_unavailable"),
+        (500, refusal("function_error", f"QueueFull: {DEADLOCK_MESSAGE}"), symptoms.DEADLOCK),
+        (503, refusal("queue_full", "1000 calls wait"), "queue_full"),
         (502, "Bad Gateway", "HTTP 502"),
         (500, "[]", "HTTP 500"),
     ],
@@ -175,6 +178,10 @@ def test_no_trouble_excuses_a_wrong_result_or_a_second_run(kind) -> None:
         ("node", CALLEE_LOST, 999.0, 1020.0, True),
         ("node", TIMEOUT, 999.0, 1089.0, True),
         ("node", TIMEOUT, 1040.0, 1130.0, False),
+        ("node", symptoms.DEADLOCK, 1020.0, 1040.0, True),
+        ("node", symptoms.DEADLOCK, 1101.0, 1121.0, False),
+        ("drain", symptoms.DEADLOCK, 1001.0, 1021.0, False),
+        ("node", "queue_full", 1020.0, 1040.0, False),
         ("node", "function_error", 999.0, 1001.0, False),
         ("node", "deadline_exceeded", 999.0, 1060.0, False),
         (BAD_VERSION, DISCONNECTED, 999.0, 1001.0, False),
@@ -285,6 +292,12 @@ def test_ls_has_to_report_the_failures_in_the_ledger(seen, calls, is_fault) -> N
     assert complaints(seen, troubles=[BAD_MENU], calls=calls) == expected
 
 
+def test_ls_may_stop_reporting_once_the_repair_has_begun() -> None:
+    repaired = Trouble(BAD_VERSION, "menu", 100.0, 300.0, repair_began=290.0)
+    assert complaints(listing(295.0), troubles=[repaired], calls=FAILED_CALLS) == []
+    assert complaints(listing(280.0), troubles=[repaired], calls=FAILED_CALLS) != []
+
+
 def test_ls_may_report_a_silent_controller_only_after_a_fault() -> None:
     seen = listing(170.0, controller=["no router"])
     assert complaints(seen, troubles=[BAD_MENU], calls=FAILED_CALLS) == [
@@ -302,6 +315,9 @@ def test_ls_may_report_a_silent_controller_only_after_a_fault() -> None:
         (1050.0, "errors", {"troubles": [NODE_LOSS]}, True),
         (1300.0, "errors", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, False),
         (1500.0, "errors", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
+        (1500.0, "circle", {"promises": [failed(symptoms.DEADLOCK, 999.0, 1020.0)]}, False),
+        (1700.0, "circle", {"promises": [failed(symptoms.DEADLOCK, 999.0, 1020.0)]}, True),
+        (1500.0, "circle", {"promises": [failed(REPLICA_LOST, 999.0, 1020.0)]}, True),
         (1050.0, "start", {"troubles": [NODE_LOSS]}, False),
         (1200.0, "start", {"troubles": [NODE_LOSS]}, True),
         (1050.0, "jobs", {"troubles": [NODE_LOSS], "jobs": [lost_job()]}, True),

@@ -35,6 +35,7 @@ class Latecomer(User):
                 with self.promise(runs=None):
                     self.ask(f"/function/{OUTAGE_FUNCTION}", {}, statuses=(500,))
                 self.pause(1)
+            outage.repair_began = time.time()
             while not self._repair() and not self.day.over.is_set():
                 self.pause(5)
 
