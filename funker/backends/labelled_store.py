@@ -246,20 +246,24 @@ class StoreBackend:
             self._store.remove(item)
 
     def notification_state(self) -> bytes:
-        items = self._store.items("config", ALERTS_LABEL)
-        return items[0].content if items else b""
+        return self._read_config(ALERTS_LABEL)
 
     def save_notification_state(self, content: bytes) -> None:
-        name = f"funker-alerts-{secrets.token_hex(4)}"
-        self._store.replace("config", name, content, ALERTS_LABEL, "true")
+        self._replace_config(ALERTS_LABEL, "funker-alerts", content)
 
     def backup_state(self) -> bytes:
-        items = self._store.items("config", BACKUP_STATE_LABEL)
-        return items[0].content if items else b""
+        return self._read_config(BACKUP_STATE_LABEL)
 
     def save_backup_state(self, content: bytes) -> None:
-        name = f"funker-backup-state-{secrets.token_hex(4)}"
-        self._store.replace("config", name, content, BACKUP_STATE_LABEL, "true")
+        self._replace_config(BACKUP_STATE_LABEL, "funker-backup-state", content)
+
+    def _read_config(self, label: str) -> bytes:
+        items = self._store.items("config", label)
+        return items[0].content if items else b""
+
+    def _replace_config(self, label: str, name_prefix: str, content: bytes) -> None:
+        name = f"{name_prefix}-{secrets.token_hex(4)}"
+        self._store.replace("config", name, content, label, "true")
 
     def keys(self) -> list[Key]:
         return self._keys.all()

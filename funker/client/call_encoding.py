@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 from typing import Any
@@ -85,8 +84,13 @@ def decode_result(outcome: Result | Error) -> Any:
 
 def encode_arguments(value: Any) -> tuple[str, bytes]:
     """Like `encode_value`, but dates, enums, models and similar values become JSON, too."""
-    with contextlib.suppress(TypeError):
+    try:
         return encode_value(value)
+    except TypeError:
+        return _encode_converted(value)
+
+
+def _encode_converted(value: Any) -> tuple[str, bytes]:
     from funker.util.json_values import has_secret, to_json_value
 
     try:

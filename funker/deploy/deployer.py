@@ -241,17 +241,14 @@ class Deployer:
 
     def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
-        previous_number = self._latest_version_number(spec.name)
+        previous_number = propagation.latest_version_number(self.backend, spec.name)
         try:
             self.backend.deploy(as_canary(spec, self.canary_weight, about))
         except FunkerError:
-            if self._latest_version_number(spec.name) == previous_number:
+            if propagation.latest_version_number(self.backend, spec.name) == previous_number:
                 raise
         self.canaries[spec.name] = previous_number
         return self._result(spec, "updated", spec.replicas)
-
-    def _latest_version_number(self, name: str) -> int:
-        return max((version.number for version in self.backend.versions(name)), default=0)
 
     def _unchanged(self, spec: FunctionSpec, before: FunctionSpec) -> Deployment | None:
         """Return the result for a function that is already up to date, or None if it isn't.

@@ -15,6 +15,10 @@ _TIMEOUT_S = 5.0
 _POLL_INTERVAL_S = 0.05
 
 
+def latest_version_number(backend: Backend, name: str) -> int:
+    return max((version.number for version in backend.versions(name)), default=0)
+
+
 def wait_for_router(backend: Backend, deployment: Deployment) -> None:
     """Return once the router has the deployed version. Without a working controller, give up."""
     has_waited_for_replicas = deployment.restarted and deployment.replicas
@@ -22,7 +26,7 @@ def wait_for_router(backend: Backend, deployment: Deployment) -> None:
         return
     deadline = time.monotonic() + _TIMEOUT_S
     with contextlib.suppress(FunkerError), backend.controller() as controller:
-        number = max((version.number for version in backend.versions(deployment.name)), default=0)
+        number = latest_version_number(backend, deployment.name)
         while time.monotonic() < deadline:
             status = RouterStatus.from_json(controller.query("status"))
             function = status.functions.get(deployment.name)

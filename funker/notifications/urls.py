@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from funker.protocol.errors import FunkerError
+from funker.util import versioned_json
 
 #: The value of an option that removes its URLs.
 OFF = "off"
@@ -87,15 +88,9 @@ def read(option: UrlOption, environ: Mapping[str, str]) -> list[str]:
     # The local backend's path is relative, so that its state directory can be moved.
     path = Path(environ.get("FUNKER_STATE_DIR", "")) / name
     try:
-        fields = json.loads(path.read_bytes())
-        if fields["format"] == _FORMAT:
-            return [str(url) for url in fields["urls"]]
-        reason = "it has the format of another release"
-    except OSError as error:
-        reason = str(error.strerror)
-    except (ValueError, KeyError, TypeError):
-        reason = "it is damaged"
-    raise UnreadableSecret(
-        f"can't read {option.description} from {path}: {reason}",
-        hint=f"Run `funker up --{option.name} URL` again.",
-    )
+        return versioned_json.read(path, _FORMAT, lambda fields: [*map(str, fields["urls"])])
+    except versioned_json.UnreadableFile as error:
+        raise UnreadableSecret(
+            f"can't read {option.description} from {path}: {error}",
+            hint=f"Run `funker up --{option.name} URL` again.",
+        ) from None

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from funker.backup.errors import BadDestination
 from funker.spec.parse.values import SpecError, parse_count
 from funker.spec.policies.schedule import Schedule
+from funker.util import versioned_json
 
 #: The setting with the bucket's URL or the directory. Unset if backups aren't scheduled.
 DESTINATION = "FUNKER_BACKUP"
@@ -143,15 +144,11 @@ def read_login(variables: Mapping[str, str]) -> Login:
     # The local backend's path is relative, so that its state directory can be moved.
     path = Path(variables.get("FUNKER_STATE_DIR", "")) / name
     try:
-        fields = json.loads(path.read_bytes())
-        if fields["format"] == _LOGIN_FORMAT:
-            return Login.parse(f"{fields['id']}:{fields['secret']}")
-        reason = "it has the format of another release"
-    except OSError as error:
-        reason = str(error.strerror)
-    except (ValueError, KeyError, TypeError):
-        reason = "it is damaged"
-    raise BadDestination(
-        f"can't read the bucket's login from {path}: {reason}",
-        hint=f"Run `funker up` again, with {LOGIN}.",
-    )
+        return versioned_json.read(
+            path, _LOGIN_FORMAT, lambda fields: Login.parse(f"{fields['id']}:{fields['secret']}")
+        )
+    except versioned_json.UnreadableFile as error:
+        raise BadDestination(
+            f"can't read the bucket's login from {path}: {error}",
+            hint=f"Run `funker up` again, with {LOGIN}.",
+        ) from None
