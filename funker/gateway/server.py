@@ -29,6 +29,7 @@ import os
 import signal
 import socket
 import sys
+import time
 from collections.abc import Mapping
 
 import uvloop
@@ -61,12 +62,26 @@ log = logging.getLogger(__name__)
 TICK_INTERVAL_S = 1.0
 #: Allocations between garbage collections. It can be high because requests create few cycles.
 GC_THRESHOLD = 50_000
+#: Interval between full garbage collections. A quiet gateway may take hours to reach
+#: `GC_THRESHOLD`, and its memory would grow meanwhile with cycles such as those of tracebacks.
+GC_INTERVAL_S = 10.0
+#: Maximum share of the time spent in these collections, which take longer with many connections.
+MAX_GC_TIME_FRACTION = 0.001
 
 
 class FailoverTransport(LoopTransport):
     """Waits out a router failover, because the gateway can't call replicas directly."""
 
     wait_s = TAKEOVER_WAIT_S
+
+
+async def _collect_garbage_periodically() -> None:
+    duration_s = 0.0
+    while True:
+        await asyncio.sleep(max(GC_INTERVAL_S, duration_s / MAX_GC_TIME_FRACTION))
+        started_at = time.thread_time()
+        gc.collect()
+        duration_s = time.thread_time() - started_at
 
 
 async def serve(
@@ -121,6 +136,7 @@ async def serve(
             host, port = listener.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
         refresh_task = asyncio.create_task(refresher.follow())
+        gc_task = asyncio.create_task(_collect_garbage_periodically())
         while not (should_exit.is_set() or refresh_task.done()) and workers.are_all_running():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(should_exit.wait(), TICK_INTERVAL_S)
@@ -134,7 +150,8 @@ async def serve(
         workers.stop_children()
         await http.close(server, has_others=environ.get("FUNKER_GATEWAYS", "") not in ("", "1"))
         refresh_task.cancel()
-        await asyncio.wait([refresh_task])
+        gc_task.cancel()
+        await asyncio.wait([refresh_task, gc_task])
         await leases.close()
     if tracer is not None:
         tracer.close()

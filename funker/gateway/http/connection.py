@@ -255,6 +255,9 @@ class ClientConnection(asyncio.Protocol):
         self.server.connections.discard(self)
         self._drop_requests()
         self._disconnect_handler()
+        # Break the reference cycles, so that the connection is freed without a garbage collection.
+        self._latest = None
+        self._parser.close()
 
     def pause_writing(self) -> None:
         self.is_write_paused = True

@@ -150,6 +150,10 @@ class RequestParser:
             message = f"The request timed out: too little of it arrived in {READ_TIMEOUT_S:.0f} s."
             raise Refusal(408, message)
 
+    def close(self) -> None:
+        """Break the reference cycles with the callbacks and httptools. Don't `feed` afterwards."""
+        del self._callbacks, self._parser
+
     def _segment_end(self, data: bytes, start: int) -> int:
         """Return the next offset at which a request may end.
 

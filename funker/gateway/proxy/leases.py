@@ -149,9 +149,12 @@ class Lease:
         self._reader = outcome
         outcome.on_recall = self._on_recall
         chunk_reader = ChunkReader()
-        async for data in outcome:
-            for grant in chunk_reader.chunks(data):
-                self._on_granted(**json.loads(grant))
+        try:
+            async for data in outcome:
+                for grant in chunk_reader.chunks(data):
+                    self._on_granted(**json.loads(grant))
+        finally:
+            outcome.on_recall = None  # a reference cycle
 
     def _on_granted(
         self,

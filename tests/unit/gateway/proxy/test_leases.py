@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import weakref
 
 import pytest
 
 from funker.client.call_encoding import request
+from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.gateway.proxy.leases import Lease
 from funker.gateway.proxy.upstream import UpstreamAddress, connect
+from funker.protocol.messages import Call, Part, Result
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
@@ -26,3 +29,17 @@ async def test_a_connection_ends_with_its_server_and_not_with_the_router(is_lost
         assert connection.transport.is_closing() is is_lost
         connection.transport.abort()
         await lost
+
+
+async def test_an_ended_lease_is_freed_without_a_garbage_collection() -> None:
+    class Router:
+        async def begin_routed(self, call: Call, **_: object) -> AsyncStreamReader:
+            reader = AsyncStreamReader(Part(id=call.id), lambda _: None)
+            reader.put(Result(id=call.id))
+            return reader
+
+    lease = Lease(request("web", b""), None)  # type: ignore[arg-type]
+    await lease.run(Router())  # type: ignore[arg-type]
+    reference = weakref.ref(lease)
+    del lease
+    assert reference() is None
