@@ -8,6 +8,7 @@ import os
 import tarfile
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 
 import zmq
 
@@ -15,6 +16,7 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
+from funker.images import controller_image
 from funker.protocol.key_files import ROUTER_NAME
 
 #: The module of the router's process.
@@ -22,6 +24,9 @@ ROUTER = "funker.router"
 PORT = 5571
 #: The user that runs functions in containers.
 UID = 10001
+ROOT = Path(__file__).parents[2]
+COMPILED_DOCKERFILE = "scripts/compiled.Dockerfile"
+COMPILED_IMAGE = "funker-bench-controller:compiled"
 
 
 @dataclass(frozen=True)
@@ -70,18 +75,40 @@ class Keys:
 
 
 @contextlib.contextmanager
-def brought_up(engine: Engine) -> Iterator[Router]:
-    """Bring up the engine's own controller. Take it down at the end."""
+def brought_up(engine: Engine, *, compiled: bool = False) -> Iterator[Router]:
+    """Bring up the engine's own controller. Take it down at the end.
+
+    With `compiled`, the image is built like a released one, which takes some minutes.
+    """
     if components.services(engine):
         raise SystemExit(f"a controller is up at {engine.host}: run scripts/bench instead")
     backend = Swarm(engine)
-    backend.up({"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")})
+    settings = {"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")}
+    if compiled:
+        settings["FUNKER_IMAGE"] = _compiled_image(engine, settings["FUNKER_BASE"])
+    backend.up(settings)
     try:
         (secret,) = engine.client.secrets.list(filters={"name": CLIENT_SECRET})
         key = backend.client_key().encode()
         yield Router(ROUTER_NAME, key, str(secret.id), CLIENT_SECRET)
     finally:
         backend.down()
+
+
+def _compiled_image(engine: Engine, base: str) -> str:
+    print("compiling the controller's image", flush=True)
+    source = controller_image.build(docker=engine.client, base=base or None)
+    names = (COMPILED_DOCKERFILE, "scripts/compile", "constraints.txt")
+    context = archive({name: (ROOT / name).read_bytes() for name in names})
+    engine.client.images.build(
+        fileobj=io.BytesIO(context),
+        custom_context=True,
+        dockerfile=COMPILED_DOCKERFILE,
+        buildargs={"SOURCE": source.id},
+        tag=COMPILED_IMAGE,
+        rm=True,
+    )
+    return COMPILED_IMAGE
 
 
 def new_keys() -> Keys:

@@ -66,9 +66,10 @@ KEY = "funker-client-key"
 class Rig:
     """The services, containers and network of one benchmark, in the environment's engine."""
 
-    def __init__(self, *, controlled: bool = False) -> None:
-        """With `controlled`, use the engine's own controller, and start one if necessary."""
+    def __init__(self, *, controlled: bool = False, compiled: bool = False) -> None:
+        """With `controlled`, start the engine's own controller, `compiled` as in a release."""
         self._controlled = controlled
+        self._compiled = compiled
         #: The address and the key of the engine's own router.
         self.controller = Router(ROUTER_NAME)
         self._suffix = secrets.token_hex(3)
@@ -91,7 +92,9 @@ class Rig:
                 base=os.environ.get("FUNKER_BASE"),
             ).id
             if self._controlled:
-                self.controller = stack.enter_context(controller.brought_up(self._engine))
+                self.controller = stack.enter_context(
+                    controller.brought_up(self._engine, compiled=self._compiled)
+                )
                 (self.network,) = self._docker.networks.list(names=[NETWORK])
             else:
                 self.network = self._docker.networks.create(

@@ -1,6 +1,7 @@
 """A web app on a swarm: requests per second through Funker's gateway, and through Traefik.
 
-The client, the proxies and two copies of the app are containers on one overlay network.
+The client, the proxies and two copies of the app are containers on one overlay network. The
+controller's image is built like a released one, because that is what a swarm pulls.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ TRAEFIK = Contender(
 
 
 def compare(*, turns: int, seconds: int) -> list[Comparison]:
-    with Rig(controlled=True) as rig:
+    with Rig(controlled=True, compiled=True) as rig:
         image = rig.image_with(INSTALL)
         urls = {FUNKER: _funker(rig), TRAEFIK: _traefik(rig, image)}
         rig.stand("client", ["sleep", "infinity"], image=image)
