@@ -85,6 +85,8 @@ class ParserCallbacks(Protocol):
 class RequestParser:
     """Parses the requests of one connection. Times are in seconds."""
 
+    __deletable__ = ("_callbacks", "_parser")  # for mypyc
+
     def __init__(self, callbacks: ParserCallbacks, client: str, now: float) -> None:
         self._callbacks = callbacks
         self._client = client

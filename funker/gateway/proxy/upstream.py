@@ -42,6 +42,8 @@ class UpstreamCallbacks(Protocol):
 class UpstreamConnection(asyncio.Protocol):
     """Create with `connect`. `owner` receives the response to the current request."""
 
+    __deletable__ = ("_parser",)  # for mypyc
+
     transport: Any
 
     def __init__(self, key: bytes) -> None:
@@ -136,6 +138,7 @@ class UpstreamConnection(asyncio.Protocol):
             is_close_delimited = names.isdisjoint((b"content-length", b"transfer-encoding"))
             is_complete = is_close_delimited and error is None and not self._parse_error
             self.owner.on_lost(is_complete=is_complete, parse_error=self._parse_error)
+        del self._parser  # a reference cycle
 
     def pause_writing(self) -> None:
         self.is_write_paused = True

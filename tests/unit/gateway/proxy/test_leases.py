@@ -11,7 +11,7 @@ import pytest
 from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.gateway.proxy.leases import Lease
-from funker.gateway.proxy.upstream import UpstreamAddress, connect
+from funker.gateway.proxy.upstream import UpstreamAddress, UpstreamConnection, connect
 from funker.protocol.messages import Call, Part, Result
 
 
@@ -29,6 +29,15 @@ async def test_a_connection_ends_with_its_server_and_not_with_the_router(is_lost
         assert connection.transport.is_closing() is is_lost
         connection.transport.abort()
         await lost
+
+
+async def test_a_closed_upstream_connection_is_freed_without_a_garbage_collection() -> None:
+    connection = UpstreamConnection(b"")
+    connection.connection_made(asyncio.Transport())
+    connection.connection_lost(None)
+    reference = weakref.ref(connection)
+    del connection
+    assert reference() is None
 
 
 async def test_an_ended_lease_is_freed_without_a_garbage_collection() -> None:
