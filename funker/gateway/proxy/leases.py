@@ -424,8 +424,17 @@ class Leases:
             for function, taken in self._samples_taken.items()
             if taken > SAMPLES_PER_REPORT
         }
-        for lease in self._active_leases():
+        leases = self._active_leases()
+        for lease in leases:
             lease.report()
+        self._forget_unused_upstreams({lease.upstream for lease in leases})
+
+    def _forget_unused_upstreams(self, leased: set[UpstreamState]) -> None:
+        self._upstreams = {
+            address: upstream
+            for address, upstream in self._upstreams.items()
+            if upstream in leased or upstream.pending
+        }
 
     async def close(self) -> None:
         """Return all slots to the router."""
@@ -444,4 +453,3 @@ class Leases:
             asyncio.get_running_loop().call_later(IDLE_TIMEOUT_S, self._tick)
         else:
             self._is_ticking = False
-            self._upstreams.clear()

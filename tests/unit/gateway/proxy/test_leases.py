@@ -10,7 +10,7 @@ import pytest
 
 from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
-from funker.gateway.proxy.leases import Lease
+from funker.gateway.proxy.leases import Lease, Leases
 from funker.gateway.proxy.upstream import UpstreamAddress, UpstreamConnection, connect
 from funker.protocol.messages import Call, Part, Result
 
@@ -52,3 +52,15 @@ async def test_an_ended_lease_is_freed_without_a_garbage_collection() -> None:
     reference = weakref.ref(lease)
     del lease
     assert reference() is None
+
+
+def test_an_upstream_is_forgotten_after_its_last_request() -> None:
+    leases = Leases(None, timeout_s=1)  # type: ignore[arg-type]
+    address = UpstreamAddress("10.0.0.1", 80, b"")
+    upstream = leases.upstream_state(address)
+    upstream.pending[Lease(request("web", b""), None)] = 0.0  # type: ignore[arg-type]
+    leases.report()
+    assert leases.upstream_state(address) is upstream
+    upstream.pending.clear()
+    leases.report()
+    assert leases.upstream_state(address) is not upstream
