@@ -1,7 +1,7 @@
 """Finds leaks in the measured resource usage of processes. Does no I/O.
 
-A leak is sustained growth within one process that the number of replicas doesn't explain. A restart
-frees leaked resources, so processes are never compared with their predecessors.
+A leak is sustained growth within one process that the numbers of replicas and functions don't
+explain. A restart frees leaked resources, so processes are never compared with their predecessors.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ PER_REPLICA = {
     ("dockerd", "descriptors"): 10,
     ("containerd", "descriptors"): 4,
 }
+#: The agent keeps each function's log file open.
+PER_FUNCTION = {(AGENT, "descriptors"): 1}
 #: Seconds at the beginning of a process that don't count. Memory grows until the caches of SQLite
 #: and SQLAlchemy, and the statistics of the last six minutes, are full.
 WARM_UP_S = {"rss": 360.0}
@@ -76,7 +78,12 @@ def trends(samples: Iterable[Usage]) -> Iterator[Trend]:
             share = PER_REPLICA.get((module, resource), 0)
             if any(share * one.replicas > 2 * one.held[resource] for one in life):
                 share = 0  # a standby router has no connections to replicas
-            held = [one.held[resource] - share * one.replicas for one in life if one.at >= warm_at]
+            per_function = PER_FUNCTION.get((module, resource), 0)
+            held = [
+                one.held[resource] - share * one.replicas - per_function * one.functions
+                for one in life
+                if one.at >= warm_at
+            ]
             if (third := len(held) // 3) >= MIN_SAMPLES:
                 parts = held[:third], held[third:-third], held[-third:]
                 yield Trend(module, resource, *map(_baseline, parts))

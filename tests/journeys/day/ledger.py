@@ -111,6 +111,8 @@ class Usage:
     replicas: int
     #: By the keys of `growth.SLACK`.
     held: dict[str, float]
+    #: The functions in the latest listing, including sleeping ones.
+    functions: int = 0
 
 
 @dataclass(frozen=True, order=True)

@@ -25,12 +25,13 @@ class Watcher(User):
     has_fixed_rate = True
 
     def turn(self) -> None:
-        self._measure()
         with self.promise(runs=None) as promise:
             functions = json.loads(self.run("ls", "-o", "json"))
             self.day.listings.append(Listing(promise.at, time.time(), functions))
+        if self.day.listings:
+            self._measure(len(self.day.listings[-1].functions))
 
-    def _measure(self) -> None:
+    def _measure(self, deployed: int) -> None:
         there = self.day.place.ground.processes()
         functions = {process.variables.get("FUNKER_FUNCTION") for process in there.values()}
         replicas = sum(len(processes.fronts(there, name)) for name in functions if name)
@@ -42,7 +43,8 @@ class Watcher(User):
                 held = {**usage([process.pid]), **_threads_and_disk(process.pid)}
                 if held["processes"]:  # otherwise the process has just ended
                     amounts = {resource: held[resource] for resource in SLACK}
-                    self.day.usage.append(Usage(time.time(), module, process.pid, share, amounts))
+                    sample = Usage(time.time(), module, process.pid, share, amounts, deployed)
+                    self.day.usage.append(sample)
 
 
 def _containers(engine: processes.Process, there: dict[int, processes.Process]) -> int:

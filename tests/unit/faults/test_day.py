@@ -338,11 +338,11 @@ def test_a_lasting_false_alarm_is_one_fault() -> None:
 # Leaks
 
 
-def life(module, resource, amount, replicas=lambda _: 0, pid=lambda _: 1):
+def life(module, resource, amount, replicas=lambda _: 0, pid=lambda _: 1, functions=lambda _: 0):
     """Return a sample for every 10 s of 20 minutes. The functions get the seconds."""
     nothing = dict.fromkeys(SLACK, 0.0)
     return [
-        Usage(at, module, pid(at), replicas(at), {**nothing, resource: amount(at)})
+        Usage(at, module, pid(at), replicas(at), {**nothing, resource: amount(at)}, functions(at))
         for at in range(0, 1200, 10)
     ]
 
@@ -368,6 +368,8 @@ def rising(at):
             False,
             id="a standby router has no replicas",
         ),
+        pytest.param(life(AGENT, "descriptors", rising, functions=rising), False),
+        pytest.param(life(ROUTER, "descriptors", rising, functions=rising), True),
         pytest.param(life("dockerd", "descriptors", lambda at: 10 * rising(at), rising), False),
         pytest.param(life("dockerd", "descriptors", lambda at: 10 * rising(at)), True),
         pytest.param(
