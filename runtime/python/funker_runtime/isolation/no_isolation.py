@@ -333,15 +333,7 @@ class NoIsolation:
     def _receive_from_starter(self, events: list[Event]) -> None:
         data, fds = linux.receive(self._control, worker_link.MAX_MESSAGE_BYTES, fds=4)
         if not data:
-            self._epoll.unregister(self._control)
-            for process in self._processes.values():
-                process.signal(signal.SIGKILL)
-                for slot, running in process.calls.items():
-                    if not running.is_abandoned:
-                        events.append(Died("was killed", self._tail(process, running), slot))
-            is_idle = not any(process.calls for process in self._processes.values())
-            tail = self._starter_output.tail()
-            events.append(PoolDied("can't be started any more", tail, is_crash=is_idle))
+            self._on_starter_died(events)
             return
         match json.loads(data):
             case {"started": int(pid)}:
@@ -362,6 +354,19 @@ class NoIsolation:
                 process.output.finish()
                 process.output_deadline = time.monotonic() + OUTPUT_TIMEOUT_S
                 self._due = min(self._due, process.output_deadline)
+
+    def _on_starter_died(self, events: list[Event]) -> None:
+        """End all processes and their calls, because only the starter can report their exits."""
+        self._epoll.unregister(self._control)
+        for process in self._processes.values():
+            process.signal(signal.SIGKILL)
+            self._mark_gone(process, events)
+            for slot, running in process.calls.items():
+                if not running.is_abandoned:
+                    events.append(Died("was killed", self._tail(process, running), slot))
+        is_idle = not any(process.calls for process in self._processes.values())
+        tail = self._starter_output.tail()
+        events.append(PoolDied("lost its parent process", tail, is_crash=is_idle))
 
     def _start_next(self) -> None:
         self._is_starting = True
