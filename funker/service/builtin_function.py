@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import functools
 import logging
+import math
 import secrets
 import socket
 import traceback
@@ -67,7 +68,9 @@ class BuiltinServer:
         self._keys = keys
         self._loop = asyncio.get_running_loop()
         self._served = [_Served(function) for function in functions]
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
+        # Not `_timer.when()`: for a time that has come, uvloop returns a handle without it.
+        self._timer_at = math.inf
         self._last_warning = ""
         self._done = asyncio.Event()
         self._closed = False
@@ -136,10 +139,11 @@ class BuiltinServer:
             *(served.session.due() for served in self._served),
             *(link.connection.dial_at for link in self._links),
         )
-        if due < (self._timer.when() if self._timer is not None else float("inf")):
+        if due < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._loop.call_at(due, self._on_time)
+            self._timer_at = due
 
     def _on_frames(self, link: _Link, frames: list[bytes]) -> None:
         channel = frames.pop(0) if has_channel(frames) else b""
@@ -174,6 +178,7 @@ class BuiltinServer:
 
     def _on_time(self) -> None:
         self._timer = None
+        self._timer_at = math.inf
         # One time for all sessions, so that their heartbeats share a wake-up.
         now = self._loop.time()
         for link in self._links:
