@@ -159,6 +159,9 @@ class AttachedStream:
         """Close the connection, which also unblocks a thread that is reading from it."""
         with contextlib.suppress(OSError, AttributeError):
             self._socket.shutdown(socket.SHUT_RDWR)
+        # Close the HTTP response first. Its finalizer would fail to flush the closed stream.
+        if (response := getattr(self._attached, "_response", None)) is not None:
+            response.close()
         self._attached.close()
         self._socket.close()
 
