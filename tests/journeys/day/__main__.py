@@ -9,10 +9,12 @@ import os
 import pkgutil
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from tests.journeys.day import evidence, report, users
 from tests.journeys.day.day import Day
+from tests.journeys.day.judge import judge_controller_log
 from tests.journeys.day.place import place
 from tests.journeys.day.user import User
 from tests.journeys.day.watch import Watcher
@@ -56,6 +58,9 @@ def main() -> int:
         except BaseException:
             _save(day, chosen.evidence)
             raise
+        with tempfile.TemporaryDirectory(prefix="funker-day-") as logs:
+            there.save_logs(Path(logs, "logs"))
+            day.faults += judge_controller_log(evidence.controller_log(Path(logs)), time.time())
         if day.faults or chosen.evidence:
             directory = _save(day, chosen.evidence)
             print(

@@ -32,7 +32,7 @@ class Day:
     def __init__(
         self, place: Place, users: Sequence[type[User]], *, seconds: float, calm: float, load: float
     ) -> None:
-        self.place, self.seconds, self._calm, self._load = place, seconds, calm, load
+        self.place, self.seconds, self._calm, self.load = place, seconds, calm, load
         self.hosting = hosting.hosting(place)
         self.promises: list[Promise] = []
         self.troubles: list[Trouble] = []
@@ -85,7 +85,7 @@ class Day:
 
     def _live(self, user: User, phase: float, ends_at: float) -> None:
         """Take the user's turns. `phase`, from 0 to 1, staggers the first turns of all users."""
-        interval = user.every if user.has_fixed_rate else user.every / self._load
+        interval = user.every if user.has_fixed_rate else user.every / self.load
         # Within the first half of the day, so that even a rare user has a turn.
         stagger = phase * min(interval, self.seconds / 2)
         self.over.wait(self._calm if user.injects_faults else stagger)

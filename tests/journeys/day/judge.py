@@ -42,7 +42,7 @@ COSTS = {
     "agent": Cost(15.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     "gateway": Cost(10.0, (DISCONNECTED,)),
     "drain": Cost(45.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
-    "gateways": Cost(45.0, (DISCONNECTED,)),
+    "gateways": Cost(45.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     # A lost node doesn't close its connections, so a client may only notice by its timeout.
     "node": Cost(
         100.0,
@@ -132,7 +132,7 @@ def is_excused(
     `nodes`: where the call ran, if that is known.
     """
     for trouble in troubles:
-        seconds, symptoms = COSTS.get(trouble.kind, Cost())
+        seconds, symptoms = _duration_s(trouble), COSTS.get(trouble.kind, Cost()).symptoms
         is_after_return = since - ELECTION_S <= trouble.ended <= until
         if trouble.kind == "node" and symptom == UNAVAILABLE and is_after_return:
             return True
@@ -142,6 +142,20 @@ def is_excused(
         if symptom in symptoms and since - seconds <= trouble.began <= until and not ran_elsewhere:
             return True
     return False
+
+
+def _duration_s(trouble: Trouble) -> float:
+    """Return for how long after its beginning a fault may cause symptoms."""
+    seconds = COSTS.get(trouble.kind, Cost()).seconds
+    if trouble.kind == "gateways":  # `funker up` replaces one component after the other
+        return max(seconds, trouble.ended - trouble.began)
+    return seconds
+
+
+def judge_controller_log(lines: Iterable[str], now: float) -> Iterator[Fault]:
+    """Yield a fault if the controller has logged an unexpected exception. No fault excuses it."""
+    if count := sum("Traceback (most recent call last)" in line for line in lines):
+        yield Fault(now, "controller", "failed", f"its logs have {count} tracebacks")
 
 
 def judge_listings(
@@ -187,7 +201,7 @@ def _is_disrupted(listing: Listing, troubles: Iterable[Trouble], kinds: Collecti
     """Whether the listing may still show the effects of a fault of these kinds."""
     return any(
         trouble.began <= listing.ended
-        and listing.began <= trouble.began + COSTS[trouble.kind].seconds + REPORT_DELAY_S
+        and listing.began <= trouble.began + _duration_s(trouble) + REPORT_DELAY_S
         for trouble in troubles
         if trouble.kind in kinds
     )

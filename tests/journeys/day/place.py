@@ -48,7 +48,9 @@ class Place(Home):
         self.backups = ground.directory / "backups"
         self.backup_key = ground.directory / "backup.key"
         backup_options = self._prepare_backups() if isinstance(ground, LocalGround) else ()
-        self.funker.ok("up", "--http", str(free_port()), "--notify", webhook.url, *backup_options)
+        # The access log shows whether a request without a response has reached a gateway.
+        options = ("--http", str(free_port()), "--access-log", "--notify", webhook.url)
+        self.funker.ok("up", *options, *backup_options)
         self._address = ("127.0.0.1", 0)
         #: Options of `funker deploy` for functions that write into the ledger.
         self.noted: tuple[str, ...] = ("-e", f"LEDGER={ground.seen_at}")

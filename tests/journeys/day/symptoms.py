@@ -69,6 +69,8 @@ def of_response(status: int, body: str) -> str:
         return WRONG
     if _GATEWAY_STOPS in body:
         return DISCONNECTED
+    if status == 503 and '"jsonrpc"' in body and "no router at" in body:  # MCP has no such code
+        return NO_ROUTER
     with contextlib.suppress(ValueError, KeyError, TypeError):
         fields = json.loads(body)
         return _of_code(fields["error"], fields["message"])

@@ -19,7 +19,14 @@ from tests.faults.ground import AGENT, GATEWAY, JOBS, ROUTER
 from tests.faults.ledger import Started
 from tests.journeys.day import report, symptoms, users
 from tests.journeys.day.growth import SLACK, trends
-from tests.journeys.day.judge import BAD_VERSION, COSTS, judge, judge_jobs, judge_listings
+from tests.journeys.day.judge import (
+    BAD_VERSION,
+    COSTS,
+    judge,
+    judge_controller_log,
+    judge_jobs,
+    judge_listings,
+)
 from tests.journeys.day.ledger import Call, Job, Listing, Promise, Trouble, Usage
 from tests.journeys.day.symptoms import CALLEE_LOST, DISCONNECTED, REPLICA_LOST, TIMEOUT, WRONG
 from tests.journeys.day.user import User
@@ -79,6 +86,7 @@ def refusal(code, message=""):
         (503, refusal("router_unavailable", "no router answers"), "router_unavailable"),
         (500, refusal("function_error", f"QueueFull: {DEADLOCK_MESSAGE}"), symptoms.DEADLOCK),
         (503, refusal("queue_full", "1000 calls wait"), "queue_full"),
+        (503, '{"jsonrpc": "2.0", "error": {"message": "no router at x"}}', symptoms.NO_ROUTER),
         (502, "Bad Gateway", "HTTP 502"),
         (500, "[]", "HTTP 500"),
     ],
@@ -192,6 +200,17 @@ def test_a_fault_excuses_only_its_own_symptoms_at_its_own_time(
 ) -> None:
     faults = judge([failed(symptom, at, ended)], [], [Trouble(kind, "node2", 1000.0, 1030.0)])
     assert kinds(faults) == ([] if is_excused else ["failed"])
+
+
+@pytest.mark.parametrize(("at", "expected"), [(1099.0, []), (1101.0, ["failed"])])
+def test_a_change_of_the_gateways_is_an_excuse_until_the_command_ends(at, expected) -> None:
+    change = Trouble("gateways", "", 1000.0, 1100.0)
+    assert kinds(judge([failed(DISCONNECTED, at, at + 0.1)], [], [change])) == expected
+
+
+def test_a_traceback_in_the_controllers_log_is_a_fault() -> None:
+    assert kinds(judge_controller_log(["started"], 1.0)) == []
+    assert kinds(judge_controller_log(["Traceback (most recent call last):"], 1.0)) == ["failed"]
 
 
 def test_a_fault_during_an_earlier_request_of_the_promise_is_no_excuse() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import time
 
 from tests.journeys.day.judge import BAD_VERSION
@@ -23,11 +24,15 @@ class Newsletter(User):
 
     every = 240.0
     jobs = 500
+    #: At `--load 1`.
+    max_replicas = 10
     #: Seconds that the function may run. The client waits longer.
     timeout = 120
 
     def arrive(self) -> None:
-        self.deploy("letter", NOTE, "--isolation", "process")
+        # Engines that share a machine each report all its cores, so the autoscaler overloads it.
+        replicas = math.ceil(self.max_replicas * self.day.load)
+        self.deploy("letter", NOTE, "--isolation", "process", "--max", str(replicas))
         self.deploy("newsletter", SUBMIT, "--isolation", "process", f"--timeout={self.timeout}s")
 
     def turn(self) -> None:
