@@ -253,7 +253,10 @@ def _describe_gap(gap: jobs_admin_api.HistoryGap, *, now: float) -> str:
     ago = age(now - gap["at"])
     if gap["dropped"]:
         return f"{gap['dropped']} calls until {ago} ago are missing: there were too many to store"
-    return f"a router was killed less than {ago} ago: calls of its last second may be missing"
+    return (
+        f"a router was killed or restarted less than {ago} ago: "
+        "calls of its last second may be missing"
+    )
 
 
 def _full_name(status: RouterStatus, name: str) -> str:

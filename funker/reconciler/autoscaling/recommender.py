@@ -363,8 +363,9 @@ def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
                 "more nodes would"
             )
         case "max":
+            replicas = "1 replica is" if policy.max == 1 else f"{policy.max} replicas are"
             return (
-                f"calls wait, and {policy.max} replicas are its maximum: raise the maximum with "
+                f"calls wait, and {replicas} its maximum: raise the maximum with "
                 "`funker deploy --max`, or the label funker.scale.max"
             )
         case "engine":

@@ -254,7 +254,8 @@ class Forwarder:
         The first call opens the port, and raises `OSError` if the port is taken.
         """
         if self._server is None:
-            log.info("the router at %s is active, so this one is on standby", active)
+            reason = f"the router at {active} is active" if active else "another router is starting"
+            log.info("%s, so this one is on standby", reason)
             opening = asyncio.start_server(
                 self._forward, self._host, self._port, family=socket.AF_INET
             )
