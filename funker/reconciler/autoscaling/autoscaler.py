@@ -38,6 +38,8 @@ FAILING_AFTER_S = 5.0
 RETRY_DELAY_S = 1.0
 #: Upper bound of that exponential backoff, in seconds.
 MAX_RETRY_DELAY_S = 60.0
+#: Replaces that bound while calls wait for the first replica, because they would time out.
+MAX_WAKE_RETRY_DELAY_S = 2.0
 #: Maximum seconds for which a rollout may wait for its first replica. A deploy times out by then.
 FIRST_REPLICA_TIMEOUT_S = 300.0
 #: Maximum seconds for which the router still lists an idle replica after a scale to zero.
@@ -363,7 +365,9 @@ class _ScaleState:
 
     def on_scale_failed(self, reason: str, now: float) -> None:
         self.scale_error = f"its number of replicas can't be set: {reason}"
-        self.retry_delay_s = min(max(RETRY_DELAY_S, 2 * self.retry_delay_s), MAX_RETRY_DELAY_S)
+        is_waking = self.status.queued and not self.applied_replicas
+        max_delay_s = MAX_WAKE_RETRY_DELAY_S if is_waking else MAX_RETRY_DELAY_S
+        self.retry_delay_s = min(max(RETRY_DELAY_S, 2 * self.retry_delay_s), max_delay_s)
         self.retry_at = now + self.retry_delay_s
 
     def report(self, now: float, unix: float) -> dict[str, Any] | None:

@@ -14,6 +14,7 @@ from funker.reconciler.autoscaling.autoscaler import (
     FIRST_REPLICA_TIMEOUT_S,
     MANUAL_CHANGE_LOG_INTERVAL_S,
     MAX_RETRY_DELAY_S,
+    MAX_WAKE_RETRY_DELAY_S,
     SATURATION_LOG_INTERVAL_S,
     ScaleUp,
     allocate_starts,
@@ -224,6 +225,16 @@ def test_a_number_that_cant_be_set_is_said_once_and_tried_ever_more_rarely() -> 
     assert pauses[:7] == [1, 2, 4, 8, 16, 32, MAX_RETRY_DELAY_S]
     swarm.refusal = ""
     assert any("2 → 5 replicas" in line for line in swarm.passes(MAX_RETRY_DELAY_S))
+
+
+def test_a_sleeping_function_wakes_soon_after_the_swarm_has_a_leader_again() -> None:
+    swarm = Swarm(add(wanted=0, running=0, scale=ScalePolicy(min=0)))
+    swarm.refusal = "the swarm has no leader"
+    swarm.figures["add"] = {"queued": 1, "free": 0}
+    swarm.passes(35)
+    swarm.refusal = ""
+    swarm.passes(MAX_WAKE_RETRY_DELAY_S)
+    assert swarm.scaled == [("add", 1)]
 
 
 def test_a_service_deleted_during_scaling_is_no_problem() -> None:
