@@ -25,7 +25,7 @@ from funker.backup.streams import chunks_of
 from funker.backup.writer import write_error
 
 #: How far the clock of the machine that made a backup may be ahead of this one's.
-_MAX_ARCHIVE_FUTURE_S = 3600.0
+_MAX_ARCHIVE_CLOCK_SKEW_S = 3600.0
 
 
 class Destination(Protocol):
@@ -158,7 +158,7 @@ def _newest(destination: Destination) -> str:
             hint="Add the archive's name to the path.",
         )
     (name,) = newest.values()
-    if name.created > time.time() + _MAX_ARCHIVE_FUTURE_S:
+    if name.created > time.time() + _MAX_ARCHIVE_CLOCK_SKEW_S:
         raise BadDestination(
             f"{destination}/{name} is dated in the future, so it may not be the newest backup",
             hint="Add an archive's name to the path.",

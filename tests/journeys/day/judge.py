@@ -235,7 +235,7 @@ def _has_to_report(
 
 
 def _follows_deadlock(listing: Listing, errors: Iterable[Promise]) -> bool:
-    """Whether a call has failed by a deadlock so recently that the listing has to show it."""
+    """Whether a call has failed by a deadlock so recently that the listing may still show it."""
     return any(
         error.symptom == DEADLOCK
         and error.at <= listing.ended

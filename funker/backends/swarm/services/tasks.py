@@ -60,17 +60,16 @@ ACTIVE_STATES = (
 
 def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
     """Return the node on which a service runs, else is starting, else ran last. Empty if none."""
-
-    def rank(task: Task) -> tuple[bool, bool, int]:
-        # A task on a lost node stays in the state `running`, but is no longer wanted.
-        is_wanted = task["DesiredState"] not in TERMINAL_STATES
-        if is_wanted and state_of(task) == "running":
-            return True, True, 0
-        return is_wanted, False, task["Version"]["Index"]
-
-    placed = [task for task in tasks if task.get("NodeID", "") in nodes]
+    # A task on a lost node stays in the state `running`, but is no longer wanted.
     wanted = [task for task in tasks if task["DesiredState"] not in TERMINAL_STATES]
-    return str(max(placed, key=rank)["NodeID"]) if placed and wanted else ""
+    placed = [task for task in tasks if task.get("NodeID", "") in nodes]
+    if not (wanted and placed):
+        return ""
+    assigned = [task for task in wanted if task in placed]
+    if running := [task for task in assigned if state_of(task) == "running"]:
+        return str(running[0]["NodeID"])
+    newest = max(assigned or placed, key=lambda task: int(task["Version"]["Index"]))
+    return str(newest["NodeID"])
 
 
 def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
