@@ -63,11 +63,13 @@ def execute(plan: Plan, *, engine: str) -> int:
         missing_tools.result()
         # The engines take a while to start, so their runs start last.
         for run in sorted(plan.runs, key=lambda run: run.on_engines):
+            if run.on_engines and plan.engines_wait:
+                codes |= _follow_all(followers)
             engines = provided.result() if run.on_engines else Engines()
             if not (engines.problem and plan.tier == "quick"):
                 command = _prepared_command(plan, run, engines)
                 followers[run] = running.enter_context(workspace.beside(*command, env=engines.env))
-        codes |= {run.name: follow() for run, follow in followers.items()}
+        codes |= _follow_all(followers)
         no_engine = provided.result().problem
 
     if USAGE_ERROR in codes.values():  # further advice would hide pytest's message
@@ -98,6 +100,11 @@ def list_tests(plan: Plan) -> int:
     env = {"FUNKER_TESTS": plan.tier}
     codes = [workspace.child(*collect, *run.arguments(processes=1), env=env) for run in plan.runs]
     return next(filter(None, codes), 0)
+
+
+def _follow_all(followers: Mapping[Run, Callable[[], int]]) -> dict[str, int]:
+    """Print each run's new output until the run ends, and return the exit codes by name."""
+    return {run.name: follow() for run, follow in followers.items()}
 
 
 def _compile_command(plan: Plan) -> list[str]:

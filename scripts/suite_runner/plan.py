@@ -44,6 +44,9 @@ RELEASE_TOOLS = {
 #: Engines, each with one pytest process. Starting containers takes CPU time, but stopping them is
 #: mostly waiting.
 ENGINES = 3
+#: Engines have priority, and each can use two cores. With fewer cores than this, other tests would
+#: get a few percent of the CPU time beside them, and would fail by timeouts.
+MIN_CORES_TO_OVERLAP = 2 * ENGINES + 2
 #: Upper limits for the pytest processes of one run. All runs together, and the scripts that tests
 #: start, have to fit into the blocks of `tests/ports.py`.
 MAX_IN_PROCESS, MAX_END_TO_END = 4, 8
@@ -79,7 +82,7 @@ class Run:
 
 @dataclass(frozen=True)
 class Plan:
-    """Runs that execute in parallel."""
+    """The runs of one command, and what they need."""
 
     tier: Tier
     runs: tuple[Run, ...]
@@ -90,6 +93,8 @@ class Plan:
     with_browser: bool = False
     #: Whether `scripts/check` runs, too.
     with_check: bool = False
+    #: Whether a run on engines waits until the others have ended. Otherwise all run in parallel.
+    engines_wait: bool = False
 
     @property
     def engines(self) -> int:
@@ -132,6 +137,7 @@ def selection(tier: Tier, places: Sequence[str], options: Sequence[str], *, core
         tools if needs_tools else {},
         with_browser=needs_tools,
         with_check=not places and len(runs) > 1,
+        engines_wait=cores < MIN_CORES_TO_OVERLAP,
     )
 
 
@@ -154,7 +160,7 @@ def _parallel_runs(tier: Tier, targets: Sequence[str], cores: int) -> list[Run]:
     local = tuple(target for target in targets if target not in (*IN_PROCESS, "tests/swarm"))
     on_engines = tuple(target for target in targets if target in ON_AN_ENGINE)
     # Beside the other runs, one process is done before they are.
-    alone = 1 if local or on_engines else min(cores, MAX_IN_PROCESS)
+    alone = 1 if local else min(cores, MAX_IN_PROCESS)
     marks = "not swarm and not smoke" if tier == "rest" else "not swarm"
     runs = (
         Run("tests without an engine", local, marks, end_to_end_processes(cores)),

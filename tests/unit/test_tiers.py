@@ -45,6 +45,12 @@ def test_the_rest_is_the_full_tier_without_what_an_ordinary_user_has_run():
     assert rest.with_check
 
 
+@pytest.mark.parametrize("tier", ["rest", "full", "release"])
+@pytest.mark.parametrize(("cores", "waits"), [(1, True), (2, True), (4, True), (16, False)])
+def test_engines_run_beside_other_tests_only_with_cores_to_spare(tier, cores, waits):
+    assert whole(tier, cores).engines_wait is waits
+
+
 @pytest.mark.parametrize("suite", plan.SUITES)
 def test_a_suite_s_name_runs_that_suite_alone(suite):
     chosen = plan.selection("full", [suite], [], cores=2)
