@@ -49,8 +49,13 @@ async def handle(do, ledger=""):
         await wait("closed")
         return winner
     if do == "deadline":
-        winner = await first(slow=effect("slow", 1), late=aio.sleep(0.1, name="limit"))
-        await aio.sleep(1.2)
+        decided = asyncio.Event()
+        async def slow():
+            await work("slow")
+            await decided.wait()
+        winner = await first(slow=aio.step("slow", slow), late=aio.sleep(0.1, name="limit"))
+        decided.set()
+        await aio.sleep(1.2)  # the replay finds both branches finished
         return await effect(winner)
     if do == "policy":
         await effect("flaky", failures=2, retries=2, backoff=0.01)
@@ -79,9 +84,12 @@ async def handle(do, ledger=""):
         await aio.sleep(0.1)
         return ["failed" if isinstance(end, Exception) else end for end in ends]
     if do == "cancel":
+        slow = asyncio.ensure_future(effect("slow", 30))
+        while not os.path.exists(ledger):  # a step that is cancelled earlier never starts
+            await asyncio.sleep(0.01)
         try:
-            async with asyncio.timeout(0.5):
-                await effect("slow", 30)
+            async with asyncio.timeout(0.1):
+                await slow
         except TimeoutError:
             await effect("fallback")
         await aio.sleep(0.1)
@@ -112,7 +120,14 @@ export default async ({do: what}, {step, sleep, waitFor, startChild}) => {
     return winner
   }
   if (what === 'deadline') {
-    const winner = await first({slow: effect('slow', 1), late: sleep(0.1, {name: 'limit'})})
+    let decide
+    const decided = new Promise((resolve) => { decide = resolve })
+    const slow = step('slow', () => {
+      fs.appendFileSync(ledger, 'slow\\n')
+      return decided
+    })
+    const winner = await first({slow, late: sleep(0.1, {name: 'limit'})})
+    decide()
     await sleep(1.2)
     return effect(winner)
   }
