@@ -14,6 +14,7 @@ from funker.backends.swarm.services.tasks import (
     Task,
     error_of,
     is_port_in_use,
+    is_wanted,
     state_of,
     stopping_tasks,
     version_fields,
@@ -104,8 +105,7 @@ def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Nod
             and specs_equal(version_fields(task["Spec"]), version_fields(template))
         )
 
-    live = [task for task in tasks if task.get("DesiredState") not in TERMINAL_STATES]
-    live = [task for task in live if state_of(task) not in TERMINAL_STATES]
+    live = [task for task in tasks if is_wanted(task) and state_of(task) not in TERMINAL_STATES]
     return Progress(
         expected=max(1, replicas),
         new=[task for task in live if is_new(task)],

@@ -58,10 +58,15 @@ ACTIVE_STATES = (
 )
 
 
+def is_wanted(task: Task) -> bool:
+    """Whether the swarm intends to start or keep the task, whatever its current state."""
+    return task.get("DesiredState") not in TERMINAL_STATES
+
+
 def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
     """Return the node on which a service runs, else is starting, else ran last. Empty if none."""
     # A task on a lost node stays in the state `running`, but is no longer wanted.
-    wanted = [task for task in tasks if task["DesiredState"] not in TERMINAL_STATES]
+    wanted = [task for task in tasks if is_wanted(task)]
     placed = [task for task in tasks if task.get("NodeID", "") in nodes]
     if not (wanted and placed):
         return ""
@@ -87,17 +92,13 @@ def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
     desired = desired_replicas(spec)
     if desired is None:
         return 0
-    up = [
-        task
-        for task in tasks
-        if state_of(task) == "running" and task.get("DesiredState") not in TERMINAL_STATES
-    ]
+    up = [task for task in tasks if state_of(task) == "running" and is_wanted(task)]
     return max(0, len(live_slots(tasks)) - desired) + len(up) - len(live_slots(up))
 
 
 def live_slots(tasks: Sequence[Task]) -> set[str]:
     """Return the slots with a task that is running or that the swarm will start."""
-    return {_slot(task) for task in tasks if task.get("DesiredState") not in TERMINAL_STATES}
+    return {_slot(task) for task in tasks if is_wanted(task)}
 
 
 def mark_orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Task]:
@@ -111,11 +112,7 @@ def mark_orphaned(tasks: Sequence[Task], down_nodes: Container[str]) -> list[Tas
 
 
 def stopping_tasks(tasks: Sequence[Task]) -> list[Task]:
-    return [
-        task
-        for task in tasks
-        if task.get("DesiredState") in TERMINAL_STATES and state_of(task) not in TERMINAL_STATES
-    ]
+    return [task for task in tasks if not is_wanted(task) and state_of(task) not in TERMINAL_STATES]
 
 
 def missing_replicas_reason(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
