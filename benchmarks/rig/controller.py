@@ -8,10 +8,10 @@ import os
 import tarfile
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 
 import zmq
 
+from benchmarks import ROOT
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
@@ -24,7 +24,6 @@ ROUTER = "funker.router"
 PORT = 5571
 #: The user that runs functions in containers.
 UID = 10001
-ROOT = Path(__file__).parents[2]
 COMPILED_DOCKERFILE = "scripts/compiled.Dockerfile"
 COMPILED_IMAGE = "funker-bench-controller:compiled"
 

@@ -12,7 +12,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+from benchmarks import ROOT
+
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
 TRAEFIK_VERSION = "3.7.1"
 #: The rivals' processes: one for each core, since Funker may use all cores too.
