@@ -186,28 +186,28 @@ def node_reports(
     components = {
         service["ID"]: component_of(service) for service in services if component_of(service)
     }
+    names = components | functions
+    # By node and service ID, because a function may have the name of a component.
     running: defaultdict[str, Counter[str]] = defaultdict(Counter)
     missing_images: defaultdict[str, set[str]] = defaultdict(set)
     anchor_nodes = set()
     for task in tasks:
         node_id = str(task.get("NodeID") or "")
-        name = functions.get(task["ServiceID"]) or components.get(task["ServiceID"], "")
+        service_id = task["ServiceID"]
         if task.get("DesiredState") == "running":
             if state_of(task) == "running":
-                running[node_id][name] += 1
-            if name == _GLOBAL_COMPONENT:
+                running[node_id][service_id] += 1
+            if components.get(service_id) == _GLOBAL_COMPONENT:
                 anchor_nodes.add(node_id)
-        elif has_no_image(task) and name:
-            missing_images[node_id].add(name)
+        elif has_no_image(task) and service_id in names:
+            missing_images[node_id].add(service_id)
     reports = []
     for node in nodes:
         counts = running[node["ID"]]
         state = node_state(node)
-        lacks = [
-            f"the image of {name}"
-            for name in sorted(missing_images[node["ID"]])
-            if not counts[name]
-        ]
+        lacks = sorted(
+            f"the image of {names[id]}" for id in missing_images[node["ID"]] if not counts[id]
+        )
         if state == "ready" and components and node["ID"] not in anchor_nodes:
             lacks.append("the controller's image")
         reports.append(
@@ -215,10 +215,10 @@ def node_reports(
                 name=hostname(node),
                 state=state,
                 role=_role(node),
-                functions={
-                    name: counts[name] for name in sorted(functions.values()) if counts[name]
-                },
-                controller=tuple(name for name in sorted(components.values()) if counts[name]),
+                functions=dict(
+                    sorted((name, counts[id]) for id, name in functions.items() if counts[id])
+                ),
+                controller=tuple(sorted(name for id, name in components.items() if counts[id])),
                 lacks=tuple(lacks),
             )
         )

@@ -205,3 +205,6 @@ def test_a_report_lists_what_runs_on_a_node_and_what_the_node_lacks() -> None:
     assert (third.state, third.lacks) == ("drain", ())
     (lonely,) = node_reports([nodes[1]], services, [])
     assert lonely.lacks == ("the controller's image",)
+    namesakes = [service("anchor"), service("funker_anchor", part="anchor")]
+    (mixed,) = node_reports([nodes[1]], namesakes, [task("anchor", 2)])
+    assert (mixed.functions, mixed.controller, mixed.lacks) == ({"anchor": 1}, (), lonely.lacks)
