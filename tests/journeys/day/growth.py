@@ -2,6 +2,7 @@
 
 A leak is sustained growth within one process that the numbers of replicas and functions don't
 explain. A restart frees leaked resources, so processes are never compared with their predecessors.
+A standby router that takes over counts as a new process.
 """
 
 from __future__ import annotations
@@ -68,16 +69,15 @@ class Trend(NamedTuple):
 
 def trends(samples: Iterable[Usage]) -> Iterator[Trend]:
     """Yield the trend of each resource of each process that has lived long enough."""
-    lives: defaultdict[tuple[str, int], list[Usage]] = defaultdict(list)
+    lives: defaultdict[tuple[str, int, bool], list[Usage]] = defaultdict(list)
     for sample in samples:
-        lives[sample.module, sample.pid].append(sample)
-    for (module, _), life in lives.items():
+        lives[sample.module, sample.pid, sample.is_standby].append(sample)
+    for (module, _, is_standby), life in lives.items():
         for resource in SLACK:
             warm_up_s = WARM_UP_OVERRIDES_S.get((module, resource), WARM_UP_S.get(resource, 0.0))
             warm_at = life[0].at + warm_up_s
-            share = PER_REPLICA.get((module, resource), 0)
-            if any(share * one.replicas > 2 * one.held[resource] for one in life):
-                share = 0  # a standby router has no connections to replicas
+            # A standby router has no connections to replicas.
+            share = 0 if is_standby else PER_REPLICA.get((module, resource), 0)
             per_function = PER_FUNCTION.get((module, resource), 0)
             held = [
                 one.held[resource] - share * one.replicas - per_function * one.functions

@@ -113,6 +113,8 @@ class Usage:
     held: dict[str, float]
     #: The functions in the latest listing, including sleeping ones.
     functions: int = 0
+    #: Whether the process is a router that waits to take over.
+    is_standby: bool = False
 
 
 @dataclass(frozen=True, order=True)

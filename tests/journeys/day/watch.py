@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 from benchmarks.programs.usage import usage
+from funker.protocol.key_files import CONTROL_PORT
 from tests.faults import processes
 from tests.faults.ground import AGENT, GATEWAY, JOBS, RECONCILER, ROUTER
 from tests.faults.swarm_ground import MARK
@@ -43,8 +44,23 @@ class Watcher(User):
                 held = {**usage([process.pid]), **_threads_and_disk(process.pid)}
                 if held["processes"]:  # otherwise the process has just ended
                     amounts = {resource: held[resource] for resource in SLACK}
-                    sample = Usage(time.time(), module, process.pid, share, amounts, deployed)
-                    self.day.usage.append(sample)
+                    is_standby = module == ROUTER and _is_standby(process)
+                    self.day.usage.append(
+                        Usage(
+                            time.time(), module, process.pid, share, amounts, deployed, is_standby
+                        )
+                    )
+
+
+def _is_standby(router: processes.Process) -> bool:
+    """Whether the router is one of several, and hasn't opened the active router's control port."""
+    if int(router.variables.get("FUNKER_ROUTERS", "1")) == 1:
+        return False
+    try:
+        _, *sockets = Path(f"/proc/{router.pid}/net/tcp").read_text().splitlines()
+    except OSError:  # the process has just ended
+        return False
+    return not any(line.split()[1].endswith(f":{CONTROL_PORT:04X}") for line in sockets)
 
 
 def _containers(engine: processes.Process, there: dict[int, processes.Process]) -> int:

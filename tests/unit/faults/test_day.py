@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import errno
 import http.client
 import importlib
@@ -366,6 +367,10 @@ def life(module, resource, amount, replicas=lambda _: 0, pid=lambda _: 1, functi
     ]
 
 
+def as_standby(samples, *, until):
+    return [dataclasses.replace(each, is_standby=each.at < until) for each in samples]
+
+
 def rising(at):
     return at // 60
 
@@ -383,9 +388,21 @@ def rising(at):
             id="kept after the replicas have left",
         ),
         pytest.param(
-            life(ROUTER, "descriptors", lambda _: 14, lambda at: 60 - rising(at)),
+            as_standby(
+                life(ROUTER, "descriptors", lambda _: 14, lambda at: 60 - rising(at)), until=1200
+            ),
             False,
             id="a standby router has no replicas",
+        ),
+        pytest.param(
+            as_standby(life(ROUTER, "rss", lambda at: min(max(at - 600, 0), 300) / 30), until=600),
+            False,
+            id="a standby router takes over, and warms up",
+        ),
+        pytest.param(
+            as_standby(life(ROUTER, "rss", rising), until=300),
+            True,
+            id="a router leaks after it has taken over",
         ),
         pytest.param(life(AGENT, "descriptors", rising, functions=rising), False),
         pytest.param(life(ROUTER, "descriptors", rising, functions=rising), True),
