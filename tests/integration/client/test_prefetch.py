@@ -4,74 +4,104 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 import funker
+from funker_runtime.replica import MAX_PREFETCHED_CALLS
+from tests.limits import without_limits
+from tests.waiting import PATIENCE
 
-CALLS, FATAL_CALL = 200, 100
-#: Records each run. One call kills the replica's main process.
-WORK = f"""
-    import os
+CALLS = 40
+#: Records each run. The first two calls wait for the test, and the second then runs `fail`.
+WORK = """
+import os, time
 
-    def handle(n, replica):
-        with open("../ledger", "a") as ledger:
-            ledger.write(f"{{n}}\\n")
-        if n == {FATAL_CALL}:
-            os.kill(replica, 9)
-            os._exit(1)
-        return n
+def handle(n, replica):
+    with open("../ledger", "a") as ledger:
+        ledger.write(f"{n}\\n")
+    while n < 2 and not os.path.exists(f"../go-{n}"):
+        time.sleep(0.01)
+    if n == 1:
+        fail(replica)
+    return n
+"""
+KILLS_REPLICA = """
+def fail(replica):
+    os.kill(replica, 9)
+    os._exit(1)
+"""
+#: Pauses the replica's main process, so that it sees the call's result and the death of the
+#: starter at the same time.
+KILLS_STARTER = """
+import ctypes, signal, sys
+
+def fail(replica):
+    def kill_starter_after_result(frame, event, _):
+        if event == "call" and frame.f_code.co_name == "receive":  # waits for the next call
+            sys.setprofile(None)
+            starter = os.getppid()
+            os.kill(starter, signal.SIGKILL)
+            while os.getppid() == starter:
+                time.sleep(0.01)
+            os.kill(replica, signal.SIGCONT)
+
+    ctypes.CDLL(None).prctl(1, 0)  # PR_SET_PDEATHSIG: outlive the starter
+    os.kill(replica, signal.SIGSTOP)
+    sys.setprofile(kill_starter_after_result)
 """
 
 
-def test_calls_that_wait_in_a_killed_replica_are_lost_and_never_repeated(pool, hub, tmp_path):
-    hub.start()
-    (served,) = pool(code=WORK, FUNKER_ISOLATION="none")
-    replica = served.front
+@pytest.fixture
+def fail_with_prefetched_calls(pool, hub, tmp_path):
+    """Run `fail` of this code in call 1, while the replica has prefetched all that it may.
 
-    async def main():
-        async with funker.aio.Client() as client:
+    Returns the replica, the outcomes of all calls, and the calls that have run.
+    """
+    ledger = tmp_path / "ledger"
+    ledger.touch()
+
+    def runs():
+        return [int(line) for line in ledger.read_text().split()]
+
+    async def queued(client):
+        return (await client.query("status"))["functions"]["work"]["queued"]
+
+    async def call_all(replica):
+        async with funker.aio.Client() as client, asyncio.timeout(PATIENCE):
             calls = [client.call("work", n=n, replica=replica) for n in range(CALLS)]
-            return await asyncio.gather(*calls, return_exceptions=True)
+            outcomes = asyncio.gather(*calls, return_exceptions=True)
+            for n in (0, 1):
+                while n not in runs() or await queued(client) != CALLS - n - 1:
+                    await asyncio.sleep(0.01)
+                (tmp_path / f"go-{n}").touch()
+            return await outcomes
 
-    outcomes = asyncio.run(main())
+    def run(code):
+        # With these limits, a busy machine would decide how many calls are prefetched.
+        hub.start(without=["funker.router.core.scheduling.prefetch:PREFETCH_WINDOW_S"])
+        command = without_limits("funker_runtime", "funker_runtime.replica:PREFETCH_TIMEOUT_S")
+        (served,) = pool(code=WORK + code, command=command, FUNKER_ISOLATION="none")
+        return served, asyncio.run(call_all(served.front)), runs()
 
-    runs = [int(line) for line in (tmp_path / "ledger").read_text().split()]
-    lost = {n for n, outcome in enumerate(outcomes) if isinstance(outcome, funker.ReplicaLost)}
-    assert len(runs) == len(set(runs))
-    assert [each for n, each in enumerate(outcomes) if each != n and n not in lost] == []
-    assert FATAL_CALL in lost
-    assert len(lost) <= 17
-    # Without prefetching, a replica with one slot has only the call that it runs.
-    assert lost - set(runs)
-
-
-#: Pauses the replica's main process during one call, so that it sees the call's result and the
-#: death of the starter at the same time.
-KILLS_STARTER = f"""
-    import ctypes, os, signal, threading, time
-
-    def kill_starter(replica):
-        time.sleep(0.1)
-        os.kill(os.getppid(), signal.SIGKILL)
-        time.sleep(0.1)
-        os.kill(replica, signal.SIGCONT)
-
-    def handle(n, replica):
-        if n == {FATAL_CALL}:
-            ctypes.CDLL(None).prctl(1, 0)  # PR_SET_PDEATHSIG: outlive the starter
-            time.sleep(0.01)  # the next calls arrive
-            os.kill(replica, signal.SIGSTOP)
-            threading.Thread(target=kill_starter, args=(replica,)).start()
-        return n
-"""
+    return run
 
 
-def test_waiting_calls_move_to_another_replica_if_the_starter_dies_between_calls(pool, hub):
-    hub.start()
-    (served,) = pool(code=KILLS_STARTER, FUNKER_ISOLATION="none")
+def test_calls_that_wait_in_a_killed_replica_are_lost_and_never_repeated(
+    fail_with_prefetched_calls,
+):
+    _, outcomes, runs = fail_with_prefetched_calls(KILLS_REPLICA)
 
-    async def main():
-        async with funker.aio.Client() as client:
-            calls = [client.call("work", n=n, replica=served.front) for n in range(CALLS)]
-            return await asyncio.gather(*calls)
+    lost = range(1, 2 + MAX_PREFETCHED_CALLS)
+    others = [n for n in range(CALLS) if n not in lost]
+    assert {type(outcomes[n]) for n in lost} == {funker.ReplicaLost}
+    assert [outcomes[n] for n in others] == others
+    assert sorted(runs) == sorted([1, *others])
 
-    assert asyncio.run(main()) == [*range(CALLS)]
+
+def test_waiting_calls_move_to_another_replica_if_the_starter_dies_between_calls(
+    fail_with_prefetched_calls,
+):
+    served, outcomes, runs = fail_with_prefetched_calls(KILLS_STARTER)
+
+    assert outcomes == sorted(runs) == [*range(CALLS)]
     assert served.next_exit().status == 1
