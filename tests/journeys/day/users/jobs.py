@@ -150,7 +150,9 @@ class Clock(User):
             self._last = minute
 
     def leave(self) -> None:
-        self.pause(max(0.0, 10 - time.time() % 60))  # the last run may have just begun
+        # The last run needs time to begin, and the removal has to end before the next minute.
+        if not 10 <= (second := time.time() % 60) <= 30:
+            self.pause((10 - second) % 60)
         self.run("rm", "-y", "tick")
         self.turn()
 
