@@ -236,8 +236,7 @@ class Deployer:
             raise
         if checks or self._is_canary(canary_name):  # the canary has been promoted
             self.backend.remove(canary_name, wait=False)
-        propagation.wait_for_router(self.backend, deployment)
-        return deployment
+        return propagation.wait_for_router(self.backend, deployment)
 
     def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""

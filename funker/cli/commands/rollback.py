@@ -110,7 +110,7 @@ def rollback(
     with output.progress():
         deployment = backend.roll_back(target, about=deploy_metadata(message))
     _abort_canaries(backend, deployment.name, message)
-    propagation.wait_for_router(backend, deployment)
+    deployment = propagation.wait_for_router(backend, deployment)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(f"{deployment.name}\n")

@@ -88,6 +88,45 @@ def test_deploy_and_rollback_return_only_when_the_router_has_the_new_settings(
     assert json.loads(ask_after("rollback", "add"))["error"] == "unauthorized"
 
 
+def test_deploy_and_rollback_warn_if_the_router_keeps_the_old_settings(machine: Machine) -> None:
+    port = free_port()
+    up(machine, str(port))
+    funker = Funker(machine.environ)
+    source = machine.write(ADD, "add")
+    funker.ok("deploy", source)
+    funker.ok("deploy", "--public", source)
+    reconciler = machine.controller()["reconciler"]
+    warning = "the reconciler isn't responding, so the old settings of add"
+
+    os.kill(reconciler, signal.SIGSTOP)
+    try:
+        assert warning in funker.ok("rollback", "add").stderr
+        assert warning in funker.ok("deploy", "--retries", "2", source).stderr
+        assert ask(port) == b"3"
+    finally:
+        os.kill(reconciler, signal.SIGCONT)
+    until(lambda: b"unauthorized" in ask(port))
+
+
+def test_a_404_names_the_reconciler_if_the_router_cannot_learn_of_the_function(
+    machine: Machine,
+) -> None:
+    port = free_port()
+    up(machine, str(port))
+    token = create_key(machine.backend, "shop", call=["add"], serve=[]).token
+    reconciler = machine.controller()["reconciler"]
+
+    os.kill(reconciler, signal.SIGSTOP)
+    try:
+        ask(port, "-H", f"Authorization: Bearer {token}")  # a report may still be in flight
+        refused = json.loads(ask(port, "-H", f"Authorization: Bearer {token}"))
+    finally:
+        os.kill(reconciler, signal.SIGCONT)
+
+    assert refused["error"] == "function_not_found"
+    assert refused["hint"].startswith("the reconciler isn't responding")
+
+
 def test_options_stay_after_down_and_after_a_crash_until_they_are_reset(machine: Machine) -> None:
     port = free_port()
     machine.backend.up({"FUNKER_HTTP": str(port), "FUNKER_REMOTE_DEPLOY": "1"})

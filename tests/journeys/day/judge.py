@@ -19,6 +19,7 @@ from tests.journeys.day.symptoms import (
     DEADLOCK,
     DISCONNECTED,
     NO_ROUTER,
+    NOT_YET_KNOWN,
     REPLICA_LOST,
     TIMEOUT,
     UNAVAILABLE,
@@ -41,12 +42,21 @@ COSTS = {
     "jobs": Cost(),
     "agent": Cost(15.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     "gateway": Cost(10.0, (DISCONNECTED,)),
-    "drain": Cost(45.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
+    "drain": Cost(45.0, (DISCONNECTED, NO_ROUTER, NOT_YET_KNOWN, UNAVAILABLE)),
     "gateways": Cost(45.0, (DISCONNECTED, NO_ROUTER, UNAVAILABLE)),
     # A lost node doesn't close its connections, so a client may only notice by its timeout.
     "node": Cost(
         100.0,
-        (DISCONNECTED, TIMEOUT, REPLICA_LOST, CALLEE_LOST, DEADLOCK, UNAVAILABLE, UNVERIFIED),
+        (
+            DISCONNECTED,
+            TIMEOUT,
+            REPLICA_LOST,
+            CALLEE_LOST,
+            DEADLOCK,
+            NOT_YET_KNOWN,
+            UNAVAILABLE,
+            UNVERIFIED,
+        ),
     ),
 }
 #: Seconds until the loss of a node has been noticed. Later calls don't go there.

@@ -30,6 +30,8 @@ DEADLOCK = "deadlock"
 UNAVAILABLE = "exit 125"
 #: A request has waited for a router in vain, and hasn't run.
 NO_ROUTER = "router_unavailable"
+#: The router doesn't know a new function, and says that the reconciler isn't responding.
+NOT_YET_KNOWN = "function not yet known"
 #: A deploy has kept the old version, because the new one couldn't be reached.
 UNVERIFIED = "unverified"
 
@@ -37,6 +39,7 @@ UNVERIFIED = "unverified"
 _LOST_HINT = "The function may have run. Retry only"
 _DEADLOCK_REASON = "deadlock, all replicas are held by waiting calls"
 _GATEWAY_STOPS = "the gateway is shutting down"
+_NO_RECONCILER = "the router doesn't know newly deployed functions"
 _BROKEN = (ConnectionError, ConnectionClosed, InvalidMessage, http.client.IncompleteRead)
 
 
@@ -69,6 +72,8 @@ def of_response(status: int, body: str) -> str:
         return WRONG
     if _GATEWAY_STOPS in body:
         return DISCONNECTED
+    if status == 404 and _NO_RECONCILER in body:
+        return NOT_YET_KNOWN
     if status == 503 and '"jsonrpc"' in body and "no router at" in body:  # MCP has no such code
         return NO_ROUTER
     with contextlib.suppress(ValueError, KeyError, TypeError):
@@ -81,6 +86,8 @@ def of_command(exit_code: int, output: str) -> str:
     """Return the symptom of a command with an unexpected exit code."""
     if exit_code == 0:
         return WRONG
+    if _NO_RECONCILER in output:
+        return NOT_YET_KNOWN
     if found := re.search(r"^error: ([a-z]+_[a-z_]+): (.*)", output, re.MULTILINE):
         return _of_code(found[1], found[2])
     return UNVERIFIED if "doesn't reply to pings" in output else f"exit {exit_code}"

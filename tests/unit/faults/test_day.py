@@ -16,6 +16,7 @@ from websockets import Headers, InvalidStatus, Response
 from funker.gateway.response.from_outcome import hint_for
 from funker.mcp.tool_calls import tool_result
 from funker.protocol.messages import Error
+from funker.router.core.functions.catalogue import _OVERDUE_HINT
 from tests.faults.ground import AGENT, GATEWAY, JOBS, ROUTER
 from tests.faults.ledger import Started
 from tests.journeys.day import report, symptoms, users
@@ -88,6 +89,8 @@ def refusal(code, message=""):
         (500, refusal("function_error", f"QueueFull: {DEADLOCK_MESSAGE}"), symptoms.DEADLOCK),
         (503, refusal("queue_full", "1000 calls wait"), "queue_full"),
         (503, '{"jsonrpc": "2.0", "error": {"message": "no router at x"}}', symptoms.NO_ROUTER),
+        (404, refusal("function_not_found", "no function 'shop'"), "function_not_found"),
+        (404, refusal("function_not_found", _OVERDUE_HINT), symptoms.NOT_YET_KNOWN),
         (502, "Bad Gateway", "HTTP 502"),
         (500, "[]", "HTTP 500"),
     ],

@@ -36,6 +36,10 @@ from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
 
 #: The next catalogue is overdue this long after the previous one.
 CATALOGUE_OVERDUE_S = 5.0
+_OVERDUE_HINT = (
+    "the reconciler isn't responding, so the router doesn't know newly deployed functions: "
+    "try again in a moment, or restart it with `funker up`"
+)
 #: The fields of a function that only a complete catalogue may change.
 _STRUCTURAL_FIELDS = ("names", "routed", "http")
 
@@ -135,7 +139,7 @@ class NameResolver:
     def __contains__(self, function: object) -> bool:
         return self._function_names is not None and function in self._function_names
 
-    def resolve(self, name: str, service: str = "") -> str | Error:
+    def resolve(self, name: str, now: float, service: str = "") -> str | Error:
         """Return the full name of the function, or an error.
 
         `service` is the caller's service, or empty if it has none.
@@ -152,6 +156,13 @@ class NameResolver:
                 hint="call it by its full name",
                 function=name,
             )
+        error = self._not_found(name)
+        if self.is_overdue(now):
+            return error.replace(hint="; ".join(filter(None, (_OVERDUE_HINT, error.hint))))
+        return error
+
+    def _not_found(self, name: str) -> Error:
+        assert self._function_names is not None
         if missing := self.environments.missing(name):
             environment, short = missing
             return Error(

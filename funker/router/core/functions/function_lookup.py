@@ -59,7 +59,7 @@ class FunctionLookup:
         if is_served and not self._names.is_in_stack(name, service):
             function: str | Error = name
         else:
-            function = self._names.resolve(name, service)
+            function = self._names.resolve(name, now, service)
         if isinstance(function, Error):
             return function
         refusal = self._access.check_call(peer, credential, function, on_behalf_of)

@@ -216,7 +216,7 @@ class Scheduler:
             return overload_error(call, pool, now)
         waited = now - call.queued_at
         replicas = len(pool.replicas) if pool else 0
-        if not replicas and isinstance(missing := self._names.resolve(call.function), Error):
+        if not replicas and isinstance(missing := self._names.resolve(call.function, now), Error):
             # No catalogue arrived in time.
             return missing.replace(retry_safe=not call.may_have_started)
         message = f"waited {waited:.3g} s in the queue; {replicas} replicas"

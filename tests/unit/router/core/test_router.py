@@ -1769,7 +1769,11 @@ def test_an_unknown_name_is_an_error_at_once_without_a_reconciler() -> None:
     desk.called(function="sub")
     said = desk.lives(CATALOGUE_OVERDUE_S + 0.5, ANN)
     assert errors(said) == [(ANN, "function_not_found", True)]
-    assert errors(desk.called(id=OTHER_ID, function="sub")) == [(ANN, "function_not_found", True)]
+    assert error(said).hint.startswith("the reconciler isn't responding")
+    said = desk.called(id=OTHER_ID, function="ad")
+    assert errors(said) == [(ANN, "function_not_found", True)]
+    assert error(said).hint.startswith("the reconciler isn't responding")
+    assert error(said).hint.endswith("; did you mean 'add'?")
 
 
 def test_an_unknown_name_is_the_error_if_the_deadline_comes_before_the_catalogue() -> None:
