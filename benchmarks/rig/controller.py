@@ -11,13 +11,13 @@ from dataclasses import dataclass
 
 import zmq
 
-from benchmarks import ROOT
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.images import controller_image
 from funker.protocol.key_files import ROUTER_NAME
+from tests.releases import ROOT
 
 #: The module of the router's process.
 ROUTER = "funker.router"

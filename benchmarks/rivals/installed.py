@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks import ROOT
+from tests.releases import ROOT
 
 REQUIREMENTS = Path(__file__).with_name("requirements.txt")
 TRAEFIK_VERSION = "3.7.1"

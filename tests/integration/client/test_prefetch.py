@@ -7,7 +7,6 @@ import asyncio
 import pytest
 
 import funker
-from funker_runtime.replica import MAX_PREFETCHED_CALLS
 from tests.limits import without_limits
 from tests.waiting import PATIENCE
 
@@ -91,7 +90,7 @@ def test_calls_that_wait_in_a_killed_replica_are_lost_and_never_repeated(
 ):
     _, outcomes, runs = fail_with_prefetched_calls(KILLS_REPLICA)
 
-    lost = range(1, 2 + MAX_PREFETCHED_CALLS)
+    lost = range(1, 18)  # the running call, and 16 prefetched ones
     others = [n for n in range(CALLS) if n not in lost]
     assert {type(outcomes[n]) for n in lost} == {funker.ReplicaLost}
     assert [outcomes[n] for n in others] == others
