@@ -72,6 +72,7 @@ _OPTIONAL_FIELDS = (
     "release_command",
     "health_path",
     "public_paths",
+    "hide_errors",
     "http_redirect",
     "keep_prefix",
     "sticky",
@@ -164,6 +165,8 @@ class FunctionSettings(Value):
     public: bool = False
     #: Path prefixes that anyone may request, as the function sees them.
     public_paths: Annotated[tuple[str, ...], BeforeValidator(parse_public_paths)] = ()
+    #: Whether callers without a valid token get a generic message instead of an error's text.
+    hide_errors: bool = False
     #: Custom domains, separated by commas. The first is the main one.
     http_host: Annotated[str, BeforeValidator(parse_hosts)] = ""
     #: Whether the gateway redirects the other domains to the main one.

@@ -60,6 +60,7 @@ _UPDATE_ORDER = SETTINGS["update_order"].label
 #: The field of each HTTP switch, by its key in the result of `read_http`.
 _HTTP_SWITCHES = {
     "public": "public",
+    "hide_errors": "hide_errors",
     "redirect": "http_redirect",
     "keep_prefix": "keep_prefix",
     "sticky": "sticky",

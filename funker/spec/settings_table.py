@@ -276,6 +276,10 @@ _ROWS = (
         "Allow anyone to request this path of a private function, and the paths below it.",
         group="HTTP and web apps", metavar="PATH", field="public_paths",
         label="funker.http.public-paths", is_text_or_list=True, deployers="set"),
+    Setting("hide_errors", "switch",
+        "Give callers without a valid token a generic message with the call's id, instead of the "
+        "text of the function's errors.",
+        group="HTTP and web apps", label="funker.http.hide-errors", deployers="set"),
     Setting("http_host", "texts",
         "Serve the function on a custom domain, such as shop.example.com. If there are several, "
         "the first is the main one.",
