@@ -56,14 +56,6 @@ def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
     kept_controller.before_teardown(nextitem)
 
 
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Note failed tests for `scripts/test again`."""
-    noted = os.environ.get("FUNKER_FAILED_TESTS")
-    if noted and report.failed and "PYTEST_XDIST_WORKER" not in os.environ:
-        with Path(noted).open("a") as file:
-            file.write(f"{report.nodeid}\n")
-
-
 def _is_for_release(item: pytest.Item) -> bool:
     """Whether the test is marked `release`, or is the swarm's case of `release(on="swarm")`."""
     return any(

@@ -1,9 +1,13 @@
-"""The implementation of `scripts/test`. Standard library only.
+"""The implementation of `scripts/test`. Standard library only, except for the plugin.
 
-plan        decides which pytest processes run, and what they need (pure)
-execution   installs tools, starts engines, runs a plan, and prints the summary
-leftovers   stops the local controllers of an interrupted run
-release     the stages of `scripts/test release` that follow the suites
-repetition  `scripts/test again`
-other_user  `scripts/test --user`
+plan           decides which pytest processes run, and what they need (pure)
+execution      installs tools, starts engines, runs a plan, and prints the summary
+leftovers      stops the local controllers of an interrupted run
+release        the stages of `scripts/test release` that follow the suites
+repetition     `scripts/test again`
+other_user     `scripts/test --user`
+reruns         `scripts/test --rerun`
+flakes         decides which tests are rerun, and which are flaky (pure)
+reports        what a pytest session did
+pytest_plugin  writes that report, inside pytest
 """

@@ -8,6 +8,8 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import workspace
 from private_engine.errors import LabError, NotAllowed, NotPossible
@@ -15,8 +17,9 @@ from private_engine.permission import ensure_commands, in_ci
 
 from suite_runner import leftovers
 from suite_runner.plan import Plan, Run
+from suite_runner.reruns import Reruns
 
-PYTEST = ("python", "-m", "pytest")
+PYTEST = ("python", "-m", "pytest", "-p", "suite_runner.pytest_plugin")
 #: pytest's exit codes for invalid arguments, and if no test is selected.
 USAGE_ERROR, NO_TESTS = 4, 5
 #: In order of preference. The first takes half the CPU time, but Ubuntu has no such package.
@@ -40,8 +43,10 @@ class Engines:
     problem: str = ""
 
 
-def execute(plan: Plan, *, engine: str) -> int:
+def execute(plan: Plan, *, engine: str, flaky_file: Path | None = None) -> int:
     """Run the tests, and return an exit code. `engine` is the address that the user has named.
+
+    With `flaky_file`, failed tests are rerun once, and those that pass then are added to the file.
 
     Raises LabError if the virtualenv can't be created, or the named engine can't be used.
     """
@@ -53,6 +58,10 @@ def execute(plan: Plan, *, engine: str) -> int:
     followers: dict[Run, Callable[[], int]] = {}
     with ExitStack() as cleanup, ThreadPoolExecutor(1) as setup, ExitStack() as running:
         os.environ.update(running.enter_context(leftovers.controllers_stopped()))
+        reruns = None
+        if flaky_file:
+            reports = Path(running.enter_context(TemporaryDirectory(prefix="funker-reports-")))
+            reruns = Reruns(flaky_file, report_directory=reports)
         missing_tools = setup.submit(_provide_tools, plan)
         provided = setup.submit(_provide_engines, plan.engines, engine, cleanup)
         workspace.prepare()
@@ -68,8 +77,14 @@ def execute(plan: Plan, *, engine: str) -> int:
             engines = provided.result() if run.on_engines else Engines()
             if not (engines.problem and plan.tier == "quick"):
                 command = _prepared_command(plan, run, engines)
-                followers[run] = running.enter_context(workspace.beside(*command, env=engines.env))
+                env = engines.env | (reruns.variables(run.name) if reruns else {})
+                followers[run] = running.enter_context(workspace.beside(*command, env=env))
         codes |= _follow_all(followers)
+        for run in followers:
+            if reruns and codes[run.name] not in (0, NO_TESTS):
+                env = provided.result().env if run.on_engines else {}
+                pytest = (*PYTEST, *plan.options)
+                codes[run.name] = reruns.rerun(run.name, codes[run.name], pytest, env)
         no_engine = provided.result().problem
 
     if USAGE_ERROR in codes.values():  # further advice would hide pytest's message
@@ -87,6 +102,8 @@ def execute(plan: Plan, *, engine: str) -> int:
         print(f"tests on an engine: {verdict}: {no_engine}")
     if plan.tier == "quick":
         print(*LEFT_OUT_BY_QUICK, sep="\n")
+    if reruns:
+        codes["flaky tests"] = reruns.conclude()
     return next(filter(None, codes.values()), int(fails_without_engine))
 
 

@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 import workspace
 
 from suite_runner.plan import ON_AN_ENGINE, targets_of
+from suite_runner.reports import REPORT_VARIABLE, read_reports
 
 DEFAULT_TIMES = 20
 BUSY_PROCESSES_PER_CORE = 2
@@ -34,9 +35,9 @@ def repeat(places: Sequence[str], options: Sequence[str], *, times: int) -> int:
             cleanup.callback(other.wait)
             cleanup.callback(other.kill)
         for number in range(1, times + 1):
-            noted = Path(directory, str(number))
-            code = workspace.child(*command, env={"FUNKER_FAILED_TESTS": str(noted)})
-            names = {*noted.read_text().splitlines()} if noted.exists() else set()
+            file = Path(directory, str(number))
+            code = workspace.child(*command, env={REPORT_VARIABLE: str(file)})
+            names = {name for report in read_reports(file) for name in report.failed}
             failed.update(names or ({"no test, but the run"} if code else ()))
             print(f"run {number} of {times}: {len(names)} failed", flush=True)
     for name, number in failed.most_common():

@@ -16,10 +16,11 @@ from tests.command_line import Funker
 from tests.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
+RERUN = ' --rerun "$flaky"'
 #: The arguments of each `scripts/test` in CI and in the workflows.
 COMMANDS = sorted(
     {
-        arguments.strip()
+        arguments.removesuffix(RERUN).strip()
         for file in (ROOT / ".ci/run", *ROOT.glob(".github/workflows/*.yml"))
         for arguments in re.findall(r"^[^#\n]*scripts/test\b(.*)", file.read_text(), re.MULTILINE)
     }
@@ -52,6 +53,12 @@ def test_a_mistyped_suite_is_refused_with_the_names_of_all_suites():
 
 def test_ci_and_the_release_workflow_run_all_tiers():
     assert {"--user nobody", "rest", "release"} <= {*COMMANDS}
+
+
+def test_each_test_command_of_ci_reruns_failed_tests_with_the_same_list():
+    commands = re.findall(r"^ *scripts/test\b.*", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    assert commands
+    assert all(command.endswith(RERUN) for command in commands)
 
 
 # Without `--user`, the same tests are selected.
