@@ -6,6 +6,7 @@ Requests for functions bypass Starlette, which is slower. `ROUTES` lists the gat
 from __future__ import annotations
 
 import asyncio
+import secrets
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable
@@ -34,18 +35,18 @@ from funker.gateway.api.sign_in import handle_sign_in
 from funker.gateway.http.cycle import RequestCycle, run_asgi
 from funker.gateway.http.parser import Head
 from funker.gateway.http.response import error_response
-from funker.gateway.request.cache_refresh import FunctionCacheRefresher
+from funker.gateway.request.cache_refresh import NO_LIST_ERROR, FunctionCacheRefresher
 from funker.gateway.request.forwarded import ClientAddresses
-from funker.gateway.request.function_request import URL_HINT, Request
-from funker.gateway.request.routes import GATEWAY_PATHS, Headers, Target, host_of, target_of
+from funker.gateway.request.function_request import URL_HINT, Request, is_function_name
+from funker.gateway.request.routes import GATEWAY_PATHS, Target, host_of, target_of
 from funker.gateway.request.sessions import Sessions
-from funker.gateway.request.tracing import Tracer
+from funker.gateway.request.tracing import RequestTrace, Tracer
 from funker.gateway.response import streaming
 from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import intercept
 from funker.protocol.errors import CallError, PayloadTooLarge, QueueFull, call_error
 from funker.protocol.flow_control import WINDOW_BYTES
-from funker.protocol.key_permissions import ASYNC
+from funker.protocol.key_permissions import ASYNC, is_reserved
 from funker.protocol.messages import Call, Error, Result
 
 #: Limit on the total size of buffered bodies. Above it, only bodies that arrive in one read are
@@ -55,14 +56,16 @@ MAX_BUFFERED_BYTES = 256 * 1024 * 1024
 _HOST_WIDE_HEADERS = frozenset(
     {b"clear-site-data", b"set-cookie", b"strict-transport-security", b"www-authenticate"}
 )
-#: The gateway's endpoints that must work before any router has replied.
-_ROUTERLESS_PATHS = ("healthz", "metrics")
-#: The error for an unknown host name while no router is available to resolve it.
-_NO_ROUTER_ERROR = {
-    "error": "router_unavailable",
-    "message": "the gateway can't resolve this URL to a function, because no router is available",
-    "hint": "Try again in a moment. `funker up` starts the controller.",
-}
+#: How long a request waits for a new gateway's first list of functions. It outlasts a failover.
+FIRST_LIST_TIMEOUT_S = 10.0
+#: The first path segments of the endpoints that must work before any router has replied.
+_MONITORING_PATHS = ("healthz", "metrics")
+_DASHBOARD_PATHS = ("", "page")
+#: For this long after the gateway starts, these endpoints also wait for the list of functions,
+#: because an app may have been deployed to any host name. Health checks time out after 2 s or more.
+STARTUP_GRACE_S = 1.0
+_ASYNC_PREFIX = "/async-function/"
+_SHUTDOWN_ERROR = Error(code="router_unavailable", message="the gateway is shutting down")
 
 
 async def healthz(_: StarletteRequest) -> StarletteResponse:
@@ -119,6 +122,7 @@ class App:
         self._clients = clients
         self._sessions = sessions
         self._cache = refresher.cache
+        self._grace_ends_at = time.monotonic() + STARTUP_GRACE_S
         # The last domains for which a request to a gateway endpoint has refreshed the cache.
         self._checked_domains: deque[str] = deque(maxlen=64)
         # Total bytes of the request and response bodies that are currently in memory.
@@ -132,44 +136,105 @@ class App:
         self._endpoints.state.tools = self._mcp.tools
 
     async def __call__(self, cycle: RequestCycle) -> None:
-        path = cycle.head.path.decode("latin-1")
-        if self._cache.hosts.is_cross_function_request(cycle.head.headers, path):
+        head = cycle.head
+        path = head.path.decode("latin-1")
+        target = self._cache.target(head.headers, path)
+        error = None
+        if target is None or not self._cache.function_for(target).is_listed:
+            try:
+                error = await self._complete_cache(head, path)
+            except asyncio.CancelledError:
+                if cycle.is_finished:
+                    raise
+                error = _SHUTDOWN_ERROR
+            if error is None and cycle.try_reroute():
+                return
+            target = self._cache.target(head.headers, path)
+        if self._cache.hosts.is_cross_function_request(head.headers, path):
             _isolate_cross_function_request(cycle)
-        headers = cycle.head.headers
-        target = self._cache.target(headers, path)
-        needs_refresh = self._needs_refresh(target, cycle.head)
-        if needs_refresh or (target is None and self._is_new_domain(host_of(headers), path)):
-            is_current = await self._refresher.refresh()
-            if not needs_refresh:
-                self._checked_domains.append(host_of(headers))
-            elif not is_current and target is None:
-                await cycle.respond(
-                    *error_response(503, _NO_ROUTER_ERROR, [(b"retry-after", b"1")])
-                )
-                return
-            if cycle.try_reroute():
-                return
-            target = self._cache.target(headers, path)
-        if target is not None:
+        if target is None and path.startswith(_ASYNC_PREFIX):
+            target = _async_target(path)
+        if error is not None:
+            await self._refuse(target or Target("", path), cycle, error)
+        elif target is not None:
             await self._handle_call(target, cycle)
-        elif path.startswith("/async-function/"):
-            await self._handle_call(_async_target(path), cycle)
         elif path.rstrip("/") == "/mcp":
             await self._mcp(cycle)
         else:
             await run_asgi(self._endpoints, cycle)
 
-    async def _handle_call(self, target: Target, cycle: RequestCycle) -> None:
-        function = self._cache.function_for(target)
-        now = time.time_ns()
-        request = Request(
-            cycle.head,
+    async def _complete_cache(self, head: Head, path: str) -> Error | None:
+        """Load what routing the request may depend on. Return the error if that fails."""
+        if not self._refresher.is_loaded:
+            if self._works_without_list(host_of(head.headers), path):
+                await self._refresher.wait_until_loaded(self._grace_ends_at - time.monotonic())
+                return None
+            if not await self._refresher.wait_until_loaded(FIRST_LIST_TIMEOUT_S):
+                return NO_LIST_ERROR
+        if not await self._refresh_routes(head, path):
+            return NO_LIST_ERROR
+        return await self._look_up_function(head, path)
+
+    def _works_without_list(self, host: str, path: str) -> bool:
+        """Whether the request is a health check of the gateway, or for the dashboard's files."""
+        first_segment = _first_segment(path)
+        if self._cache.hosts.is_dashboard(host):
+            return first_segment in _MONITORING_PATHS + _DASHBOARD_PATHS
+        # Any other domain may belong to an app, which can use any path.
+        return first_segment in _MONITORING_PATHS and not _is_domain(host)
+
+    async def _refresh_routes(self, head: Head, path: str) -> bool:
+        """Refresh the cache if the address may be new. Return False if it stays unresolved."""
+        host = host_of(head.headers)
+        if (target := self._cache.target(head.headers, path)) is not None:
+            return target.is_certain or await self._refresher.refresh()
+        if not self._is_gateway_endpoint(host, path):
+            return await self._refresher.refresh()
+        # An app that was just deployed to this domain would have the gateway's paths too.
+        is_checked = host in self._checked_domains or self._cache.hosts.is_dashboard(host)
+        if _is_domain(host) and not is_checked and self._router.is_attached:
+            await self._refresher.refresh()
+            self._checked_domains.append(host)
+        return True
+
+    def _is_gateway_endpoint(self, host: str, path: str) -> bool:
+        first_segment = _first_segment(path)
+        if first_segment in _DASHBOARD_PATHS:
+            return self._cache.hosts.is_dashboard(host)
+        return first_segment in GATEWAY_PATHS or first_segment == "async-function"
+
+    async def _look_up_function(self, head: Head, path: str) -> Error | None:
+        """Load the settings of the function that the request calls, or submits a job to."""
+        target = self._cache.target(head.headers, path)
+        if target is None and path.startswith(_ASYNC_PREFIX) and head.method == "POST":
+            target = target_of(path.removeprefix(_ASYNC_PREFIX))
+        if target is None or is_reserved(target.function) or not is_function_name(target.function):
+            return None
+        if self._cache.function_for(target).is_listed:
+            return None
+        credential = self._request(target, head).credential
+        return await self._refresher.look_up(target.function, credential)
+
+    def _request(self, target: Target, head: Head) -> Request:
+        return Request(
+            head,
             target,
-            now,
+            time.time_ns(),
             clients=self._clients,
-            function=function,
+            function=self._cache.function_for(target),
             sessions=self._sessions,
         )
+
+    async def _refuse(self, target: Target, cycle: RequestCycle, error: Error) -> None:
+        request = self._request(target, cycle.head)
+        request.request_id = request.request_id or secrets.token_hex(16)
+        response = respond(request, error, time.time_ns())
+        if self._tracer is not None and target.function:
+            RequestTrace(self._tracer, request).end(response.status, 0, error.code, error.message)
+        await cycle.respond(*response)
+
+    async def _handle_call(self, target: Target, cycle: RequestCycle) -> None:
+        request = self._request(target, cycle.head)
         if request.is_sign_in_endpoint:
             await cycle.respond(*await handle_sign_in(request, self._router, self._sessions))
             return
@@ -202,9 +267,6 @@ class App:
                     call, span = self._tracer.begin(call, request)
                 call = call.replace(stream=WINDOW_BYTES)
                 outcome = await self._outcome(call, body_stream)
-                if function.status.http is None and _is_redirect(outcome):  # may be a new app
-                    await self._refresher.refresh()
-                    request.function = self._cache.function_for(target)
                 if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}
                     outcome = await streaming.send_stream(outcome, request, cycle)
@@ -216,7 +278,7 @@ class App:
             except asyncio.CancelledError:
                 if cycle.is_finished:
                     raise
-                outcome = Error(code="router_unavailable", message="the gateway is shutting down")
+                outcome = _SHUTDOWN_ERROR
             status, headers, response_body = respond(
                 request, outcome, time.time_ns(), tracebacks=self._tracebacks
             )
@@ -238,32 +300,6 @@ class App:
         outcome = await self._router.begin_routed(call, body=body)
         self._dashboard_cache.put(call, outcome)
         return outcome
-
-    def _needs_refresh(self, target: Target | None, head: Head) -> bool:
-        """Whether routing may depend on a deploy that isn't in the function cache yet."""
-        if target is None:
-            return not self._is_gateway_endpoint(head.headers, head.path.decode("latin-1"))
-        if not target.is_certain or self._cache.function_for(target).status.http is not None:
-            return not target.is_certain
-        # The router can route calls to a new function, but handling a browser's request (a
-        # preflight or a page view) requires the function's HTTP settings.
-        return head.method == "OPTIONS" or b"text/html" in dict(head.headers).get(b"accept", b"")
-
-    def _is_new_domain(self, host: str, path: str) -> bool:
-        """Whether the host may belong to an app that was just deployed, and has this path too."""
-        is_known = host in self._checked_domains or self._cache.hosts.is_dashboard(host)
-        is_routerless = path[1:].partition("/")[0] in _ROUTERLESS_PATHS
-        return _is_domain(host) and not (is_known or is_routerless)
-
-    def _is_gateway_endpoint(self, headers: Headers, path: str) -> bool:
-        """Whether the request is for a gateway endpoint, whichever functions have been deployed."""
-        first_segment = path[1:].partition("/")[0]
-        host = host_of(headers)
-        # Until the cache is loaded, any domain may belong to an app, which can use any path.
-        may_be_app = not self._refresher.is_loaded and _is_domain(host)
-        if first_segment in ("", "page") or (may_be_app and first_segment not in _ROUTERLESS_PATHS):
-            return self._cache.hosts.is_dashboard(host)
-        return first_segment in GATEWAY_PATHS or first_segment == "async-function"
 
     async def _read_body(
         self, request: Request, cycle: RequestCycle, count_buffered: Callable[[int], None]
@@ -332,11 +368,8 @@ def _is_domain(host: str) -> bool:
     return "." in host and host[-1].isalpha()
 
 
-def _is_redirect(outcome: Result | Error | AsyncStreamReader) -> bool:
-    if isinstance(outcome, Error):
-        return False
-    http = outcome.http if isinstance(outcome, Result) else outcome.head.http
-    return http is not None and http["status"] in (301, 302, 303, 307, 308)
+def _first_segment(path: str) -> str:
+    return path[1:].partition("/")[0]
 
 
 def _async_target(path: str) -> Target:

@@ -25,3 +25,5 @@ MAX_LOG_LINE_BYTES = 16 * 1024
 MAX_SLOTS = 1024
 #: The default of `slots` with `isolation: none`, for handlers that are designed for concurrency.
 DEFAULT_SHARED_SLOTS = 100
+#: The reconciler's next catalogue is overdue this long after the previous one, in seconds.
+CATALOGUE_OVERDUE_S = 5.0

@@ -18,6 +18,7 @@ from funker.cli.commands import call
 from funker.client import jobs
 from funker.client.transport import base, direct, direct_call, router_session, threaded
 from funker.deploy import keys, remote
+from funker.gateway import app
 from funker.gateway.api import builtin_calls, on_demand_tls
 from funker.gateway.http import connection as client_connection
 from funker.gateway.http import listener, parser
@@ -37,7 +38,6 @@ from funker.reconciler import key_grace_period, loop, router_link
 from funker.reconciler.api import background_deploys
 from funker.router import server as router_server
 from funker.router.core import long_polls, recovery, takeover
-from funker.router.core.functions import catalogue
 from funker.router.core.scheduling import deadlocks
 from funker.router.core.state import liveness, open_calls
 from funker.router.core.stats import health_reports, outbox
@@ -123,7 +123,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a router that hangs was asked more than once"),
         (loop.SNAPSHOT_INTERVAL_S + router_link.REPLY_TIMEOUT_S, takeover.STALE_CATALOGUE_MARGIN_S,
             "the reconciler keeps speaking to the better router"),
-        (loop.SNAPSHOT_INTERVAL_S, catalogue.CATALOGUE_OVERDUE_S,
+        (loop.SNAPSHOT_INTERVAL_S, defaults.CATALOGUE_OVERDUE_S,
             "no list of functions is overdue before the next one comes"),
     ],
     "the next router finds each call": [
@@ -235,6 +235,8 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "a command waits until the router knows a new key"),
         (background_deploys.IMAGE_WAIT_S, builtin_calls.CALL_TIMEOUT_S,
             "clients of the gateway hear of a misspelled image"),
+        (router_session.TAKEOVER_WAIT_S, app.FIRST_LIST_TIMEOUT_S,
+            "a request to a new gateway outlasts a router's failover"),
         (cache_refresh.ROUTER_QUERY_TIMEOUT_S, on_demand_tls._READ_TIMEOUT_S,
             "Caddy may ask about a name that is new"),
         (process._START_TIMEOUT_S + router_session.ROUTER_WAIT_S + router_session.QUERY_TIMEOUT_S,

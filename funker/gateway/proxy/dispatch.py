@@ -36,16 +36,18 @@ class Dispatcher:
         self._clients = clients
 
     def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
-        return self._proxy_handler(incoming) or self._app_handler(incoming)
+        return self._proxy_handler(incoming, is_looked_up=False) or self._app_handler(incoming)
 
     def _app_handler(self, incoming: IncomingRequest) -> RequestHandler:
         return RequestCycle(incoming, self._app, self._proxy_handler)
 
-    def _proxy_handler(self, incoming: IncomingRequest) -> ProxyRequest | None:
+    def _proxy_handler(
+        self, incoming: IncomingRequest, *, is_looked_up: bool = True
+    ) -> ProxyRequest | None:
         """Return a handler that proxies the request.
 
         None if the function has no web server or accepts only calls, or if the gateway responds
-        itself.
+        itself. Also None if the function's settings aren't cached, until `app` has looked them up.
         """
         head = incoming.head
         path = head.path.decode("latin-1")
@@ -53,6 +55,8 @@ class Dispatcher:
         if target is None or not target.is_certain:
             return None
         function = self._cache.function_for(target)
+        if not (function.is_listed or is_looked_up):
+            return None
         if not (function.is_proxied or (head.upgrade and function.may_be_proxied)):
             return None
         if self._cache.hosts.is_cross_function_request(head.headers, path):

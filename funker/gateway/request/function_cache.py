@@ -39,6 +39,8 @@ class CachedFunction(NamedTuple):
     forwards_identity: bool = False
     #: Whether the next version can start only after the current replicas have exited.
     stops_first: bool = False
+    #: Whether the reconciler lists the function. If not, the other settings are only defaults.
+    is_listed: bool = False
 
     def is_public_at(self, path: str) -> bool:
         """Whether `path`, as the function sees it, is below one of `public_paths`."""
@@ -88,6 +90,7 @@ def _from_status(status: FunctionStatus) -> CachedFunction:
         is_sticky=bool(http.get("sticky")),
         forwards_identity=bool(http.get("forward_identity")),
         stops_first=bool(http.get("stop_first")),
+        is_listed=status.http is not None,
     )
 
 
@@ -108,6 +111,9 @@ class FunctionCache:
         if target := self.hosts.target(headers, path):
             return target
         return target_of(path) if path.startswith("/function/") else None
+
+    def find(self, name: str) -> CachedFunction:
+        return self._index.find(name)
 
     def function_for(self, target: Target) -> CachedFunction:
         if target.function == ASYNC:  # the path begins with the job's function

@@ -34,7 +34,7 @@ MAX_CALL_HEADER_BYTES = 15 * 1024
 _MAX_JSON_EXPANSION = 6
 
 _PREFIX_HEADER = b"x-forwarded-prefix"
-_is_function = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
+is_function_name = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
 _is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 _is_request_id = re.compile(r"[!-~]{1,128}").fullmatch
 
@@ -152,7 +152,7 @@ class Request:
         """
         function = self.target.function
         path = self.function_path
-        if not _is_function(function):
+        if not is_function_name(function):
             raise FunctionNotFound(f"no function {function[:128]!r}", hint=URL_HINT)
         default_type = BYTES if body or upload else JSON
         content_type = self._header(b"content-type") or default_type

@@ -8,6 +8,7 @@ import json
 import subprocess
 import sys
 import time
+import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -99,6 +100,9 @@ class Server(socketserver.ThreadingTCPServer):
 Server(("127.0.0.1", int(os.environ["PORT"])), Requests).serve_forever()
 """
 
+#: The keys and functions that `report` has last sent to each router.
+_reported: weakref.WeakKeyDictionary[Hub, Any] = weakref.WeakKeyDictionary()
+
 
 class Answer(NamedTuple):
     status: int
@@ -118,7 +122,7 @@ class Gateway:
         # Reading a constant first fails if the constant has moved.
         changes = "".join(f"{name}; {name} = {value}; " for name, value in settings.items())
         code = (
-            "from funker.gateway import server, sockets; "
+            "from funker.gateway import app, server, sockets; "
             "from funker.gateway.http import connection, listener, parser; "
             f"from funker.gateway.response import streaming; {changes}server.main()"
         )
@@ -175,6 +179,8 @@ def function(hub: Hub, serve: Callable[..., Served]) -> Callable[..., Served]:
     """Start a replica that is connected to the router: function(code, name=…)."""
 
     def start(code: str, name: str = "add", **variables: str) -> Served:
+        reported_keys, functions = _reported.get(hub, ((), {}))
+        report(hub, reported_keys, **{name: {}} | functions)
         served = serve(code, name=name, FUNKER_KEY_FILE=str(hub.client_file), **variables)
         keys = client_keys({"FUNKER_KEY_FILE": str(hub.client_file)})
         with contextlib.closing(Routed(hub.endpoint, keys=keys)) as router:
@@ -221,6 +227,7 @@ def gateway_key(hub: Hub, tmp_path: Path) -> tuple[str, Key]:
 
 def report(hub: Hub, keys: Sequence[Key] = (), **functions: Mapping[str, Any]) -> None:
     """Send functions and keys to the router, like the reconciler."""
+    _reported[hub] = keys, functions
     reports = {name: {"names": [], **fields} for name, fields in functions.items()}
 
     async def tell() -> None:

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.integration.client.conftest import Hub
-from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, web_settings
+from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report, web_settings
 
 OK = b"HTTP/1.1 200 OK\r\n"
 TWO = OK + b"content-length: 2\r\n\r\nok"
@@ -27,6 +27,7 @@ def gateway(tmp_path_factory, shared_environment, serve_all) -> Iterator[Gateway
     place = tmp_path_factory.mktemp("hub")
     hub = Hub(place, shared_environment, f"ipc://{place}/router")
     hub.start()
+    report(hub, web={}, parts={})
     key = {"FUNKER_KEY_FILE": str(hub.client_file)}
     serve_all("", name="web", **key, **web_settings())
     serve_all("def handle():\n yield 'a'\n yield 'b'", name="parts", **key, FUNKER_ISOLATION="none")

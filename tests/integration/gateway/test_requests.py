@@ -266,22 +266,6 @@ def test_a_function_can_have_a_host_name(
     assert gateway("/v1", {"x": 7}).status == 404
 
 
-def test_no_address_is_unknown_while_a_new_router_waits_for_the_list_of_functions(
-    hub: Hub, start: Callable[..., Gateway], function: Callable[..., Served]
-) -> None:
-    function(ADD, **EIGHT)
-    gateway, address = start(), {"host": "add.example.com"}
-    report(hub, add={"http": address, "wanted": 1})
-    until(lambda: gateway("/", {"x": 7}, **address).body == b"7", within=30)
-    hub.move()
-    assert gateway("/", {"x": 8}, **address).body == b"8"
-    new_gateway = start()
-    for path in ("/", "/events", "/system/users"):  # an app may have the paths of the gateway
-        answer = new_gateway(path, {"x": 9}, **address)
-        assert (answer.status, answer.headers["retry-after"]) == (503, "1"), path
-    assert new_gateway("/healthz", host="gateway.example.com").status == 200
-
-
 def test_invalid_requests_do_no_harm(
     hub: Hub, start: Callable[..., Gateway], function: Callable[..., Served]
 ) -> None:
@@ -319,7 +303,7 @@ def test_invalid_requests_do_no_harm(
 
 def test_a_request_that_arrives_too_slowly_is_refused(start: Callable[..., Gateway]) -> None:
     gateway = start(**{"parser.READ_TIMEOUT_S": 1})
-    head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
+    head = b"POST /function/work HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
     for begin in (b"", head[:-2], head):
         with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
             client.sendall(begin)

@@ -28,14 +28,13 @@ from typing import Any, NamedTuple
 
 from funker.names.environments import Environment, Environments
 from funker.names.lookup import FunctionNames
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import ProtocolError
 from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
 
-#: The next catalogue is overdue this long after the previous one.
-CATALOGUE_OVERDUE_S = 5.0
 _OVERDUE_HINT = (
     "the reconciler isn't responding, so the router doesn't know newly deployed functions: "
     "try again in a moment, or restart it with `funker up`"

@@ -9,6 +9,7 @@ import pytest
 
 from funker.names.environments import Environment
 from funker.protocol.call_record import CallRecord
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, function_key, gateway_key
 from funker.protocol.messages import (
     PROTOCOL,
@@ -33,7 +34,7 @@ from funker.router.core.call_state import MAX_RETAINED_MESSAGE_BYTES
 from funker.router.core.events import LogDispatch, LogOutput, Send, Tick, Unreachable, read_event
 from funker.router.core.fast_codec import encode_pong, json_text
 from funker.router.core.functions.access import UNDECIDED, Access, fingerprint
-from funker.router.core.functions.catalogue import CATALOGUE_OVERDUE_S, Catalogue
+from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.functions.function_lookup import RECENT_JOIN_WINDOW_S
 from funker.router.core.recovery import (
     FORWARDED_OUTCOME_RETENTION_S,

@@ -1,0 +1,130 @@
+"""Requests that arrive before the gateway knows their function."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.protocol.affinity import AFFINITY_ID_LENGTH
+from tests.integration.gateway.conftest import Answer, await_visits, report, web_settings
+from tests.waiting import until
+
+SETTINGS = {
+    "host": "web.example",
+    "port": 1,
+    "public_paths": ["/function/web/hook", "/healthz"],
+    "keep_prefix": True,
+    "sticky": True,
+    "origins": ["https://site.example"],
+}
+HOOK_HEADERS = {"authorization": "Bearer own", "origin": "https://site.example"}
+
+
+def send(gateway, path, method="GET", **headers):
+    """Send a request, and return a function that waits for its response."""
+    connection = gateway.connect()
+    connection.request(method, path, headers=headers)
+
+    def receive():
+        response = connection.getresponse()
+        answer = Answer(response.status, response.headers, response.read())
+        connection.close()
+        return answer
+
+    return receive
+
+
+def assert_settings_apply(answer):
+    assert answer.status == 200, answer.body
+    assert answer.json()["target"] == "/function/web/hook"
+    assert "authorization: Bearer own" in answer.json()["headers"]
+    assert answer.headers["access-control-allow-origin"] == "https://site.example"
+
+
+def test_requests_wait_for_the_first_list(hub, web, start):
+    web()
+    hub.move()
+    gateway = start()
+    hook = send(gateway, "/function/web/hook", **HOOK_HEADERS)
+    health = send(gateway, "/healthz", host="web.example")
+    preflight = {"origin": "https://site.example", "access-control-request-method": "POST"}
+    preflights = [
+        send(gateway, path, "OPTIONS", **preflight)
+        for path in ("/function/web", "/async-function/web")
+    ]
+    assert gateway("/healthz").body == b"ok\n"  # by now, the gateway has read the other requests
+    report(hub, web={"http": SETTINGS, "wanted": 1})
+    answer = hook()
+    assert_settings_apply(answer)
+    assert len(answer.headers["set-cookie"].split(";")[0].split("=")[1]) == AFFINITY_ID_LENGTH
+    assert health().json()["target"] == "/healthz"
+    assert [receive().status for receive in preflights] == [204, 204]
+
+
+@pytest.mark.parametrize("router", ["down", "without a catalogue"])
+def test_without_a_list_only_health_checks_and_the_dashboard_are_answered(hub, web, start, router):
+    web()
+    hub.stop() if router == "down" else hub.move()
+    gateway = start(FUNKER_PAGE_HOST="admin.example", **{"app.FIRST_LIST_TIMEOUT_S": 0.3})
+    paths = ("/function/web/", "/async-function/web", "/events/a", "/mcp", "/openapi.json")
+    requests = [(host, path) for host in ("127.0.0.1", "web.example") for path in paths]
+    requests += [("web.example", path) for path in ("/", "/healthz", "/metrics", "/system/info")]
+    requests += [("web.localhost", "/"), ("web.localhost", "/healthz"), ("intranet", "/")]
+    pending = {(host, path): send(gateway, path, "POST", host=host) for host, path in requests}
+    websocket = {"connection": "upgrade", "upgrade": "websocket"}
+    pending["websocket"] = send(gateway, "/function/web/", **websocket)
+    for request, receive in pending.items():
+        answer = receive()
+        assert (answer.status, answer.headers["retry-after"]) == (503, "1"), request
+        assert answer.json()["error"] == "router_unavailable"
+    for host in ("localhost", "10.0.0.1:8080", "[fd00::1]", "funker_gateway", "admin.example"):
+        assert gateway("/healthz", host=host).body == b"ok\n"
+    assert gateway("/", host="admin.example").status == 200
+
+
+def test_a_gateway_keeps_its_list_while_a_new_router_has_none(hub, web, start):
+    web()
+    report(hub, web={"http": {"host": "web.example"}, "wanted": 1})
+    gateway = start()
+    assert gateway("/a", host="web.example").json()["target"] == "/a"
+    hub.move()
+    assert gateway("/b", host="web.example").json()["target"] == "/b"
+    assert gateway("/healthz", host="gateway.example").body == b"ok\n"
+    assert gateway("/", host="new.example").status == 503
+
+
+def test_the_settings_of_a_new_function_apply_at_once(hub, web, gateway):
+    assert gateway("/openapi.json").status == 200
+    web()
+    report(hub)
+    until(lambda: gateway("/", host="unknown.example").status == 404, within=30)
+    report(hub, web={"http": SETTINGS})
+    assert_settings_apply(gateway("/function/web/hook", **HOOK_HEADERS))
+
+
+def test_a_new_domain_has_its_own_health_check_at_once(hub, web, start):
+    web()
+    gateway = start()
+    await_visits(gateway)
+    report(hub, web={"http": SETTINGS})
+    assert gateway("/healthz", host="web.example").json()["target"] == "/healthz"
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+def test_a_request_waits_until_the_reconciler_reports_its_function(hub, serve, start, has_joined):
+    def start_replica():
+        serve("", name="web", FUNKER_KEY_FILE=str(hub.client_file), **web_settings())
+
+    if has_joined:
+        start_replica()
+    gateway = start()
+    report(hub)
+    hook = send(gateway, "/function/web/hook", **HOOK_HEADERS)
+    missing = send(gateway, "/function/wbe")
+    assert gateway("/", host="unknown.example").status == 404
+    report(hub, web={"http": SETTINGS, "wanted": 1})
+    if not has_joined:
+        start_replica()
+    assert_settings_apply(hook())
+    answer = missing()
+    assert answer.status == 404
+    assert "did you mean 'web'?" in answer.json()["hint"]
