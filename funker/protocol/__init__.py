@@ -19,6 +19,7 @@ dns               a minimal client for Docker's embedded DNS server
 key_files         CURVE keys and their file format
 key_permissions   which functions a key may call and serve
 affinity          the ids by which sticky sessions refer to replicas
+http_headers      HTTP headers that concern a single connection
 http_tokens       bearer tokens derived from keys
 debug_log         debug logging of state machine events and actions
 """

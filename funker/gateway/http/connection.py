@@ -15,7 +15,7 @@ import struct
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from funker.gateway.http.parser import Head, Refusal, RequestParser
 from funker.gateway.http.response import text_response
@@ -39,6 +39,10 @@ BODY_HIGH_WATER_MARK = 64 * 1024
 MAX_PIPELINED_REQUESTS = 16
 #: The `SO_LINGER` value that makes `close` send a TCP reset.
 _LINGER_RESET = struct.pack("ii", 1, 0)
+
+
+class Closable(Protocol):
+    def close(self) -> None: ...
 
 
 class RequestHandler:
@@ -203,6 +207,8 @@ class ClientConnection(asyncio.Protocol):
         self.server = server
         #: Whether the write buffer is full because the client reads too slowly.
         self.is_write_paused = False
+        #: A resource that a handler keeps for the client's next request. Closed on disconnect.
+        self.attachment: Closable | None = None
         # Requests without a complete response, oldest first.
         self._requests: deque[IncomingRequest] = deque()
         # The handler of the oldest request.
@@ -255,6 +261,7 @@ class ClientConnection(asyncio.Protocol):
         self.server.connections.discard(self)
         self._drop_requests()
         self._disconnect_handler()
+        self.attach(None)
         # Break the reference cycles, so that the connection is freed without a garbage collection.
         self._latest = None
         self._parser.close()
@@ -321,6 +328,12 @@ class ClientConnection(asyncio.Protocol):
         """Start `handler` for the oldest request, replacing the current handler."""
         self._handler = handler
         handler.start()
+
+    def attach(self, attachment: Closable | None) -> None:
+        """Replace `attachment`, and close the previous one."""
+        if self.attachment is not None:
+            self.attachment.close()
+        self.attachment = attachment
 
     def on_response_complete(self, request: IncomingRequest) -> None:
         """Called when the response to the oldest request is complete."""

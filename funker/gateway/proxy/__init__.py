@@ -4,6 +4,7 @@ dispatch         decides whether a request is proxied or handled by the gateway'
 leases           leases replica slots from the router
 proxy_request    forwards one request and its response
 upstream         a connection to a replica's web server
+connection_auth  keeps a connection with its client after an NTLM or Negotiate login
 sticky           the cookie of sticky sessions (pure)
 cold_start_page  the page that users see while an app starts
 """

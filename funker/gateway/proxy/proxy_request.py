@@ -7,6 +7,7 @@ A `ProxyRequest` waits for a lease (see `leases`), and then streams both bodies 
 - A request is sent at most once. It moves to another replica only if connecting fails.
 - Body lengths come from the parsers and messages are re-framed, which prevents request smuggling
   and response splitting through the headers of a client or an upstream.
+- A connection that has carried a login never serves another client (see `connection_auth`).
 - After a 101 response, the connection is tunnelled as raw bytes, without a timeout.
 """
 
@@ -21,8 +22,9 @@ from typing import TYPE_CHECKING
 
 from funker.gateway.http.connection import BODY_HIGH_WATER_MARK, IncomingRequest, RequestHandler
 from funker.gateway.http.types import SWITCHING_PROTOCOLS, Header
-from funker.gateway.proxy import sticky
+from funker.gateway.proxy import connection_auth, sticky
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
+from funker.gateway.proxy.connection_auth import PinnedConnection
 from funker.gateway.proxy.leases import Lease, Leases
 from funker.gateway.proxy.upstream import UpstreamConnection, connect
 from funker.gateway.request import user_agents
@@ -105,8 +107,16 @@ class ProxyRequest(RequestHandler):
         self._connect_task: asyncio.Task[None] | None = None
         request.request_id = request.request_id or _new_request_id()
         self._affinity = sticky.affinity_of(request) if request.function.is_sticky else ""
+        # Whether the upstream connection carries a login, and so can't return to the lease.
+        self._has_login = connection_auth.has_login(request)
+        self._pinned: PinnedConnection | None = None
+        affinity = self._affinity
+        attachment = self._connection.attachment
+        if isinstance(attachment, PinnedConnection) and attachment.is_for(request):
+            self._pinned = attachment
+            affinity = affinity_id(attachment.replica)
         self._pool = leases.pool_for(
-            (request.target.function, request.credential, self._affinity, request.is_probe)
+            (request.target.function, request.credential, affinity, request.is_probe)
         )
 
     def start(self) -> None:
@@ -120,6 +130,11 @@ class ProxyRequest(RequestHandler):
         self.is_waiting = False
         self._admitted_at = time.monotonic()
         self._lease = lease
+        if self._pinned is not None and self._pinned.replica == lease.replica:
+            lease.drop_connection()
+            lease.connection = self._pinned.upstream
+            self._connection.attachment = self._pinned = None
+            self._has_login = True
         connection = lease.connection
         if connection is not None and connection.is_reusable and not connection.is_stale():
             self._send(connection)
@@ -258,7 +273,7 @@ class ProxyRequest(RequestHandler):
     # Forwarding the response
 
     def on_head(self, status: int, reason: bytes, headers: list[Header]) -> None:
-        dropped = hop_by_hop(dict(headers).get(b"connection", b""))
+        dropped = hop_by_hop(headers)
         if status in (SWITCHING_PROTOCOLS, UPGRADE_REQUIRED):
             dropped -= {b"upgrade"}
         forwarded = [header for header in headers if header[0] not in dropped]
@@ -473,11 +488,12 @@ class ProxyRequest(RequestHandler):
                 lease.stats.count(self._status, took_ms, request.method, path)
             upstream.idle_since = now
             is_clean = self._is_request_sent and self._serializer.is_started and not code
-            if (
-                not (is_clean and upstream.is_reusable)
-                or self.request.is_head
-                or self.is_tunnel
-                or lease.upstream.should_unblock(now)
-            ):
+            is_reusable = (
+                is_clean and upstream.is_reusable and not (request.is_head or self.is_tunnel)
+            )
+            if self._has_login and is_reusable and connection_auth.may_pin(request, self._status):
+                lease.connection = None
+                self._connection.attach(PinnedConnection(upstream, lease, request))
+            elif self._has_login or not is_reusable or lease.upstream.should_unblock(now):
                 lease.drop_connection(is_idle=is_clean)
         self._pool.release(lease, now)

@@ -79,6 +79,8 @@ class Request:
         self.client_headers: dict[bytes, bytes] = dict(head.headers)
         #: The path that the function sees.
         self.function_path = head.path.decode("latin-1") if function.keeps_prefix else target.path
+        if head.target == b"*" and function.is_app:  # the whole server (RFC 9112, 3.2.4)
+            self.function_path = "*"
         is_anonymous = function.is_public_at(self.function_path)
         is_public = function.is_public or is_anonymous
         #: Whether an uptime monitor checks an app that may scale to zero (see `Call.probe`).

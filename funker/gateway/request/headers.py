@@ -16,7 +16,7 @@ from funker.gateway.request.forwarded import ClientAddresses, is_forwarding_head
 from funker.protocol.http_tokens import TOKEN_PREFIX, credential
 
 #: Hop-by-hop headers (RFC 9110, 7.6.1). Stripped in both directions.
-HOP_BY_HOP = frozenset(
+_HOP_BY_HOP = frozenset(
     b"connection keep-alive proxy-authenticate proxy-authorization proxy-connection te trailer"
     b" transfer-encoding upgrade".split()
 )
@@ -58,7 +58,8 @@ def filter_request_headers(
     `header_map` has the last value of each header, `peer` is the IP address of the connection's
     peer, and `prefix` is the path prefix that the gateway strips. Header names are lowercase.
     """
-    dropped = _stripped_headers(header_map.get(b"connection", b""))
+    connection = _connection_options(headers) if b"connection" in header_map else b""
+    dropped = _stripped_headers(connection)
     token_hash = ""
     if value := header_map.get(TOKEN_HEADER, b"").decode("latin-1"):
         token_hash = credential_of(value) or credential(value)  # the scheme is optional
@@ -79,17 +80,26 @@ def filter_request_headers(
     return FilteredHeaders(forwarded, token_hash)
 
 
+def hop_by_hop(headers: Sequence[Header]) -> frozenset[bytes]:
+    """Return the names of a message's hop-by-hop headers, including those in `Connection`."""
+    return _hop_by_hop(_connection_options(headers))
+
+
+def _connection_options(headers: Sequence[Header]) -> bytes:
+    """Return the combined value of all `Connection` lines (RFC 9110, 5.3)."""
+    return b",".join([value for name, value in headers if name == b"connection"])
+
+
 @functools.lru_cache(256)
-def hop_by_hop(connection: bytes) -> frozenset[bytes]:
-    """Return the names of all hop-by-hop headers, given the value of the `Connection` header."""
-    return HOP_BY_HOP | (
+def _hop_by_hop(connection: bytes) -> frozenset[bytes]:
+    return _HOP_BY_HOP | (
         {name.strip() for name in connection.lower().split(b",")} - _NEVER_HOP_BY_HOP
     )
 
 
 @functools.lru_cache(256)
 def _stripped_headers(connection: bytes) -> frozenset[bytes]:
-    return hop_by_hop(connection) | REGENERATED_HEADERS
+    return _hop_by_hop(connection) | REGENERATED_HEADERS
 
 
 def _credential(authorization: str, *, is_public: bool) -> str:

@@ -11,7 +11,7 @@ from funker import __version__
 from funker.gateway.http.response import Response, error_response, text_response
 from funker.gateway.http.types import Header
 from funker.gateway.request.function_request import HeadersTooLarge, Request
-from funker.gateway.request.headers import HOP_BY_HOP
+from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response import cors, html_pages, service_worker
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.errors import CODES, BadRequest, ProtocolError
@@ -39,8 +39,6 @@ _NO_TOKEN_HINT = (
 )
 
 _SECOND_HEADER_HINT = " If the app uses `Authorization` itself, send `Funker-Authorization`."
-#: Response headers that the gateway controls. A function's values are dropped.
-_RESERVED_HEADERS = frozenset(name.decode() for name in HOP_BY_HOP) | {"content-length"}
 
 #: Marks a response for OpenFaaS clients as coming from the gateway, not from the function.
 _INTERNAL = (b"x-openfaas-internal", b"proxy")
@@ -173,8 +171,9 @@ def _result_response(result: Result | Part, *, is_head: bool) -> Response:
     for name, value in function_headers:
         if not (_is_header_name(name) and _is_header_value(value)):
             raise ProtocolError(f"the function returned an invalid header: {name!r}")
-        if name not in _RESERVED_HEADERS:
-            headers.append((name.encode(), value.encode("latin-1")))
+        headers.append((name.encode(), value.encode("latin-1")))
+    dropped = hop_by_hop(headers)
+    headers = [pair for pair in headers if pair[0] not in dropped and pair[0] != b"content-length"]
     if status in (204, 304):  # no body is allowed
         return Response(status, headers, b"")
     length = str(len(body))

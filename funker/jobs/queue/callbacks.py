@@ -14,6 +14,7 @@ from funker.jobs.queue import retries, serialize
 from funker.jobs.queue.callback_allowlist import ALLOWLIST_VARIABLE, AllowedHosts, Url
 from funker.jobs.queue.store import FINAL, Job, NewJob, Transition
 from funker.protocol.errors import CODES, CallError
+from funker.protocol.http_headers import connection_options
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, is_reserved
 from funker.protocol.messages import JSON, MAX_BODY, Error, Result
 from funker.spec.parse.values import SpecError
@@ -128,10 +129,11 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
 def _forwarded_headers(outcome: Result | Error, *, without: set[str]) -> list[tuple[str, str]]:
     if isinstance(outcome, Error) or not outcome.http:
         return []
+    dropped = without | connection_options(outcome.http["headers"]) | _DROPPED_HEADERS
     remaining_bytes = MAX_HEADER_BYTES
     headers = []
     for name, value in outcome.http["headers"]:
         remaining_bytes -= len(json.dumps([name, value])) + 2
-        if remaining_bytes >= 0 and name.lower() not in without | _DROPPED_HEADERS:
+        if remaining_bytes >= 0 and name.lower() not in dropped:
             headers.append((name, value))
     return headers

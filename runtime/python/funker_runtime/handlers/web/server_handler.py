@@ -24,6 +24,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
+from funker.protocol.http_headers import connection_options, is_connection_login
 from funker.protocol.messages import strip_partial_utf8
 from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
@@ -198,6 +199,8 @@ class Server(SubprocessHandler):
             if not response.isclosed() or response.status < 200:
                 connection.close()
             if sender is not None and not sender.is_done:  # it responded before the upload ended
+                connection.close()
+            if _has_login(headers):  # the next call would inherit it
                 connection.close()
         except (HTTPException, OSError) as error:
             connection.close()
@@ -375,6 +378,13 @@ class _BodySender:
                 pass  # the server responded without reading the whole body
 
 
+def _has_login(headers: Sequence[Sequence[str]]) -> bool:
+    """Return whether a request signs in its connection, as with NTLM or Negotiate."""
+    return any(
+        name.lower() == "authorization" and is_connection_login(value) for name, value in headers
+    )
+
+
 def _send(
     connection: HTTPConnection, method: str, target: str, headers: Any, body: bytes | None
 ) -> bool:
@@ -418,7 +428,8 @@ def _head(response: HTTPResponse, default_type: str, *, has_length: bool) -> dic
     """
     headers = [(name.lower(), value) for name, value in response.getheaders()]
     preserved = {"content-length"} if has_length else set()
-    headers = [pair for pair in headers if pair[0] not in _STRIPPED_RESPONSE_HEADERS - preserved]
+    stripped = (_STRIPPED_RESPONSE_HEADERS | connection_options(headers)) - preserved
+    headers = [pair for pair in headers if pair[0] not in stripped]
     if response.getheader("content-type") is None:
         headers.append(("content-type", ""))  # keeps the gateway from sending the guessed type
     return {
