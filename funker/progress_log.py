@@ -26,6 +26,15 @@ def report_progress(message: str) -> None:
     log.info("%s", message, extra={"function": name})
 
 
+def report_warning(message: str) -> None:
+    """Log a warning about the work in progress. Unlike a progress message, it stays on screen."""
+    name = _function.get()
+    prefix = f"{name}: " if name else ""
+    log.info(
+        "%swarning: %s", prefix, message, extra={"function": name, "warning": prefix + message}
+    )
+
+
 @contextlib.contextmanager
 def progress_prefix(function: str) -> Iterator[None]:
     """Prefix this thread's progress messages with the function's name."""
@@ -37,9 +46,11 @@ def progress_prefix(function: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def progress_handler(show: Callable[[str], None]) -> Iterator[None]:
-    """Pass the progress messages of all threads to `show`."""
-    handler = _Handler(show)
+def progress_handler(
+    show: Callable[[str], None], *, warn: Callable[[str], None] | None = None
+) -> Iterator[None]:
+    """Pass the progress messages of all threads to `show`, but warnings to `warn` if it is set."""
+    handler = _Handler(show, warn)
     log.addHandler(handler)
     log.setLevel(logging.INFO)
     try:
@@ -49,9 +60,13 @@ def progress_handler(show: Callable[[str], None]) -> Iterator[None]:
 
 
 class _Handler(logging.Handler):
-    def __init__(self, show: Callable[[str], None]) -> None:
+    def __init__(self, show: Callable[[str], None], warn: Callable[[str], None] | None) -> None:
         super().__init__()
         self._show = show
+        self._warn = warn
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._show(record.getMessage())
+        if self._warn and (warning := getattr(record, "warning", "")):
+            self._warn(warning)
+        else:
+            self._show(record.getMessage())

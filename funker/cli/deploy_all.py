@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from funker.backends.models import Deployment
     from funker.deploy.deployer import Change, Deployer
     from funker.deploy.remote import KeyDeployer
+    from funker.images.source.reader import Source
     from funker.project.reader import DesiredFunction
     from funker.spec.function import FunctionSettings
 
@@ -151,14 +152,20 @@ def show_dry_run(
     functions: Sequence[DesiredFunction],
     orphans: Sequence[str],
     output_format: Format,
+    *,
+    opened: Source | None = None,
 ) -> int:
-    """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would."""
+    """Show what a deploy would change. The exit code is `CHANGES_PENDING` if anything would.
+
+    `opened` is the source of a single function, if that is already open.
+    """
     from funker.deploy.deployer import Change
 
     changes: list[Change] = []
     code = exit_codes.OK
     with output.progress():
-        for function, change in parallel_map(functions, deployer.preview):
+        previews = parallel_map(functions, lambda function: deployer.preview(function, opened))
+        for function, change in previews:
             if isinstance(change, FunkerError):
                 output.note(f"{function.name} would fail:")
                 output.fail(change)

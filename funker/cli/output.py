@@ -238,7 +238,7 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
     """Display progress messages, and yield the function that displays one.
 
     A terminal gets a single line with a spinner. Otherwise each message gets its own line, or is
-    dropped if `print_without_tty` is false.
+    dropped if `print_without_tty` is false. Warnings always get their own lines.
     """
     from funker.progress_log import progress_handler
 
@@ -247,7 +247,7 @@ def progress(*, print_without_tty: bool = True) -> Iterator[Callable[[str], None
         if supports_animation()
         else contextlib.nullcontext(note if print_without_tty else lambda _: None)
     )
-    with display as show, progress_handler(show):
+    with display as show, progress_handler(show, warn=warn):
         yield show
 
 

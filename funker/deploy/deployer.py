@@ -275,12 +275,12 @@ class Deployer:
             restarted=False,
         )
 
-    def preview(self, function: DesiredFunction) -> Change:
+    def preview(self, function: DesiredFunction, opened: Source | None = None) -> Change:
         """Return what `deploy` would change (dry run). The image is built, but not pushed.
 
         Raises like `deploy`.
         """
-        with self._open(function.config) as source:
+        with self._open(function.config, opened) as source:
             config = function.config.changed(registry="")
             spec, new_contents = self._spec(function._replace(config=config), source, create=False)
         name = spec.name

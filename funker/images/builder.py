@@ -23,11 +23,8 @@ from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
 from funker.images.build_log import NO_BUILDKIT_HINT, BuildLog
-from funker.images.dockerfiles.custom_dockerfile import (
-    custom_image_problem,
-    finish_dockerfile,
-    here_document_line,
-)
+from funker.images.dockerfiles import buildkit_features
+from funker.images.dockerfiles.custom_dockerfile import custom_image_problem, finish_dockerfile
 from funker.images.dockerfiles.function_dockerfile import base_language, context, plan_function
 from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
 from funker.images.files.selection import SourceFile
@@ -35,7 +32,7 @@ from funker.images.languages.language_versions import DEFAULT_BASE, has_newer_py
 from funker.images.plan import Plan
 from funker.images.runtime import runtime_files
 from funker.images.source.reader import Source, check_syntax, read_source
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 
 #: Fixed modification time (1980-01-01) of all files in a build context, for reproducible layers. It
@@ -83,6 +80,8 @@ def plan_build(source: Source, *, docker: DockerClient, base: str | None = None)
 
     Raises `SourceError`, `BaseImageError` or `BuildError`.
     """
+    if source.has_custom_dockerfile:
+        _check_dockerfile(source)
     base = base or DEFAULT_BASE
     with engine_errors(f"can't build {source.name}"):
         base_attrs = base_image(docker, base)
@@ -98,6 +97,17 @@ def plan_build(source: Source, *, docker: DockerClient, base: str | None = None)
         )
     plan = plan_function(source, runtime)
     return BuildPlan(source, base, platform, plan, runtime, files)
+
+
+def _check_dockerfile(source: Source) -> None:
+    """Raise `BuildError` if the classic builder can't build the Dockerfile as it is written."""
+    text = source.dockerfile()
+    path = source.location / "Dockerfile"
+    if feature := buildkit_features.unsupported_feature(text):
+        hint = f"{feature.remedy} {NO_BUILDKIT_HINT}".lstrip()
+        raise BuildError(f"{path}:{feature.line}: {feature.name} needs BuildKit", hint=hint)
+    for line, name, remedy in buildkit_features.empty_platform_arguments(text):
+        report_warning(f"{path}:{line}: {name} is empty, because only BuildKit sets it. {remedy}")
 
 
 def build(
@@ -195,10 +205,6 @@ def _build_args(source: Source) -> dict[str, str]:
 def build_dockerfile(planned: BuildPlan, *, docker: DockerClient) -> str:
     """Build the source's own Dockerfile, and return the image's ID. Raises `BuildError`."""
     files = [(file.path, file) for file in planned.source.files]
-    dockerfile = dict(files)["Dockerfile"]
-    if line := here_document_line(dockerfile.read().decode(errors="replace")):
-        problem = f"{dockerfile.location}:{line}: a here-document needs BuildKit"
-        raise BuildError(problem, hint=NO_BUILDKIT_HINT)
     with engine_errors(f"can't build {planned.source.name}"):
         ensure_runtime(docker, planned.runtime, planned.files, planned.base)
         return run(docker, files=files, buildargs={"FUNKER_BASE": planned.runtime.tag})
@@ -216,9 +222,7 @@ def _build_custom(planned: BuildPlan, docker: DockerClient) -> str:
     if problem is not None:
         raise BuildError(f"{source.location / 'Dockerfile'}: {problem[0]}", hint=problem[1])
     if config.get("Volumes"):
-        report_progress(
-            f"warning: VOLUME {' '.join(config['Volumes'])} creates a volume for every call"
-        )
+        report_warning(f"VOLUME {' '.join(config['Volumes'])} creates a volume for every call")
     finish = finish_dockerfile(
         user=config.get("User") or "",
         handler=source.handler,

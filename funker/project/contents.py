@@ -14,6 +14,7 @@ from funker.spec import Config, FunctionConfig, Secret
 from funker.spec.content import MAX_CONTENT_BYTES, Kind
 
 if TYPE_CHECKING:
+    from funker.images.files.selection import SourceFile
     from funker.images.source.reader import Source
 
 F = TypeVar("F", Secret, Config)
@@ -69,15 +70,18 @@ class Content(NamedTuple):
             raise self.document.error_at(self.path, problem)
         return content
 
-    def require_outside(self, source: Iterable[Path]) -> None:
+    def require_outside(self, source: Iterable[SourceFile]) -> None:
         """Raise `FileError` if a secret's file is in the source, and would leak into the image."""
         if self.kind != "secret" or "file" not in self.origin:
             return
         file = self._file().resolve()
-        if any(file == path.resolve() for path in source if path.name == file.name):
-            problem = "the file is part of the function's source, and would be in the image"
-            hint = "Move the file, or add it to the `.dockerignore` of the source."
-            raise self.document.error_at((*self.path, "file"), problem, hint=hint)
+        for copied in source:
+            if copied.location.name == file.name and copied.location.resolve() == file:
+                problem = "the file is part of the function's source, and would be in the image"
+                hint = "Move the file."
+                if copied.origin:
+                    hint = f"Move the file, or add it to {copied.origin.ignore_file}."
+                raise self.document.error_at((*self.path, "file"), problem, hint=hint)
 
     def _file(self) -> Path:
         return self.document.path.parent / self._name("file")
@@ -149,7 +153,7 @@ def with_contents(
         if content is None:
             return file
         if source is not None:
-            content.require_outside(source_file.location for source_file in source.files)
+            content.require_outside(source.files)
         base_name = f"{content.owner}_{file.source}".lstrip("-_")
         name, is_new = store(kind, base_name, content.read(), create=create)
         if is_new and not create:

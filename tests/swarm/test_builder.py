@@ -288,6 +288,8 @@ def test_a_dockerfile_of_ones_own_becomes_a_function_too(
         ("FROM funker-python\nENTRYPOINT python3 a.py\n", "hides the runtime's", "/usr/bin/tini"),
         ("FROM funker-python\nRUN echo why; exit 3\n", "exit code 3\n  RUN echo why", ""),
         ("FROM funker-python\nRUN --mount=type=cache,target=/x true\n", "BuildKit", "docker build"),
+        ("FROM funker-python\nCOPY --exclude=.env . .\n", "Dockerfile:3: `COPY --ex", "ignore"),
+        ("FROM funker-python\nADD --checksum=sha256:0 . .\n", "Dockerfile:3: `ADD --ch", "sha256"),
         ("FROM funker-python\nNONSENSE\n", "unknown instruction: NONSENSE", ""),
     ],
 )
@@ -301,6 +303,33 @@ def test_a_dockerfile_that_makes_no_function_is_told_why(
 
     assert problem in caught.value.message
     assert hint in caught.value.hint
+
+
+def test_secret_files_are_named_unless_the_dockerfiles_own_ignore_file_excludes_them(
+    function, funker, name
+):
+    dockerfile = (
+        f"\ufeffFROM funker-python\r\nLABEL {LABEL}={name}\r\nARG TARGETARCH\r\n"
+        "COPY --link --chown=1 . /app\r\n"
+        "RUN test ! -e /app/.env && test -e /app/prod.env\r\n"
+    )
+    files = {"Dockerfile": dockerfile, "handler.py": HANDLER, ".env": "A=b", "prod.env": "A=b"}
+    ignore_files = {"Dockerfile.dockerignore": ".env\n", ".dockerignore": "prod.env\n"}
+    directory = function(files | ignore_files)
+
+    built = funker.ok("build", directory, env={"FUNKER_BACKEND": "swarm"})
+
+    assert "function: prod.env. " in built.stderr
+    assert f"list them in {directory}/Dockerfile.dockerignore" in built.stderr
+    assert f"warning: {directory}/Dockerfile:3: TARGETARCH is empty" in built.stderr
+
+
+@pytest.mark.parametrize("options", [(), ("--port", "8000")])
+def test_functions_and_web_apps_refuse_an_ignored_flag(function, funker, options):
+    directory = function({"Dockerfile": f"FROM {BASE}\nCOPY --exclude=.env . /app\n"})
+    built = funker("build", directory, *options, env={"FUNKER_BACKEND": "swarm"})
+    assert built.code == 1
+    assert f"{directory}/Dockerfile:2: `COPY --exclude` needs BuildKit" in built.stderr
 
 
 def test_a_base_that_cannot_be_had_is_told_with_the_remedy(

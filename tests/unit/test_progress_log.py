@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from funker.progress_log import progress_handler, progress_prefix, report_progress
+from funker.progress_log import progress_handler, progress_prefix, report_progress, report_warning
 
 
 def test_steps_of_all_threads_are_shown() -> None:
@@ -57,3 +57,18 @@ def test_a_process_with_a_log_logs_the_steps(caplog: pytest.LogCaptureFixture) -
         "add: updating the service add",
         "add",
     )
+
+
+def test_warnings_go_to_their_own_handler_if_there_is_one() -> None:
+    everything: list[str] = []
+    steps: list[str] = []
+    warnings: list[str] = []
+    with (
+        progress_handler(everything.append),
+        progress_handler(steps.append, warn=warnings.append),
+        progress_prefix("add"),
+    ):
+        report_warning("100 % full")
+        report_progress("building")
+    assert everything == ["add: warning: 100 % full", "add: building"]
+    assert (steps, warnings) == (["add: building"], ["add: 100 % full"])

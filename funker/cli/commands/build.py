@@ -117,5 +117,5 @@ def fetch_source(config: FunctionConfig, *, update: bool = False) -> Source:
     from funker.deploy.pipeline import open_source
     from funker.progress_log import progress_handler
 
-    with progress_handler(output.note):
+    with progress_handler(output.note, warn=output.warn):
         return open_source(config, update=update)

@@ -226,7 +226,7 @@ def deploy(
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
     _warn_of_lost_options(deployer, desired, keep=keep)
     if dry_run:
-        raise typer.Exit(show_dry_run(deployer, [desired], [], output_format))
+        raise typer.Exit(show_dry_run(deployer, [desired], [], output_format, opened=source))
     with output.progress():
         deployment = deployer.deploy(desired, source)
     for warning in deployment.warnings:

@@ -83,7 +83,12 @@ def dev(
         ]
         for function in functions:
             _show_calls(function)
+        shown_warnings: set[tuple[str, str]] = set()
         for function, source in _watch_sources(watched, initial_sources):
+            for warning in source.warnings:
+                if (function.name, warning) not in shown_warnings:  # not again after each edit
+                    shown_warnings.add((function.name, warning))
+                    output.warn(f"{function.name}: {warning}")
             was_up = function.is_serving
             with with_error_location(desired_functions[functions.index(function)]):
                 if not _deploy(function, source):

@@ -32,7 +32,6 @@ def handle(name: str = "world") -> str:
 # Optional files next to this one:
 #   requirements.txt   Python packages, installed with pip
 #   packages.txt       system packages, one per line, installed with apt-get
-#   .dockerignore      files to exclude from the image
 #   Dockerfile         your own image instead of all this (FROM funker-python)
 '''
 
@@ -103,7 +102,10 @@ def new(
                 stream.write(content)
     except OSError as error:
         raise UsageError(f"can't write {error.filename}: {error.strerror}") from error
-    output.data("".join(f"{directory / file}\n" for file in files))
+    created = [directory / file for file in files]
+    if ignore_file := add_ignore_file(directory):
+        created.append(ignore_file)
+    output.data("".join(f"{file}\n" for file in created))
     output.note("Next:")
     if language in _WEB_APP_TEMPLATES:
         output.note(f"  funker deploy --public {shlex.quote(path)}")
@@ -111,3 +113,25 @@ def new(
     call = _EXAMPLE_ARGUMENTS.get(language, "-d '# Hello'") if language else "name=Ada"
     output.note(f"  funker deploy {shlex.quote(path)}")
     output.note(f"  funker call {name} {call}")
+
+
+def add_ignore_file(directory: Path) -> Path | None:
+    """Write a function's ignore file, and warn about existing files that it excludes.
+
+    Returns the file, or None if the directory has one already. Raises `UsageError`.
+    """
+    from funker.images.files.default_ignore import write_default_ignore
+
+    try:
+        written = write_default_ignore(directory)
+    except OSError as error:
+        problem = f"can't add an ignore file to {directory}: {error.filename}: {error.strerror}"
+        raise UsageError(problem) from error
+    if written is None:
+        return None
+    if excluded := written.newly_excluded:
+        output.warn(
+            f"from now on, deploys of {directory} leave out {', '.join(excluded)}. If the function "
+            f"needs one of these, add it to {written.path} like this: `!{excluded[0]}`"
+        )
+    return written.path

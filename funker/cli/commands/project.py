@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from funker.cli import options, output
+from funker.cli.commands.new import add_ignore_file
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import as_json, as_yaml
 from funker.cli.projects import project_of
@@ -94,7 +95,7 @@ def init(
     """Create a funker.yaml for this directory.
 
     The file lists the functions below the directory, and deployed functions that belong to no
-    project.
+    project. Each function's directory gets a .dockerignore, unless it has one.
     """
     from funker.project.scaffold import scaffold_project
 
@@ -118,6 +119,13 @@ def init(
         raise UsageError(f"can't write {file}: {error.strerror}") from None
     output.data(f"{file}\n")
     names = content["functions"]
+    sources = [directory / fields["source"] for fields in names.values() if "source" in fields]
+    for source in sources:
+        try:
+            if ignore_file := add_ignore_file(source):
+                output.note(f"created {ignore_file}")
+        except UsageError as error:  # the project works without the file
+            output.warn(error.message)
     output.note(f"{len(names)} function{'' if len(names) == 1 else 's'}: {', '.join(names)}. Next:")
     file_option = "" if directory.absolute() == Path.cwd() else f" -f {os.fspath(file)}"
     output.note(f"  funker deploy{file_option} --dry-run")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -16,20 +15,6 @@ _ENTRYPOINT_HINT = (
     "Remove ENTRYPOINT: the runtime calls the handler, or runs the CMD. Only a program that "
     'calls funker.handle(...) needs its own, ENTRYPOINT ["/usr/bin/tini", "--", "python3", "FILE"].'
 )
-#: Matches an instruction with a here-document (heredoc), through to its closing delimiter.
-_HERE_DOCUMENT = re.compile(
-    r"""^[ \t]*(?i:RUN|COPY|ADD)\b(?:.*\\\r?\n)*.*(?<!<)<<-?["']?(\w+)(?s:.*)^\t*\1\r?$""",
-    re.MULTILINE,
-)
-
-
-def here_document_line(dockerfile: str) -> int | None:
-    """Return the line of the first instruction with a here-document.
-
-    The classic builder, unlike BuildKit, silently ignores the body of a here-document.
-    """
-    match = _HERE_DOCUMENT.search(dockerfile)
-    return dockerfile.count("\n", 0, match.start()) + 1 if match else None
 
 
 def finish_dockerfile(

@@ -9,6 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+DOCKERIGNORE = ".dockerignore"
+
+
+def ignore_file_of(context: Path) -> Path:
+    """Return the ignore file of a build context. The file may not exist.
+
+    As in Docker, a Dockerfile's own ignore file replaces `.dockerignore`.
+    """
+    own = context / f"Dockerfile{DOCKERIGNORE}"
+    return own if own.is_file() and (context / "Dockerfile").is_file() else context / DOCKERIGNORE
+
 
 def included_paths(
     root: Path, builtin: Sequence[str], user_patterns: Sequence[str]
@@ -20,7 +31,7 @@ def included_paths(
     from docker.utils.build import Pattern  # slow to import
     from docker.utils.fnmatch import fnmatch
 
-    texts = (*builtin, *user_patterns, "!Dockerfile", "!.dockerignore")
+    texts = (*builtin, *user_patterns, "!Dockerfile")
     patterns = [pattern for text in texts if (pattern := Pattern(text)).dirs]
 
     def may_contain_exception(path: str, matching: set[int]) -> bool:

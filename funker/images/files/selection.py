@@ -12,9 +12,9 @@ import io
 import os
 import stat
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import IO, Literal, TypeVar
+from typing import IO, Literal, NamedTuple, TypeVar
 
 from funker.images.errors import SourceError
 from funker.images.files import dockerignore
@@ -55,6 +55,15 @@ _SYSTEM_DIRS = (
 )
 
 
+class Origin(NamedTuple):
+    """How a file was selected. A source may combine directories, each with its own ignore file."""
+
+    ignore_file: Path  # may not exist
+    path: str  # relative to the directory of the ignore file
+    #: Whether the ignore file has an exception for exactly this path.
+    is_confirmed: bool
+
+
 @dataclass(frozen=True)
 class SourceFile:
     """One entry of a source. `digest` is the SHA-256 of a file's content, or the target of a link.
@@ -68,6 +77,8 @@ class SourceFile:
     digest: str
     location: Path
     content: bytes | None = None
+    #: None if no ignore file can exclude the file.
+    origin: Origin | None = field(default=None, compare=False)
 
     def open(self) -> IO[bytes]:
         """Open the file for streaming. It may be several gigabytes, such as model weights."""
@@ -82,20 +93,25 @@ class SourceFile:
         return text_of(self.location) if self.content is None else self.content.decode()
 
 
-def select_files(root: Path, *, ignored: Iterable[str] = ()) -> tuple[SourceFile, ...]:
-    """Return the files that `.dockerignore` doesn't exclude, sorted, without sockets and devices.
+def select_files(
+    root: Path, *, ignored: Iterable[str] = (), ignore_file: Path | None = None
+) -> tuple[SourceFile, ...]:
+    """Return the files that the ignore file doesn't exclude, sorted, without sockets and devices.
 
-    A symlink that points outside the directory is replaced with its target.
+    `ignore_file` defaults to the directory's `.dockerignore`. A symlink that points outside the
+    directory is replaced with its target.
     """
-    user_patterns = _ignore_patterns(root / ".dockerignore")
-    selected = sorted(dockerignore.included_paths(root, [*ALWAYS_IGNORED, *ignored], user_patterns))
-    described = (describe(root / path, path) for path in selected)
-    files = [
-        resolved
-        for file in described
-        if file is not None
-        for resolved in _resolve_external_link(file, root)
-    ]
+    ignore_file = ignore_file or root / dockerignore.DOCKERIGNORE
+    # With its ignore file, a copy of the selection gives the same selection again.
+    user_patterns = [*_ignore_patterns(ignore_file), f"!{ignore_file.name}"]
+    confirmed = {
+        pattern[1:].removeprefix("./").strip("/") for pattern in user_patterns if pattern[0] == "!"
+    }
+    files: list[SourceFile] = []
+    for path in dockerignore.included_paths(root, [*ALWAYS_IGNORED, *ignored], user_patterns):
+        if file := describe(root / path, path):
+            origin = Origin(ignore_file, path, is_confirmed=path in confirmed)
+            files += _resolve_external_link(replace(file, origin=origin), root)
     return tuple(sorted(files, key=lambda file: file.path))
 
 
@@ -142,7 +158,7 @@ def _resolve_external_link(file: SourceFile, root: Path) -> Iterator[SourceFile]
         is_outside = not target.is_relative_to(real_root) and not real_root.is_relative_to(target)
         if is_outside and not is_system and target.exists():
             if (resolved := describe(target, file.path)) is not None:
-                yield resolved
+                yield replace(resolved, origin=file.origin)
             if target.is_dir():
                 for child in select_files(target):
                     yield replace(child, path=f"{file.path}/{child.path}")

@@ -31,7 +31,7 @@ from funker.images.source.git_command import (
     run_git,
 )
 from funker.images.source.reader import Source, name_of, read_source
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 
 
 class NoSuchRef(SourceError):
@@ -67,7 +67,7 @@ def open_source(
     else:
         source = read(address, name=name)
     for line in source.warnings:
-        report_progress(f"warning: {line}")
+        report_warning(line)
     return source
 
 
@@ -90,7 +90,7 @@ def checkout(address: Git, *, update: bool) -> Path:
             try:
                 copy = _fetch(address, cache, copy)
             except Unreachable as exc:
-                report_progress(f"warning: {exc.message}")
+                report_warning(exc.message)
                 report_progress(f"using {address} {_describe_checkout(address, copy)}")
         else:
             report_progress(f"using {address} {_describe_checkout(address, copy)}")
@@ -118,7 +118,7 @@ def _fetch(address: Git, cache: RepositoryCache, cached: Checkout | None) -> Che
     if cached is not None and commit == cached.commit:
         report_progress(f"{address} is up to date (commit {commit[:10]})")
     elif (cache.path(commit) / ".gitmodules").exists():
-        report_progress(f"warning: the submodules of {address.repository} are not fetched")
+        report_warning(f"the submodules of {address.repository} are not fetched")
     newest = Checkout(commit, time.time())
     cache.record(newest, repository=address.repository, ref=address.ref)
     return newest
@@ -217,7 +217,8 @@ def _read(address: Git, root: Path, *, name: str, read: Callable[..., Source]) -
         raise SourceError(message, hint=hint) from exc
     # Packages in other directories of the repository may also contain links.
     _check_inside(address, root, {file.path: file.location for file in source.files})
-    return source
+    warnings = (warning.replace(str(root), address.repository) for warning in source.warnings)
+    return replace(source, warnings=tuple(warnings))
 
 
 def _check_links(address: Git, root: Path, path: Path) -> None:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from funker.images.errors import SourceError
+from funker.images.files.copy_warnings import copy_warnings
+from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
 from funker.images.files.selection import SourceFile, describe, generated, select_files
 from funker.images.languages import javascript_packages, programs, python_packages
 from funker.images.languages.build_step import Step, Tree, join
@@ -26,6 +28,7 @@ from funker.images.source.entrypoint import (
 )
 from funker.images.source.typed_usage import uses_typed
 from funker.images.source.workspaces import find_external_files
+from funker.spec.parse.text_files import decoded_leniently
 from funker.spec.parse.values import check_name
 
 #: The maximum length of a shebang (`#!`) line on Linux.
@@ -48,13 +51,18 @@ class Source:
     packages: tuple[str, ...] = ()  # Debian packages
     python: Step | None = None  # installs Python packages
     build: Step | None = None  # installs other packages or builds a program, in the tree itself
-    warnings: tuple[str, ...] = ()  # about files that are ignored
+    warnings: tuple[str, ...] = ()  # about files that are ignored, or shouldn't be copied
     check: str = ""  # a shell command that finds syntax errors in the program
     has_custom_dockerfile: bool = False
     runtime: Runtime = "python"
     command: tuple[str, ...] = ()  # for the `exec` runtime; empty if the Dockerfile sets it
     port: int | None = None  # set for a web server
     commit: str = ""  # set if the source was fetched from git
+
+    def dockerfile(self) -> str:
+        """Return the text of the custom Dockerfile. Docker accepts any encoding in comments."""
+        file = next(file for file in self.files if file.path == "Dockerfile")
+        return decoded_leniently(file.read())
 
     def subscriptions(self) -> list[str]:
         """Return the event patterns that the handler's module subscribes to with decorators."""
@@ -91,7 +99,7 @@ def read_source(
         raise _missing(location)
     name = check_name(name or name_of(location))
     try:
-        files = select_files(location)
+        files = select_files(location, ignore_file=ignore_file_of(location))
         paths = {file.path: file.executable for file in files if file.kind != "directory"}
         entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
         if "Dockerfile" in paths:
@@ -100,7 +108,7 @@ def read_source(
                 _source(location, name, entry, tree), has_custom_dockerfile=True, build=None
             )
         # Only a build of a custom Dockerfile needs .dockerignore itself.
-        files = tuple(file for file in files if file.path != ".dockerignore")
+        files = tuple(file for file in files if file.path != DOCKERIGNORE)
         if entry.runtime == "python":
             files = _with_inline_requirements(files, entry.file)
         external = find_external_files(location, within=within)
@@ -127,7 +135,7 @@ def _source(
         notices = (*notices, *programs.unsupported_manifests(tree, command))
         command, build, check, program_warnings = programs.program(tree, command, local)
         notices = (*notices, *program_warnings)
-    files = (
+    files = tuple(
         file for file in tree.files.values() if build is None or not _is_build_output(file, build)
     )
     needs_pydantic = entry.runtime == "python" and _uses_typed(tree)
@@ -137,12 +145,12 @@ def _source(
         name=check_name(name or name_of(location)),
         handler=entry.handler,
         handler_file=entry.file and tree.function_path(entry.file),
-        files=tuple(files),
+        files=files,
         function_dir=tree.function_dir,
         packages=parse_packages(tree.text(packages_file), where=str(location / "packages.txt")),
         python=python_packages.with_pydantic(python.step) if needs_pydantic else python.step,
         build=build,
-        warnings=notices,
+        warnings=(*notices, *copy_warnings(files)),
         check=check,
         runtime=entry.runtime,
         command=command,

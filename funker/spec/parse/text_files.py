@@ -37,7 +37,7 @@ class TextError(FunkerError):
 
 def decoded(content: bytes, where: object) -> str:
     """Decode a file's content and strip its BOM. Raises `TextError`, which names `where`."""
-    encoding = next((name for mark, name in _BOM_ENCODINGS if content.startswith(mark)), "utf-8")
+    encoding = _encoding_of(content)
     try:
         return content.decode(encoding)
     except UnicodeDecodeError as error:
@@ -46,6 +46,15 @@ def decoded(content: bytes, where: object) -> str:
             f"{where}:{line}: the byte 0x{content[error.start]:02x} isn't valid {encoding.upper()}",
             hint="Save the file as UTF-8. It may be in an older encoding, like Windows-1252.",
         ) from None
+
+
+def decoded_leniently(content: bytes) -> str:
+    """Decode content and strip its BOM. Invalid bytes become replacement characters."""
+    return content.decode(_encoding_of(content), errors="replace")
+
+
+def _encoding_of(content: bytes) -> str:
+    return next((name for mark, name in _BOM_ENCODINGS if content.startswith(mark)), "utf-8")
 
 
 def read_text(path: Path, *, limit: int = MAX_PARSED_BYTES) -> str:

@@ -20,7 +20,7 @@ def test_new_makes_a_function_that_works_and_says_what_comes_next(
     directory = tmp_path / target / "hello"
     code, out, err = typed("new", str(directory))
     assert code == 0
-    assert out == f"{directory}/handler.py\n"
+    assert out == f"{directory}/handler.py\n{directory}/.dockerignore\n"
     assert [line.strip() for line in err.splitlines()] == [
         "Next:",
         f"funker deploy {directory}",
@@ -62,3 +62,32 @@ def test_new_refuses_a_name_that_can_t_be_a_service_s(typed, tmp_path):
     assert code == 2
     assert "`my-function`" in err
     assert not (tmp_path / "My Function").exists()
+
+
+@pytest.mark.parametrize("options", [(), ("--lang", "python")])
+def test_a_new_function_leaves_out_secrets_and_virtual_environments(typed, tmp_path, options):
+    directory = tmp_path / "hello"
+    typed("new", *options, str(directory))
+    before = read_source(directory).files
+    (directory / "venv").mkdir()
+    for path in (".env", ".env.local", "prod.env", "ci.key", "venv/pyvenv.cfg"):
+        (directory / path).write_text("A=b")
+    assert read_source(directory).files == before
+
+
+@pytest.mark.parametrize("ignore_file", [".dockerignore", "Dockerfile.dockerignore"])
+@pytest.mark.parametrize("command", ["new", "init"])
+def test_an_existing_ignore_file_is_kept(typed, memory, tmp_path, command, ignore_file):
+    directory = tmp_path / "hello"
+    directory.mkdir()
+    for name in ("Dockerfile", "handler.js", ignore_file):
+        (directory / name).write_text("precious")
+    assert typed(command, str(directory))[0] == 0
+    assert [file.read_text() for file in directory.glob("*.dockerignore")] == ["precious"]
+
+
+def test_new_names_existing_files_that_its_ignore_file_excludes(typed, tmp_path):
+    directory = tmp_path / "hello"
+    directory.mkdir()
+    (directory / ".env").write_text("A=b")
+    assert f"deploys of {directory} leave out .env. " in typed("new", str(directory))[2]

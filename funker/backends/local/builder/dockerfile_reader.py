@@ -10,6 +10,7 @@ import json
 import re
 
 from funker.backends.errors import BackendError
+from funker.images.dockerfiles.instructions import parse_instructions
 
 #: Instructions that set image metadata, which has no meaning for a plain process.
 _IGNORED = {"ARG", "LABEL", "EXPOSE", "STOPSIGNAL", "USER"}
@@ -36,7 +37,7 @@ def command(text: str, *, location: str) -> tuple[list[str], list[str]]:
     """
     entrypoint: list[str] = []
     arguments: list[str] = []
-    for number, instruction, rest in _instructions(text):
+    for number, instruction, rest in parse_instructions(text):
         try:
             match instruction:
                 case "ENTRYPOINT":
@@ -64,22 +65,13 @@ def command(text: str, *, location: str) -> tuple[list[str], list[str]]:
     return words[1:], []
 
 
-def _instructions(text: str) -> list[tuple[int, str, str]]:
-    """Return line number, name and arguments of each instruction."""
-    instructions: list[tuple[int, str, str]] = []
-    logical_line = ""
-    for number, line in enumerate(text.splitlines(), start=1):
-        if line.strip().startswith("#"):
-            continue
-        logical_line += line.strip()
-        if logical_line.endswith("\\"):
-            logical_line = f"{logical_line[:-1]} "
-            continue
-        if logical_line:
-            name, _, rest = logical_line.partition(" ")
-            instructions.append((number, name.upper(), rest.strip()))
-        logical_line = ""
-    return instructions
+def exclude_lines(text: str) -> list[int]:
+    """Return the lines of the instructions that have the flag `--exclude`."""
+    return [
+        instruction.line
+        for instruction in parse_instructions(text)
+        if "exclude" in dict(instruction.flags())
+    ]
 
 
 def _is_supported(instruction: str, rest: str) -> bool:

@@ -30,7 +30,8 @@ from funker.backends.local.builder.python_environment import python_with
 from funker.backends.local.builder.runtime_files import new_directory
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import NotUnderstood, StateDirectory
-from funker.progress_log import report_progress
+from funker.images.files.dockerignore import ignore_file_of
+from funker.progress_log import report_progress, report_warning
 
 if TYPE_CHECKING:
     from funker.images.source.reader import Source
@@ -72,6 +73,12 @@ def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[s
     Raises a `BackendError` such as `RequirementsFailed`.
     """
     installed = _install(source, environ)
+    if source.has_custom_dockerfile:  # with a command, it is neither built nor refused
+        for line in dockerfile_reader.exclude_lines(source.dockerfile()):
+            report_warning(
+                f"{source.location / 'Dockerfile'}:{line}: the local backend ignores `--exclude`, "
+                f"and copies these files. List them in {ignore_file_of(source.location)} instead"
+            )
     files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
     text = json.dumps({"files": files, **installed.manifest}, sort_keys=True)
     name = hashlib.sha256(text.encode()).hexdigest()
@@ -291,9 +298,8 @@ def referenced_snapshots(state: StateDirectory) -> set[str]:
 def _arguments(source: Source) -> list[str]:
     if source.command or not source.has_custom_dockerfile:
         return [*_REPLICA_ARGUMENTS, *source.command]
-    file = next(file for file in source.files if file.path == "Dockerfile")
-    text = file.read().decode(errors="replace")
-    entrypoint, command = dockerfile_reader.command(text, location=str(file.location))
+    location = str(source.location / "Dockerfile")
+    entrypoint, command = dockerfile_reader.command(source.dockerfile(), location=location)
     return entrypoint or [*_REPLICA_ARGUMENTS, *command]
 
 

@@ -16,7 +16,6 @@ from hypothesis import strategies as st
 from funker.images.dockerfiles.custom_dockerfile import (
     custom_image_problem,
     finish_dockerfile,
-    here_document_line,
 )
 from funker.images.dockerfiles.function_dockerfile import plan_function
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, plan_runtime
@@ -263,17 +262,3 @@ def test_an_image_that_cannot_serve_calls_is_detected(
     found = custom_image_problem(config, plan, source_of([]))
 
     assert found is None if problem is None else found is not None and problem in found[0]
-
-
-@pytest.mark.parametrize(
-    ("text", "line"),
-    [
-        ("RUN cat <<EOF > /x\nhello\nEOF\nRUN true", 2),
-        ("RUN true\r\ncopy <<-'END' /x\r\n\thello\r\n\tEND\r\n", 3),
-        ("RUN true && \\\n  cat <<EOF\nEOF", 2),
-        ("RUN echo $((1<<2))", None),
-        ("RUN cat <<<word\n# RUN <<EOF", None),
-    ],
-)
-def test_here_documents_are_found(text, line):
-    assert here_document_line(f"FROM a\n{text}") == line

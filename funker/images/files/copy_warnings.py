@@ -1,0 +1,78 @@
+"""Warns about selected files that rarely belong in a function: secrets and virtual environments.
+
+The files are still copied, because deployed functions may use them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path, PurePosixPath
+
+from funker.images.files.secret_files import REGISTRY_CONFIGS, may_hold_secrets
+from funker.images.files.selection import SourceFile
+from funker.spec.parse.text_files import decoded_leniently
+
+#: How much of a file is searched. A private key may follow a chain of certificates.
+_SEARCHED_BYTES = 32 * 1024
+#: How many files one warning names.
+_MAX_NAMED = 10
+#: Directories of third-party packages, whose keys are test data.
+_PACKAGE_DIRECTORIES = {"node_modules", "site-packages", "vendor"}
+#: The paths that identify a virtual environment, of Python and of conda.
+_ENVIRONMENT_MARKERS = ("/pyvenv.cfg", "/conda-meta/history")
+
+
+def copy_warnings(files: Sequence[SourceFile]) -> Iterator[str]:
+    """Yield warnings that name the files, and say how to exclude them. Raises `OSError`."""
+    environment_paths = {
+        file.path.removesuffix(marker)
+        for file in files
+        for marker in _ENVIRONMENT_MARKERS
+        if file.path.endswith(marker)
+    }
+    unconfirmed = [file for file in files if not (file.origin and file.origin.is_confirmed)]
+    inside_environments = tuple(f"{path}/" for path in environment_paths)
+    secrets = [
+        file
+        for file in unconfirmed
+        if not file.path.startswith(inside_environments) and _is_secret(file)
+    ]
+    configs = [file for file in secrets if PurePosixPath(file.path).name in REGISTRY_CONFIGS]
+    environments = [file for file in unconfirmed if file.path in environment_paths]
+    yield from _warnings(
+        "files that may hold secrets", (file for file in secrets if file not in configs)
+    )
+    for file in configs:  # excluding these would break the installation of private packages
+        yield (
+            f"{file.location} has a registry's credentials, and is copied into the function. "
+            "Replace them with a variable like ${NPM_TOKEN}, and set that when you deploy"
+        )
+    yield from _warnings("virtual environments", environments)
+
+
+def _is_secret(file: SourceFile) -> bool:
+    if file.kind != "file" or _PACKAGE_DIRECTORIES.intersection(file.path.split("/")):
+        return False
+    with file.open() as content:
+        return may_hold_secrets(file.path, decoded_leniently(content.read(_SEARCHED_BYTES)))
+
+
+def _warnings(kind: str, files: Iterable[SourceFile]) -> Iterator[str]:
+    """Yield one warning for each ignore file. Its paths are valid patterns in that file."""
+    paths_by_ignore_file: dict[Path | None, list[str]] = {}
+    for file in files:
+        if file.origin is None:
+            paths_by_ignore_file.setdefault(None, []).append(str(file.location))
+        else:
+            paths_by_ignore_file.setdefault(file.origin.ignore_file, []).append(file.origin.path)
+    for ignore_file, paths in paths_by_ignore_file.items():
+        named = ", ".join(paths[:_MAX_NAMED])
+        if len(paths) > _MAX_NAMED:
+            named += f" and {len(paths) - _MAX_NAMED} more"
+        remedy = "No ignore file applies to them, so move them elsewhere"
+        if ignore_file is not None:
+            remedy = (
+                f"To exclude them, list them in {ignore_file}. "
+                f"To keep one without this warning, list it as `!{paths[0]}`"
+            )
+        yield f"{kind} are copied into the function: {named}. {remedy}"

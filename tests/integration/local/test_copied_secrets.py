@@ -1,0 +1,87 @@
+"""Secret files in a source, with real commands on the local backend."""
+
+import contextlib
+import os
+import pty
+import subprocess
+
+import pytest
+
+from tests.command_line import FUNKER
+
+WARNING = "files that may hold secrets are copied into the function: .env. "
+LISTING = "import os\ndef handle(): return os.listdir()\n"
+PROJECT = """
+name: site
+secrets:
+  pay-token: {environment: PAY_TOKEN}
+functions:
+  site: {source: ., secrets: [pay-token]}
+"""
+
+
+def output_on_a_terminal(words, *, env, cwd):
+    terminal, device = pty.openpty()
+    env = {**env, "TERM": "xterm", "NO_COLOR": "", "COLUMNS": "40"}
+    streams = {"stdin": device, "stdout": device, "stderr": device}
+    with subprocess.Popen([FUNKER, *words], env=env, cwd=cwd, **streams) as process:
+        os.close(device)
+        shown = b""
+        with contextlib.suppress(OSError):  # the end of a terminal's output is an error
+            while chunk := os.read(terminal, 4096):
+                shown += chunk
+    os.close(terminal)
+    assert process.returncode == 0, shown
+    return " ".join(shown.decode().split())
+
+
+def test_a_project_deploy_names_its_dotenv_until_that_is_excluded(shared_up):
+    site = shared_up.write(LISTING, "site", _env="PAY_TOKEN=made-up\n", funker_yaml=PROJECT)
+    # The spinner would shorten a progress message to one line, and then erase it.
+    assert WARNING in output_on_a_terminal(["deploy"], env=shared_up.environ, cwd=site)
+    assert ".env" in shared_up.call("site")
+
+    (site / ".dockerignore").write_text(".env\n")
+    assert ".env" not in shared_up.funker.ok("deploy", cwd=site).stderr
+    assert ".env" not in shared_up.call("site")
+
+
+def test_run_warns(command):
+    source = command.write(LISTING)
+    (source / ".env").write_text("A=b\n")
+    done = command.run("run", source, "--call", "{}")
+    assert ".env" in done.json
+    assert done.stderr.count(WARNING) == 1
+
+
+def test_dev_warns_when_a_secret_appears_and_not_after_each_edit(command):
+    source = command.write(LISTING)
+    process = command.start("dev", source)
+    (source / ".env").write_text("A=b\n")
+    command.told(WARNING, "is up again")
+    command.write(f"{LISTING}# edited\n")
+    command.told("is up again", times=2)
+    assert command.stderr.count(WARNING) == 1
+    process.terminate()
+    command.ended(process)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_a_dockerfiles_own_ignore_file_applies(command, encoding):
+    source = command.write(LISTING)
+    (source / "Dockerfile").write_text("FROM\tfunker-python\r\nCOPY . .\r\n", encoding)
+    (source / "Dockerfile.dockerignore").write_text(".env\n")
+    (source / ".env").write_text("A=b\n")
+    done = command.run("run", source, "--call", "{}")
+    assert "handler.py" in done.json
+    assert ".env" not in done.stdout + done.stderr
+
+
+def test_exclude_is_refused_or_with_a_command_gets_a_warning(command):
+    source = command.write("FROM funker-python\nCOPY \\\n --exclude=a . .\n", file="Dockerfile")
+    refused = command.run("run", source, "--call", "{}")
+    assert refused.code == 2
+    assert "Dockerfile:2: this instruction needs a Docker engine" in refused.stderr
+    warned = command.run("run", source, "--command", "true", "--call", "{}")
+    assert warned.code == 0
+    assert "Dockerfile:2: the local backend ignores `--exclude`" in warned.stderr

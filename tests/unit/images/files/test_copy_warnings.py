@@ -1,0 +1,151 @@
+"""Which files of a source get a warning, and whether its advice works."""
+
+import json
+import re
+
+import pytest
+
+from funker.images.source.reader import read_source
+
+HANDLER = {"handler.py": "def handle(): ...\n"}
+PEM = f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}\n-----END PRIVATE KEY-----\n"
+CERTIFICATE = "-----BEGIN CERTIFICATE-----\nbWFkZSB1cA==\n-----END CERTIFICATE-----\n"
+ADVICE = re.compile(r"function: (.*)\. To exclude them, list them in (\S+)\. ")
+
+
+def write(root, files):
+    for path, content in files.items():
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_bytes(content if isinstance(content, bytes) else content.encode())
+    return root
+
+
+def paths_of(source):
+    return {file.path for file in source.files}
+
+
+@pytest.fixture
+def app(tmp_path):
+    (tmp_path / ".git").mkdir()
+    return write(tmp_path / "app", HANDLER)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        *((name, "A=b\n") for name in (".env", ".ENV", ".env.local", ".envrc", "a/prod.env")),
+        ("config/master.key", "00ff"),
+        ("client.p12", "binary"),
+        ("example.com.key", PEM),
+        ("tls.pem", CERTIFICATE + PEM),
+        ("id_ed25519", PEM.replace("PRIVATE", "OPENSSH PRIVATE")),
+        ("account.json", json.dumps({"private_key": PEM})),
+        ("ci", f"VERSION=1\nCLIENT_SECRET={'a' * 40}\n"),
+        ("backup.txt", "# created: today\nAGE-SECRET-KEY-1MADEUP\n"),
+        (".pypirc", "[pypi]\npassword = made-up\n"),
+        (".netrc", "machine a.test login me password made-up\n"),
+        (".aws/credentials", "[default]\naws_secret_access_key = made-up\n"),
+    ],
+)
+def test_a_secret_is_named_and_still_copied(app, path, text, encoding):
+    write(app, {path: text.replace("\n", "\r\n").encode(encoding)})
+    source = read_source(app)
+    (warning,) = source.warnings
+    assert ADVICE.search(warning).groups() == (path, str(app / ".dockerignore"))
+    assert path in paths_of(source)
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        *((name, "A=b\n") for name in (".env.example", ".env.local.SAMPLE", "template.env")),
+        *((name, "A=b\n") for name in (".env.gpg", ".env.d.ts", "env.py", ".venv/pyvenv.cfg")),
+        (".env", "\n"),
+        (".env.example", "KEY=-----BEGIN PRIVATE KEY-----...-----END PRIVATE KEY-----"),
+        ("ca.pem", CERTIFICATE),
+        ("jwt.key", PEM.replace("PRIVATE", "PUBLIC")),
+        ("README.md", PEM),
+        ("vendor/library/test.key", PEM),
+        (".npmrc", "registry=https://a.test\n//a.test/:_authToken=${NPM_TOKEN}\n"),
+        (".yarnrc.yml", 'npmAuthToken: "${NPM_TOKEN}"\n'),
+        (".pypirc", "[pypi]\npassword =\nusername = me\n"),
+    ],
+)
+def test_harmless_files_get_no_warning(app, path, text):
+    assert read_source(write(app, {path: text})).warnings == ()
+
+
+@pytest.mark.parametrize("marker", ["pyvenv.cfg", "conda-meta/history"])
+def test_a_virtual_environment_is_named_once_whatever_its_name(app, marker):
+    write(app, {f"tools/py/{marker}": "", "tools/py/lib/test.key": PEM})
+    (warning,) = read_source(app).warnings
+    assert warning.startswith("virtual environments are copied into the function: tools/py. ")
+
+
+def test_a_registry_token_should_become_a_variable(app):
+    (warning,) = read_source(write(app, {".npmrc": "//a.test/:_authToken=made-up\n"})).warnings
+    assert warning.startswith(str(app / ".npmrc"))
+    assert "${NPM_TOKEN}" in warning
+    assert "made-up" not in warning
+
+
+def test_a_long_list_is_shortened(app):
+    write(app, {f"{number:02}.env": "A=b" for number in range(12)})
+    assert "09.env and 2 more. " in read_source(app).warnings[0]
+
+
+def test_an_exception_for_exactly_one_file_silences_its_warning(app):
+    write(app, {".env": "A=b", "src/.env": "A=b", ".dockerignore": "**/.env\n!/.env\n!src\n"})
+    source = read_source(app)
+    assert {".env", "src/.env"} <= paths_of(source)
+    assert [ADVICE.search(warning)[1] for warning in source.warnings] == ["src/.env"]
+
+
+LAYOUTS = {
+    "handler": {"app/.env": "A=b", "app/venv/pyvenv.cfg": ""},
+    "own ignore file": {
+        "app/.env": "A=b",
+        "app/Dockerfile": "FROM a",
+        "app/Dockerfile.dockerignore": "",
+    },
+    "local package": {"app/requirements.txt": "../lib", "lib/setup.py": "", "lib/a/.env": "A=b"},
+    "workspace": {
+        "pyproject.toml": '[tool.uv.workspace]\nmembers = ["app", "money"]',
+        "app/pyproject.toml": '[project]\nname = "app"\ndependencies = ["money"]',
+        "app/.env": "A=b",
+        "money/pyproject.toml": '[project]\nname = "money"',
+        "money/.env": "A=b",
+    },
+    "link to a file": {"outside/values": "A=b"},
+    "link to a directory": {"outside/.env": "A=b"},
+}
+LINKS = {
+    "link to a file": (".env", "../outside/values"),
+    "link to a directory": ("shared", "../outside"),
+}
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_following_the_advice_excludes_the_files(app, layout):
+    write(app.parent, LAYOUTS[layout])
+    if layout in LINKS:
+        (app / LINKS[layout][0]).symlink_to(LINKS[layout][1])
+    warnings = read_source(app).warnings
+    assert warnings
+    for warning in warnings:
+        paths, ignore_file = ADVICE.search(warning).groups()
+        with (app / ignore_file).open("a") as file:
+            print(*paths.split(", "), sep="\n", file=file)
+    source = read_source(app)
+    assert source.warnings == ()
+    assert not [path for path in paths_of(source) if path.endswith((".env", "pyvenv.cfg"))]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_dockerfiles_own_ignore_file_replaces_dockerignore(app, encoding):
+    write(app, {"a": "", "b": "", ".dockerignore": "a\n"})
+    write(app, {"Dockerfile.dockerignore": "b\r\n".encode(encoding)})
+    assert paths_of(read_source(app)) & {"a", "b"} == {"b"}, "there is no Dockerfile yet"
+    write(app, {"Dockerfile": "FROM a"})
+    assert paths_of(read_source(app)) & {"a", "b"} == {"a"}
