@@ -4,6 +4,7 @@ pipeline              from a source to a running function
 deployer              plans and applies deploys, with canaries and smoke tests
 remote                deploys through the controller with a key, without engine access
 typed_schema          gets the JSON schema of a typed handler's arguments
+controller_support    refuses settings that the controller is too old to enforce
 source_warnings       warnings about source that won't work as it suggests
 propagation           waits until the router applies new settings
 smoke_tests           calls that a new version must pass before it gets traffic

@@ -15,6 +15,7 @@ from funker.backends.errors import NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy import pending_deploys, propagation
+from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import build_spec, open_source
 from funker.deploy.smoke_tests import validate_checks
@@ -338,6 +339,7 @@ class Deployer:
         warnings = check_function_name(spec.name, exists=before is not None)
         warnings += require_replaceable(before, spec, is_named=self.is_named)
         self._require_address(spec)
+        require_support(self.backend, spec, before)
         if checks or (self.canary_weight and before):
             canary = as_canary(spec, 0.0).name  # raises if the name is too long
             if (canary in self.before or canary in self.together) and not self._is_canary(canary):

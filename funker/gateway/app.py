@@ -42,6 +42,7 @@ from funker.gateway.request.routes import GATEWAY_PATHS, Target, host_of, target
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
 from funker.gateway.response import streaming
+from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import intercept
 from funker.protocol.errors import CallError, PayloadTooLarge, QueueFull, call_error
@@ -128,6 +129,7 @@ class App:
         # Total bytes of the request and response bodies that are currently in memory.
         self._buffered_bytes = 0
         self._max_buffered_bytes = max_buffered_bytes
+        self._errors = ErrorFilter(router)
         self._dashboard_cache = DashboardCache()
         self._endpoints = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._endpoints.state.router = router
@@ -269,7 +271,7 @@ class App:
                 outcome = await self._outcome(call, body_stream)
                 if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}
-                    outcome = await streaming.send_stream(outcome, request, cycle)
+                    outcome = await streaming.send_stream(outcome, request, cycle, self._errors)
                     if self._tracer is not None and span is not None:
                         self._tracer.end(span, outcome, http["status"])
                     return
@@ -279,8 +281,11 @@ class App:
                 if cycle.is_finished:
                     raise
                 outcome = _SHUTDOWN_ERROR
+            visible = outcome
+            if isinstance(outcome, Error):
+                visible = await self._errors.for_request(outcome, request)
             status, headers, response_body = respond(
-                request, outcome, time.time_ns(), tracebacks=self._tracebacks
+                request, visible, time.time_ns(), tracebacks=self._tracebacks
             )
             if self._tracer is not None and span is not None:
                 self._tracer.end(span, outcome, status)

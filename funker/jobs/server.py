@@ -128,7 +128,7 @@ async def serve(environ: Mapping[str, str]) -> None:
     limit = max_body()
     functions = [
         BuiltinFunction(JOBS, partial(jobs_function.handle, jobs), SLOTS, max_json_size(limit)),
-        BuiltinFunction(ASYNC, AsyncFunctions(jobs), SLOTS, limit),
+        BuiltinFunction(ASYNC, AsyncFunctions(jobs, router), SLOTS, limit),
         BuiltinFunction(
             CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit
         ),

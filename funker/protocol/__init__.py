@@ -2,6 +2,7 @@
 
 messages          message types and their codec
 errors            the exception class of each error code
+hidden_errors     what anonymous callers learn of an error, with `--hide-errors`
 status            router and function status, as sent in replies to queries
 call_record       the record of one call
 framing           length-prefix framing for the chunks of a streamed result

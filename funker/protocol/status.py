@@ -285,6 +285,8 @@ class RouterStatus:
     facts: list[HealthReport] = field(default_factory=list)
     #: Number of messages and connections that were rejected because of their key.
     refused: int = 0
+    #: Whether the controller enforces `--hide-errors`. Earlier releases ignore its label.
+    can_hide_errors: bool = False
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)

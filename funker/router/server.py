@@ -26,6 +26,7 @@ from pathlib import Path
 
 import zmq
 
+from funker.names.canaries import canary_of
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.key_files import RouterKeys
 from funker.protocol.key_permissions import CONTROL, DEFAULT_CALL_GRANTS, JOBS, RESERVED_PREFIX, Key
@@ -454,7 +455,11 @@ class RouterServer:
                         "message": resolved.message,
                         "hint": resolved.hint,
                     }
-                return {"function": resolved}
+                return {
+                    "function": resolved,
+                    "caller": self._core.access.caller(peer, query.credential),
+                    "hide_errors": self._hides_errors(resolved),
+                }
             case "grants":
                 return self._core.access.grants(peer, query.id)
             case "key":
@@ -463,6 +468,11 @@ class RouterServer:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
                 supported = ", ".join(sorted({*names, "status", *self._log.outboxes}))
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
+
+    def _hides_errors(self, function: str) -> bool:
+        """Return whether the function has `--hide-errors`, or its canary, which gets its calls."""
+        reports = (self._reports.functions.get(name) for name in (function, canary_of(function)))
+        return any(report["http"].get("hide_errors") for report in reports if report)
 
     def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)
@@ -501,6 +511,7 @@ class RouterServer:
                 *self._job_service_health.health_reports(now),
             ],
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
+            can_hide_errors=True,
             functions=functions,
         )
 

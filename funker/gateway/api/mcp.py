@@ -22,6 +22,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.headers import credential_of
 from funker.gateway.request.routes import host_of
+from funker.gateway.response.error_filter import ErrorFilter
 from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused
 from funker.mcp.normalization import normalize
@@ -235,6 +236,8 @@ class _ToolCall:
             heartbeat_task.cancel()
         if tool_calls.is_cancelled_by_client(outcome):
             return None
+        if isinstance(outcome, Error):  # the tool list may have been cached for a removed key
+            outcome = await ErrorFilter(router).for_token(outcome, call.function, call.credential)
         convert = functools.partial(
             tool_calls.tool_result, outcome, max_attached_bytes=self._exchange.max_attached_bytes
         )

@@ -16,6 +16,7 @@ from funker.gateway.request.function_request import Request
 from funker.gateway.response import html_pages
 from funker.gateway.response.from_outcome import hint_for
 from funker.protocol.errors import DeadlineExceeded, Unauthorized
+from funker.protocol.hidden_errors import hidden
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import NO_LEASES
 
@@ -63,6 +64,8 @@ class ColdStartPage(RequestHandler):
 
     def reject(self, error: Error) -> None:
         name = self.request.target.function
+        if self.request.function.hides_errors:
+            error = hidden(error, function=name, call_id=self.request.request_id)
         error_html = html_pages.error_section(name, error.code, hint_for(error, name))
         self._end(html_pages.RELOAD_HTML if error.code in _RELOAD_CODES else error_html.encode())
 

@@ -30,6 +30,7 @@ from funker.gateway.proxy.upstream import UpstreamConnection, connect
 from funker.gateway.request import user_agents
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response import service_worker
+from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import finalize_headers, respond
 from funker.gateway.response.prefix_rewrite import rewrite_for_prefix
 from funker.protocol.affinity import affinity_id
@@ -105,6 +106,8 @@ class ProxyRequest(RequestHandler):
         self._upstream: UpstreamConnection | None = None
         self._lease: Lease | None = None
         self._connect_task: asyncio.Task[None] | None = None
+        # Decides what the client may see of the error with which the request has failed.
+        self._filter_task: asyncio.Task[None] | None = None
         request.request_id = request.request_id or _new_request_id()
         self._affinity = sticky.affinity_of(request) if request.function.is_sticky else ""
         # Whether the upstream connection carries a login, and so can't return to the lease.
@@ -362,6 +365,8 @@ class ProxyRequest(RequestHandler):
 
     def on_tick(self, now: float) -> None:
         """Check timeouts, and show the cold start page when it is due."""
+        if self._is_finished:
+            return
         if self._connection.is_write_paused:
             self._reset_timeout()  # a slow client doesn't count against the upstream's timeout
         if (
@@ -404,7 +409,9 @@ class ProxyRequest(RequestHandler):
 
     def on_disconnect(self) -> None:
         self._is_finished = True
-        if self.is_waiting:
+        if self._filter_task is not None:
+            self._filter_task.cancel()
+        elif self.is_waiting:
             self._stop_waiting()
         elif self.is_tunnel:
             self._release_lease()
@@ -454,10 +461,21 @@ class ProxyRequest(RequestHandler):
         self._send_error(Error(code=code, message=message))
 
     def _send_error(self, error: Error) -> None:
-        status, headers, body = respond(self.request, error, time.time_ns())
+        self._is_finished = True
+        if ErrorFilter.applies_to(error, self.request.target.function):
+            self._filter_task = asyncio.create_task(self._filter_error(error))
+        else:
+            self._write_error(error, visible=error)
+
+    async def _filter_error(self, error: Error) -> None:
+        visible = await ErrorFilter(self._pool.leases.router).for_request(error, self.request)
+        self._filter_task = None
+        self._write_error(error, visible=visible)
+
+    def _write_error(self, error: Error, *, visible: Error) -> None:
+        status, headers, body = respond(self.request, visible, time.time_ns())
         if self._trace is not None:
             self._trace.end(status, 0, error.code, error.message)
-        self._is_finished = True
         self._incoming.end_response(
             self._incoming.begin_response(status, headers) + self._serializer.chunk(body)
         )

@@ -39,6 +39,8 @@ class CachedFunction(NamedTuple):
     forwards_identity: bool = False
     #: Whether the next version can start only after the current replicas have exited.
     stops_first: bool = False
+    #: Whether clients without a valid token get a generic message instead of an error's text.
+    hides_errors: bool = False
     #: Whether the reconciler lists the function. If not, the other settings are only defaults.
     is_listed: bool = False
 
@@ -90,6 +92,7 @@ def _from_status(status: FunctionStatus) -> CachedFunction:
         is_sticky=bool(http.get("sticky")),
         forwards_identity=bool(http.get("forward_identity")),
         stops_first=bool(http.get("stop_first")),
+        hides_errors=bool(http.get("hide_errors")),
         is_listed=status.http is not None,
     )
 

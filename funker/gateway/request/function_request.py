@@ -106,7 +106,9 @@ class Request:
             forwards_identity=function.forwards_identity,
         )
         #: The SHA-256 of the client's token. Empty without a token or a session.
-        self.credential = token or session
+        self.token = token or session
+        #: The credential of the call: `token`, unless the path is public.
+        self.credential = self.token
         if is_anonymous and not function.is_public:
             token = ""
             self.credential = PUBLIC_PATH_CREDENTIAL

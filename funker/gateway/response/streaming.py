@@ -14,6 +14,7 @@ import time
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.gateway.http.cycle import RequestCycle
 from funker.gateway.request.function_request import EVENT_ID_PREFIX, Request
+from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import respond
 from funker.protocol.errors import CallError, ProtocolError, RouterUnavailable
 from funker.protocol.framing import ChunkReader
@@ -28,7 +29,7 @@ _NO_BUFFERING = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
 
 
 async def send_stream(
-    reader: AsyncStreamReader, request: Request, cycle: RequestCycle
+    reader: AsyncStreamReader, request: Request, cycle: RequestCycle, errors: ErrorFilter
 ) -> Result | Error:
     """Stream a result as the response to a request, and return the call's outcome.
 
@@ -71,12 +72,12 @@ async def send_stream(
                 f"the response is {encoder.remaining} bytes short of its content-length"
             )
     except CallError as error:
-        error_bytes = encoder.encode_error(error)
-        if error_bytes is None:
+        if not isinstance(encoder, _EventEncoder):  # the other formats can't express an error
             cycle.abort()
             raise asyncio.CancelledError from error
-        await cycle.end(error_bytes)
-        return Error(**error.fields())
+        outcome = Error(**error.fields())
+        await cycle.end(encoder.encode_error(await errors.for_request(outcome, request)))
+        return outcome
     await cycle.end(encoder.end() if has_body else b"")
     assert reader.result is not None
     return reader.result
@@ -106,10 +107,6 @@ class _RawEncoder:
 
     def end(self) -> bytes:
         return b""
-
-    def encode_error(self, _: CallError) -> bytes | None:
-        """Return the bytes that report an error, or None if the format can't express one."""
-        return None
 
 
 class _ArrayEncoder(_RawEncoder):
@@ -145,7 +142,7 @@ class _EventEncoder(_RawEncoder):
             self._id_line = b""
         return events
 
-    def encode_error(self, error: CallError) -> bytes | None:
+    def encode_error(self, error: Error) -> bytes:
         fields = {"error": error.code, "message": error.message}
         return b"event: error\n" + _event(json.dumps(fields).encode())
 

@@ -14,13 +14,16 @@ from __future__ import annotations
 
 import json
 import time
+from typing import Any
 from urllib.parse import parse_qs
 
+from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.api.context import JobsContext, KeyReused, NoSuchJob
 from funker.jobs.api.job_requests import MAX_LONG_POLL_S, Cancel
 from funker.jobs.api.responses import http_response, json_response
 from funker.jobs.queue import serialize
-from funker.jobs.queue.store import FINAL, NewJob
+from funker.jobs.queue.hidden_errors import hide_in_job, must_hide
+from funker.jobs.queue.store import FINAL, Job, NewJob
 from funker.protocol.errors import CallError, FunkerError, QueueFull
 from funker.protocol.key_permissions import ANONYMOUS_OWNER
 from funker.protocol.messages import TEXT, Call, Error, Result
@@ -45,8 +48,9 @@ STATE_HEADER = "x-job-state"
 class AsyncFunctions:
     """The handler of `funker.async`. Not thread-safe."""
 
-    def __init__(self, jobs: JobsContext) -> None:
+    def __init__(self, jobs: JobsContext, router: LoopTransport) -> None:
         self._jobs = jobs
+        self._router = router
         self._long_polls = 0
         # Storage used by anonymous jobs: the last count, plus the bodies submitted since.
         self._anonymous_bytes = 0
@@ -63,11 +67,10 @@ class AsyncFunctions:
                 case "GET" | "HEAD" if path == "result":
                     return await self._result(call, name, http["query"])
                 case "GET" | "HEAD" if not slash:
-                    return json_response(
-                        200, serialize.describe(await self._jobs.find(name, call.caller))
-                    )
+                    return json_response(200, await self._status(name, call.caller))
                 case "DELETE" if not slash:
-                    return json_response(202, await Cancel(id=name).handle(self._jobs, call))
+                    await Cancel(id=name).handle(self._jobs, call)
+                    return json_response(202, await self._status(name, call.caller))
             allowed = "GET" if path == "result" else "POST" if path else "GET, POST, DELETE"
             refusal = {"error": "not_allowed", "message": f"{http['method']} is not supported here"}
             return json_response(405, refusal | {"hint": ""}, allow=allowed)
@@ -84,6 +87,14 @@ class AsyncFunctions:
                 code = "key_reused"
             error_fields = {"error": code, "message": error.message, "hint": error.hint}
             return json_response(status, error_fields)
+
+    async def _status(self, id: str, caller: str) -> dict[str, Any]:
+        return serialize.describe(await self._visible(await self._jobs.find(id, caller), caller))
+
+    async def _visible(self, job: Job, caller: str) -> Job:
+        """Return the job as this caller may see it."""
+        is_hidden = bool(job.error) and await must_hide(self._router, job.function, caller)
+        return hide_in_job(job) if is_hidden else job
 
     async def _submit(self, call: Call, function: str, path: str) -> Result:
         assert call.http is not None
@@ -143,6 +154,7 @@ class AsyncFunctions:
             job = await self._jobs.wait_until_finished(id, call.caller, wait_s)
         finally:
             self._long_polls -= 1
+        job = await self._visible(job, call.caller)
         if job.state not in FINAL:
             return json_response(
                 202, serialize.describe(job), **{"retry-after": "1", STATE_HEADER: job.state}

@@ -25,6 +25,7 @@ from funker.client.caller_settings import max_body
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, retries, steps
+from funker.jobs.queue.hidden_errors import hide_in_transition, must_hide
 from funker.jobs.queue.lease import Lease
 from funker.jobs.queue.store import FINAL, MAX_DUE_PER_FUNCTION, DueJob, Job, State, Store
 from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, retry_until_available
@@ -276,6 +277,7 @@ class Runner:
             outcome = await self._router.run_routed(call, waits=True)
         except CallError as error:
             outcome = Error(**error.fields())
+        is_hidden = bool(job.callback) and await must_hide(self._router, job.function, job.caller)
         if self._router.is_closed:
             return  # the next process resends the call
         now = time.time()
@@ -285,7 +287,8 @@ class Runner:
             # The job may have been transferred to another key during its call.
             stored = store.locked(job.id) if job.callback else None
             owned = job._replace(caller=stored.caller) if stored else job
-            callback = callbacks.create(owned, ended, now, max_body=max_body())
+            visible = hide_in_transition(ended, job) if is_hidden else ended
+            callback = callbacks.create(owned, visible, now, max_body=max_body())
             return ended.state, store.end(job, ended, now, callback)
 
         state, is_stored = await self._store_outcome(job, end)

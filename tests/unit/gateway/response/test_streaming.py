@@ -11,6 +11,7 @@ from funker.gateway.http.parser import Head
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.routes import target_of
 from funker.gateway.response import streaming
+from funker.gateway.response.error_filter import ErrorFilter
 from funker.protocol.framing import framed
 from funker.protocol.messages import TEXT, Part
 
@@ -29,7 +30,8 @@ def test_a_gateway_that_shuts_down_reports_an_error() -> None:
         reader = AsyncStreamReader(FIRST, lambda _: None)
         reader.put(FIRST)
         request = Request(head, target_of("/function/chat"), 0)
-        task = asyncio.create_task(streaming.send_stream(reader, request, conversation))
+        errors = ErrorFilter(SimpleNamespace(is_attached=False))
+        task = asyncio.create_task(streaming.send_stream(reader, request, conversation, errors))
         await asyncio.sleep(0.01)
         task.cancel()
         return await task

@@ -1,0 +1,314 @@
+"""With `--hide-errors`, no text of a function's error reaches a client without a valid token."""
+
+from __future__ import annotations
+
+import http.client
+import itertools
+import json
+import queue
+import re
+import shutil
+import textwrap
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from funker.deploy.keys import create_key
+from tests.integration.local.conftest import PATIENCE, MachineOfItsOwn, kill
+from tests.ports import free_port
+from tests.waiting import until
+
+SECRET = "hunter2"
+INVALID = "funker_invalid"
+
+PYTHON = """
+    import os, sys
+
+    def parts():
+        yield "first"
+        raise RuntimeError("hunter2")
+
+    def handle(way):
+        print("hunter2", file=sys.stderr, flush=True)
+        if way == "crash":
+            os._exit(3)
+        if way == "stream":
+            return parts()
+        raise RuntimeError("hunter2")
+"""
+JAVASCRIPT = """
+    async function* parts() {
+      yield 'first'
+      throw new Error('hunter2')
+    }
+
+    export function handle({way}) {
+      console.error('hunter2')
+      if (way === 'crash') process.exit(3)
+      if (way === 'stream') return parts()
+      throw Object.assign(new Error('hunter2'), {code: 'bad_request'})
+    }
+"""
+PROGRAM = "#!/bin/sh\necho hunter2 >&2\nexit 3\n"
+SOURCES = {
+    "python": ("handler.py", PYTHON),
+    "javascript": ("handler.mjs", JAVASCRIPT),
+    "program": ("handler", PROGRAM),
+}
+#: Loads until the file in $BROKEN exists. As a web server, it closes each connection at /drop.
+FRAGILE = """
+    import os
+    from http.server import BaseHTTPRequestHandler, HTTPServer
+
+    if os.path.exists(os.environ["BROKEN"]):
+        raise RuntimeError("hunter2")
+
+    def handle():
+        return "ok"
+
+    class App(BaseHTTPRequestHandler):
+        def do_GET(self):
+            if self.path == "/drop":
+                self.wfile.write(b"hunter2\\r\\n\\r\\n")
+            else:
+                self.send_error(404)
+
+    if __name__ == "__main__":
+        HTTPServer(("127.0.0.1", int(os.environ["PORT"])), App).serve_forever()
+"""
+
+
+class Site:
+    """A controller with a gateway that adds tracebacks, and a token for all functions."""
+
+    def __init__(self, machine):
+        self.machine = machine
+        self.port = free_port()
+        options = {"FUNKER_HTTP_TRACEBACKS": "1", "FUNKER_CALLBACK_HOSTS": "127.0.0.1"}
+        machine.funker.ok("up", "--backend=local", f"--http={self.port}", env=options)
+        self.token = create_key(machine.backend, "ann", call=["*"], serve=[]).token
+
+    def deploy(self, name, *options, file="handler.py", code=PYTHON):
+        source = self.machine.sources / name
+        source.mkdir(exist_ok=True)
+        (source / file).write_text(textwrap.dedent(code))
+        (source / file).chmod(0o755)
+        self.machine.funker.ok("deploy", *options, source)
+
+    def request(self, path, method="GET", token="", body=None, **headers):
+        """Return the status, the headers and the body of the response as one text."""
+        headers = {name.replace("_", "-"): value for name, value in headers.items()}
+        if token:
+            headers["authorization"] = f"Bearer {token}"
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        try:
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            try:
+                content = response.read()
+            except http.client.IncompleteRead as error:
+                content = error.partial
+            return f"{response.status}\n{response.headers}{content.decode()}"
+        finally:
+            connection.close()
+
+    def submit(self, path, **options):
+        """Submit a job, and return its URL."""
+        response = self.request(f"/async-function/{path}", "POST", **options)
+        return re.search(r"location: (\S+)", response)[1]
+
+
+def assert_hidden(response):
+    """Check for the generic message, and return the id of its call."""
+    assert SECRET not in response
+    match = re.search(r"(?:the call |--call )([0-9a-f]{32})", response)
+    assert match, response
+    return match[1]
+
+
+@pytest.fixture(scope="module")
+def site():
+    with MachineOfItsOwn() as machine:
+        site = Site(machine)
+        site.deploy("shop", "--public", "--hide-errors", "--isolation=none")
+        yield site
+
+
+@pytest.fixture
+def webhook():
+    """A URL, and the queue of the requests to it."""
+    received = queue.Queue()
+
+    class Receiver(BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["content-length"]))
+            received.put(f"{self.headers}{body.decode()}")
+            self.send_response(204)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Receiver) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}/", received
+        server.shutdown()
+
+
+DIAGONAL = {("python", "process"), ("javascript", "none"), ("program", "container")}
+
+
+@pytest.mark.parametrize(
+    ("language", "isolation"),
+    [
+        pytest.param(*case, marks=() if case in DIAGONAL else pytest.mark.release)
+        for case in itertools.product(SOURCES, ("container", "process", "none"))
+    ],
+)
+def test_errors_and_crashes_are_hidden_in_each_runtime(site, language, isolation):
+    if language == "javascript" and not shutil.which("node"):
+        pytest.skip("needs Node.js")
+    name = f"{language}-{isolation}"
+    file, code = SOURCES[language]
+    site.deploy(name, "--public", "--hide-errors", f"--isolation={isolation}", file=file, code=code)
+    for way in ("raise", "stream", "crash"):
+        path = f"/function/{name}?way={way}"
+        assert_hidden(site.request(path, accept="text/event-stream"))
+        response = site.request(path, token=site.token, accept="text/event-stream")
+        assert ("status 3" if way == "crash" or language == "program" else SECRET) in response
+    site.machine.funker.ok("rm", "-y", name)
+
+
+@pytest.mark.parametrize("accept", ["application/json", "text/plain", "text/html"])
+@pytest.mark.parametrize("token", ["", INVALID, "the-app-s-own"])
+def test_only_a_valid_token_gets_the_text(site, accept, token):
+    response = site.request("/function/shop?way=raise", token=token, accept=accept)
+    assert response.startswith("500")
+    assert f"x-call-id: {assert_hidden(response)}" in response
+    assert SECRET in site.request("/function/shop?way=raise", token=site.token, accept=accept)
+
+
+@pytest.mark.smoke
+def test_the_id_leads_to_the_text(site):
+    response = site.request("/function/shop?way=raise", x_call_id="mine")
+    assert '"error": "function_error"' in response
+    call_id = assert_hidden(response)
+    funker = site.machine.funker
+    until(lambda: SECRET in str(funker("logs", "shop", "--call", call_id)))
+    until(lambda: SECRET in funker.ok("calls", "shop", "--failed", "-o", "json").stdout)
+
+
+def test_a_stream_without_events_just_breaks_off(site):
+    assert site.request("/function/shop?way=stream").endswith("\n\nfirst")
+
+
+def test_invalid_arguments_are_still_explained(site):
+    response = site.request("/function/shop")
+    assert response.startswith("400")
+    assert "'way'" in response
+    assert "Traceback" not in response
+
+
+def test_the_option_applies_as_soon_as_it_is_deployed(site):
+    path = "/function/blog?way=raise"
+    site.deploy("blog", "--public", "--isolation=none")
+    assert SECRET in site.request(path)
+    assert SECRET in site.request(site.submit("blog?way=raise") + "/result?wait=60s")
+    site.deploy("blog", "--public", "--isolation=none", "--hide-errors")
+    assert_hidden(site.request(path))
+
+
+def test_a_public_path_hides_errors_from_anonymous_clients(site):
+    site.deploy("inbox", "--public-path=/hook", "--hide-errors", "--isolation=none")
+    path = "/function/inbox/hook?way=raise"
+    assert_hidden(site.request(path))
+    assert_hidden(site.request(path, token=INVALID))
+    assert SECRET in site.request(path, token=site.token)
+
+
+def test_a_canary_s_option_applies_to_the_calls_that_it_gets(site):
+    site.deploy("cart", "--public", "--isolation=none", code="def handle(way): return 'old'")
+    source = site.machine.write(PYTHON, "cart")
+    options = ("--public", "--isolation=none", "--hide-errors", "--canary=90%")
+    with site.machine.funker.started("deploy", *options, source) as deploy:
+        try:
+            response = until(
+                lambda: (text := site.request("/function/cart?way=raise"))[0] == "5" and text
+            )
+        finally:
+            deploy.kill()
+    assert_hidden(response)
+
+
+@pytest.mark.parametrize("kind", ["handler", "web app"])
+def test_load_errors_are_hidden(site, kind, tmp_path):
+    name = kind.replace(" ", "-")
+    options = ["--public", "--hide-errors", "--watch=off", "-e", f"BROKEN={tmp_path}/broken"]
+    if kind == "web app":
+        options += [f"--port={free_port()}", "--command=python3 handler.py"]
+    site.deploy(name, *options, code=FRAGILE)
+    if kind == "web app":
+        response = site.request("/function/web-app/drop")
+        assert response.startswith("502")
+        assert_hidden(response)
+    (tmp_path / "broken").touch()
+    for replica in site.machine.replicas(name):
+        kill(replica["pid"])
+    path = f"/function/{name}/"
+    until(lambda: "init_failed" in site.request(path, token=site.token))
+    reason = "exited with status 1" if kind == "web app" else SECRET
+    assert reason in site.request(path, token=site.token)
+    assert_hidden(site.request(path))
+    for headers in ({"accept": "text/html"}, {"user_agent": "Uptime-Kuma/1.23"}):
+        assert SECRET not in site.request(path, **headers)
+    assert_hidden(site.request(site.submit(name) + "/result?wait=60s"))
+    site.machine.funker.ok("rm", "-y", name)
+
+
+@pytest.mark.parametrize("token", ["", INVALID])
+def test_an_anonymous_job_hides_its_error(site, webhook, token):
+    url, received = webhook
+    job = site.submit("shop?way=raise", token=token, x_callback_url=url)
+    call_id = assert_hidden(site.request(f"{job}/result?wait=60s", token=token))
+    assert assert_hidden(site.request(job, token=token)) == call_id
+    assert assert_hidden(site.request(job, "DELETE", token=token)) == call_id
+    assert assert_hidden(received.get(timeout=PATIENCE)) == call_id
+    assert SECRET in site.machine.funker.ok("jobs", "ls").stdout
+
+
+def test_a_job_with_a_token_keeps_its_error(site, webhook):
+    url, received = webhook
+    job = site.submit("shop?way=raise", token=site.token, x_callback_url=url)
+    assert SECRET in site.request(f"{job}/result?wait=60s", token=site.token)
+    assert SECRET in site.request(job, token=site.token)
+    assert SECRET in received.get(timeout=PATIENCE)
+    assert site.request(job).startswith("404")
+
+
+def test_a_callback_function_gets_no_more_than_the_client(site, tmp_path):
+    file = tmp_path / "received"
+    code = f"def handle(**fields): print(fields, file=open({str(file)!r}, 'w'), flush=True)"
+    site.deploy("board", "--public", "--isolation=none", code=code)
+    site.submit("shop?way=crash", x_callback_url="board")
+    assert_hidden(until(lambda: file.exists() and file.read_text()))
+
+
+def test_the_jobs_of_a_removed_function_stay_hidden(site):
+    site.deploy("gone", "--public", "--hide-errors", "--isolation=none")
+    job = site.submit("gone?way=raise")
+    assert_hidden(site.request(f"{job}/result?wait=60s"))
+    site.machine.funker.ok("rm", "-y", "gone")
+    until(lambda: site.request("/function/gone").startswith("404"))
+    assert_hidden(site.request(job))
+
+
+def test_tool_calls_need_a_valid_token(site):
+    params = {"name": "shop", "arguments": {"way": "raise"}}
+    body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
+
+    def call(token):
+        return site.request("/mcp", "POST", token, body, content_type="application/json")
+
+    assert [call(token)[:3] for token in ("", INVALID)] == ["401", "401"]
+    token = create_key(site.machine.backend, "bob", call=["shop"], serve=[]).token
+    assert SECRET in call(token)
+    site.machine.funker.ok("keys", "rm", "bob")
+    assert SECRET not in call(token)  # the gateway may still have the key's list of tools

@@ -1,0 +1,40 @@
+"""A deploy doesn't rely on a setting that the running controller would ignore."""
+
+from __future__ import annotations
+
+import contextlib
+from types import SimpleNamespace
+
+import pytest
+
+from funker.backends.errors import NoController
+from funker.deploy.controller_support import require_support
+from funker.spec import FunctionSpec, SpecError
+
+PLAIN = FunctionSpec(name="shop", image="sha256:a")
+HIDING = PLAIN.changed(hide_errors=True)
+
+
+def backend_with(status):
+    def controller():
+        if status is None:
+            raise NoController("there is no controller")
+        return contextlib.nullcontext(SimpleNamespace(query=lambda _: status))
+
+    return SimpleNamespace(controller=controller)
+
+
+@pytest.mark.parametrize(
+    ("status", "spec", "before", "is_refused"),
+    [
+        ({}, HIDING, None, True),
+        ({}, HIDING, PLAIN, True),
+        ({}, PLAIN, None, False),
+        ({"can_hide_errors": True}, HIDING, None, False),
+        (None, HIDING, None, False),
+    ],
+)
+def test_only_an_earlier_controller_refuses_hide_errors(status, spec, before, is_refused):
+    refusal = pytest.raises(SpecError, match="earlier release")
+    with refusal if is_refused else contextlib.nullcontext():
+        require_support(backend_with(status), spec, before)
