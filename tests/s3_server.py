@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
-
 from funker.backup.errors import BackupError
 from funker.backup.scheduled.bucket import Bucket
 from funker.backup.scheduled.settings import Login, parse_url
+from tests.conda_forge import conda_program
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -49,7 +47,7 @@ def s3_server(host: str = "127.0.0.1") -> Iterator[S3Server]:
     """Yield a server with the bucket `backups`. Skips the test if it can't be installed."""
     with tempfile.TemporaryDirectory(prefix="s3-") as name:
         place = Path(name)
-        program = _program(place)
+        program = conda_program("weed", SEAWEEDFS, place)
         identities = [
             {
                 "name": f"user{number}",
@@ -94,16 +92,6 @@ def s3_server(host: str = "127.0.0.1") -> Iterator[S3Server]:
                 yield server
             finally:
                 process.kill()
-
-
-def _program(place: Path) -> str:
-    if program := shutil.which("weed"):
-        return program
-    if not shutil.which("micromamba"):
-        pytest.skip("needs SeaweedFS: neither weed nor micromamba is on the PATH")
-    install = ["micromamba", "create", "-qy", "--no-deps", "-c", "conda-forge", SEAWEEDFS]
-    subprocess.run([*install, "-p", place / "seaweedfs"], check=True)
-    return str(place / "seaweedfs/bin/weed")
 
 
 def _accepts_files(server: S3Server, log: Path) -> bool:

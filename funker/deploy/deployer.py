@@ -14,6 +14,7 @@ from funker.backends.deployment import needs_release
 from funker.backends.errors import NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.route_conflicts import require_free_address
+from funker.backends.swarm.services import traefik_labels
 from funker.deploy import pending_deploys, propagation
 from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
@@ -294,7 +295,7 @@ class Deployer:
         )
         warnings = self._require_names(spec, function.config.checks)
         if before is None:
-            return Change(name, "create", diff_specs(None, after))
+            return Change(name, "create", diff_specs(None, after), warnings=warnings)
         changes = diff_specs(before, after)
         if not changes:
             return Change(name, "unchanged", warnings=warnings)
@@ -338,6 +339,7 @@ class Deployer:
         before = self.before.get(spec.name)
         warnings = check_function_name(spec.name, exists=before is not None)
         warnings += require_replaceable(before, spec, is_named=self.is_named)
+        warnings += traefik_labels.deploy_warnings(spec)
         self._require_address(spec)
         require_support(self.backend, spec, before)
         if checks or (self.canary_weight and before):

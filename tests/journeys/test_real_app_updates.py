@@ -17,6 +17,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from funker.backends.local.backend import Local
+from tests.conda_forge import conda_program
 from tests.journeys.website import Website
 from tests.ports import free_port
 from tests.waiting import until
@@ -43,13 +44,7 @@ def site_of(home, name: str) -> Website:
 
 @pytest.fixture
 def gitea(tmp_path: Path) -> str:
-    if program := shutil.which("gitea"):
-        return program
-    if not shutil.which("micromamba"):
-        pytest.skip("neither gitea nor micromamba is on the PATH")
-    install = ["micromamba", "create", "-qy", "--no-deps", "-c", "conda-forge", GITEA]
-    subprocess.run([*install, "-p", tmp_path / "gitea"], check=True)
-    return str(tmp_path / "gitea/bin/gitea")
+    return conda_program("gitea", GITEA, tmp_path)
 
 
 def test_a_private_gitea_is_updated_twice_and_takes_a_push(local_home, gitea, tmp_path):

@@ -1,7 +1,7 @@
 """Lints service specs for settings that lose or delay calls, and suggests stack file fixes. Pure.
 
-Services created by `funker deploy` have no findings. Those from stack files and from
-`docker service create` often use Docker's defaults, which don't suit functions.
+Services from stack files and from `docker service create` often use Docker's defaults, which don't
+suit functions. Those created by `funker deploy` have findings only for the user's own labels.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from funker.backends.swarm.services import traefik_labels
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_reader import (
     grace_period_of,
@@ -50,7 +51,7 @@ class Advice:
     problem: str
     #: The fix: YAML to merge into the service in its stack file, or a command.
     lines: str
-    #: Whether the setting loses or delays calls. `funker ls` also shows such findings.
+    #: Whether the setting loses, delays or exposes calls. `funker ls` also shows such findings.
     serious: bool = False
 
 
@@ -64,6 +65,7 @@ def advise(spec: Mapping[str, Any]) -> list[Advice]:
         *_container(template.get("ContainerSpec") or {}),
         *_health(template.get("ContainerSpec") or {}, isolation_of(spec)),
         *_names(spec),
+        *_traefik(spec.get("Labels") or {}),
     ]
 
 
@@ -252,3 +254,8 @@ def _names(spec: Mapping[str, Any]) -> Iterator[Advice]:
             "replicas don't know their names" + (" and aliases" if aliases - declared else ""),
             "\n".join(["environment:", *lines]),
         )
+
+
+def _traefik(labels: Mapping[str, str]) -> Iterator[Advice]:
+    for problem in traefik_labels.conflicts(labels):
+        yield Advice(problem, f"# {traefik_labels.FIX}", serious=True)

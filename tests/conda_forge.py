@@ -1,0 +1,20 @@
+"""Programs that tests take from the PATH, or else from conda-forge."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+
+def conda_program(name: str, package: str, place: Path) -> str:
+    """Return a program's path. Installs `package` below `place` if needed, or skips the test."""
+    if program := shutil.which(name):
+        return program
+    if not shutil.which("micromamba"):
+        pytest.skip(f"needs {package}: neither {name} nor micromamba is on the PATH")
+    install = ["micromamba", "create", "-qy", "--no-deps", "-c", "conda-forge", package]
+    subprocess.run([*install, "-p", place / "conda"], check=True)
+    return str(place / "conda/bin" / name)
