@@ -15,6 +15,11 @@ from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import export_settings
 from funker.spec.parse.values import similar_name
 
+#: The `funker.yaml` of a new function whose template has none.
+FUNCTION_FILE_TEMPLATE = b"""\
+# The settings for `funker deploy`.
+hide_errors: true  # callers without a token get the call's id instead of an exception's text
+"""
 #: File names that identify a function's directory.
 _HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
 #: How many directory levels to search for functions.
@@ -47,6 +52,8 @@ def scaffold_project(
             fields |= {
                 name: value for name, value in export_settings(spec).items() if name != "image"
             }
+        else:
+            fields["hide_errors"] = True  # callers of a deployed function may rely on the text
         functions[name] = fields
     name = _name_of(directory.resolve()) or "functions"
     return {"name": name, "functions": functions}

@@ -147,7 +147,7 @@ def hello(installed: Environment, module_names: Names) -> str:
     """A function that the installed wheel has created, built and deployed."""
     name = module_names("hello")
     made = installed("funker", "new", name)
-    assert made == f"{name}/handler.py\n{name}/.dockerignore\n"
+    assert made == f"{name}/handler.py\n{name}/funker.yaml\n{name}/.dockerignore\n"
     assert installed("funker", "build", name).startswith(f"funker/{name}:")
     assert installed("funker", "deploy", name) == f"{name}\n"
     return name

@@ -74,6 +74,7 @@ def new(
     ] = None,
 ) -> None:
     """Create a new function from a template."""
+    from funker.project.scaffold import FUNCTION_FILE_TEMPLATE
     from funker.spec.parse.values import check_name
 
     directory = Path(path).expanduser()
@@ -86,6 +87,8 @@ def new(
             for file in sorted(template_dir.rglob("*"))
             if file.is_file() and "__pycache__" not in file.parts
         }
+    if not any(directory.glob("funker.y*ml")):  # the directory may already have a project's file
+        files.setdefault("funker.yaml", FUNCTION_FILE_TEMPLATE)
     existing = next(
         (target for target in (directory / file for file in files) if target.exists()), None
     )

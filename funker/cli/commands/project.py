@@ -97,12 +97,13 @@ def init(
     The file lists the functions below the directory, and deployed functions that belong to no
     project. Each function's directory gets a .dockerignore, unless it has one.
     """
-    from funker.project.scaffold import scaffold_project
+    from funker.project.scaffold import FUNCTION_FILE_TEMPLATE, scaffold_project
 
     file = directory / "funker.yaml"
     if not directory.is_dir():
         raise UsageError(f"no such directory: {directory}", hint="Give the project's directory.")
-    if file.exists():
+    # The project's file has the same setting as the one from `funker new`, and can replace it.
+    if file.exists() and not (file.is_file() and file.read_bytes() == FUNCTION_FILE_TEMPLATE):
         raise UsageError(f"{file} exists", hint="`funker config` shows its content.")
     try:
         running = backend_of(ctx).deployed()

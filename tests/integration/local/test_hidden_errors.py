@@ -161,6 +161,7 @@ DIAGONAL = {("python", "process"), ("javascript", "none"), ("program", "containe
     [
         pytest.param(*case, marks=() if case in DIAGONAL else pytest.mark.release)
         for case in itertools.product(SOURCES, ("container", "process", "none"))
+        if case != ("program", "none")  # only web servers can stay running
     ],
 )
 def test_errors_and_crashes_are_hidden_in_each_runtime(site, language, isolation):

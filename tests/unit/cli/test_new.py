@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,10 @@ def test_new_makes_a_function_that_works_and_says_what_comes_next(
     directory = tmp_path / target / "hello"
     code, out, err = typed("new", str(directory))
     assert code == 0
-    assert out == f"{directory}/handler.py\n{directory}/.dockerignore\n"
+    assert out == "".join(
+        f"{directory}/{file}\n" for file in ("handler.py", "funker.yaml", ".dockerignore")
+    )
+    assert read_function_settings(str(directory), {}) == {"hide_errors": "true"}
     assert [line.strip() for line in err.splitlines()] == [
         "Next:",
         f"funker deploy {directory}",
@@ -40,6 +44,7 @@ def test_new_has_a_function_for_each_language_that_it_names(typed, tmp_path):
         assert {Path(line).is_file() for line in out.splitlines()} == {True}
         assert f"{language}" in err
         settings = read_function_settings(str(tmp_path / language), {})
+        assert settings["hide_errors"] == "true"
         assert ("port" in settings) == ("--public" in err), "web apps have a port"
         source = read_source(tmp_path / language, command=settings.get("command"))
         assert source.python or source.build or source.packages, "it has a library"
@@ -91,3 +96,11 @@ def test_new_names_existing_files_that_its_ignore_file_excludes(typed, tmp_path)
     directory.mkdir()
     (directory / ".env").write_text("A=b")
     assert f"deploys of {directory} leave out .env. " in typed("new", str(directory))[2]
+
+
+def test_a_new_function_can_become_a_project(typed, memory, tmp_path):
+    directory = tmp_path / "hello"
+    typed("new", str(directory))
+    assert typed("init", str(directory))[0] == 0
+    config = json.loads(typed("config", "-f", str(directory / "funker.yaml"), "--json")[1])
+    assert config["functions"]["hello"]["hide_errors"]

@@ -360,7 +360,7 @@ def test_a_first_file_has_what_lies_there_and_what_runs(typed, shop):
     assert typed("init")[:2] == (0, "funker.yaml\n")
     functions = json.loads(typed("config", "--json")[1])["functions"]
     assert functions["thumb"] == {"source": "functions/thumb", "timeout": "5s", "env": {"A": "1"}}
-    assert functions["resize"] == {"source": "functions/resize"}
+    assert functions["resize"] == {"source": "functions/resize", "hide_errors": True}
     assert functions["add"] == {"image": IMAGE, "replicas": 1}
     assert typed("deploy", "--dry-run", "thumb")[:2] == (0, "  thumb  (unchanged)\n")
     assert typed("init")[0] == 2
