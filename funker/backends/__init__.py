@@ -10,6 +10,7 @@ backup_worker        the process that makes a scheduled backup
 labelled_store       storage for versions, keys, and projects' secrets and configs
 controller_settings  the table of controller settings and `funker up` options
 route_conflicts      decides which function owns a contested host name and path
+traefik_labels       finds Traefik labels that conflict with the gateway
 stack_file           exports functions as a Docker stack file
 log_lines            parses replicas' structured log lines
 """

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from funker.backends.base import Backend
 from funker.protocol.errors import FunkerError
+from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec, SpecError
 
 
 def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec | None) -> None:
     """Raise `SpecError` if the controller would ignore a setting that `spec` adds to `before`."""
-    if not spec.hide_errors or (before is not None and before.hide_errors):
+    if not _hides_errors(spec) or (before is not None and _hides_errors(before)):
         return
     try:
         with backend.controller() as controller:
@@ -23,3 +24,7 @@ def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec |
             "the controller is from an earlier release, and would show errors to everyone",
             hint="Upgrade it with `funker up`, and deploy again.",
         )
+
+
+def _hides_errors(spec: FunctionSpec) -> bool:
+    return HIDE_ERRORS in spec.non_defaults()

@@ -9,12 +9,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple, TypeVar
 
+from funker.backends import traefik_labels
 from funker.backends.base import Backend, Permit
 from funker.backends.deployment import needs_release
 from funker.backends.errors import NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.route_conflicts import require_free_address
-from funker.backends.swarm.services import traefik_labels
 from funker.deploy import pending_deploys, propagation
 from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from funker.images.source.reader import name_of
+from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
@@ -53,7 +54,7 @@ def scaffold_project(
                 name: value for name, value in export_settings(spec).items() if name != "image"
             }
         else:
-            fields["hide_errors"] = True  # callers of a deployed function may rely on the text
+            fields[HIDE_ERRORS] = True  # callers of a deployed function may rely on the text
         functions[name] = fields
     name = _name_of(directory.resolve()) or "functions"
     return {"name": name, "functions": functions}

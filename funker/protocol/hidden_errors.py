@@ -5,6 +5,9 @@ from __future__ import annotations
 from funker.protocol import errors
 from funker.protocol.messages import Error
 
+#: The setting's key in `funker.yaml`, in a function's HTTP settings, and in the router's reply to a
+#: `function` query.
+HIDE_ERRORS = "hide_errors"
 #: The codes whose messages are about the request or the platform. Any other message, also that of
 #: an unknown code, may quote the function's exception or output.
 _PUBLIC_CODES = frozenset(

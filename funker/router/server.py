@@ -28,6 +28,7 @@ import zmq
 
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
+from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_files import RouterKeys
 from funker.protocol.key_permissions import CONTROL, DEFAULT_CALL_GRANTS, JOBS, RESERVED_PREFIX, Key
 from funker.protocol.messages import (
@@ -458,7 +459,7 @@ class RouterServer:
                 return {
                     "function": resolved,
                     "caller": self._core.access.caller(peer, query.credential),
-                    "hide_errors": self._hides_errors(resolved),
+                    HIDE_ERRORS: self._hides_errors(resolved),
                 }
             case "grants":
                 return self._core.access.grants(peer, query.id)
@@ -472,7 +473,7 @@ class RouterServer:
     def _hides_errors(self, function: str) -> bool:
         """Return whether the function has `--hide-errors`, or its canary, which gets its calls."""
         reports = (self._reports.functions.get(name) for name in (function, canary_of(function)))
-        return any(report["http"].get("hide_errors") for report in reports if report)
+        return any(report["http"].get(HIDE_ERRORS) for report in reports if report)
 
     def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)

@@ -9,6 +9,7 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.public_paths import is_public_path
 from funker.gateway.request.routes import HostNames, Target, target_of
 from funker.names.lookup import FunctionNames
+from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
 from funker.spec.route import Address
@@ -92,7 +93,7 @@ def _from_status(status: FunctionStatus) -> CachedFunction:
         is_sticky=bool(http.get("sticky")),
         forwards_identity=bool(http.get("forward_identity")),
         stops_first=bool(http.get("stop_first")),
-        hides_errors=bool(http.get("hide_errors")),
+        hides_errors=bool(http.get(HIDE_ERRORS)),
         is_listed=status.http is not None,
     )
 

@@ -11,7 +11,7 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.request.cache_refresh import ROUTER_QUERY_TIMEOUT_S
 from funker.gateway.request.function_request import HeadersTooLarge, Request
 from funker.protocol.errors import CallError
-from funker.protocol.hidden_errors import has_private_text, hidden
+from funker.protocol.hidden_errors import HIDE_ERRORS, has_private_text, hidden
 from funker.protocol.key_permissions import is_reserved
 from funker.protocol.messages import Error
 from funker.telemetry.proxy_stats import ASLEEP
@@ -38,7 +38,7 @@ class ErrorFilter:
         if not self.applies_to(error, name):
             return error
         reply = await self._ask(name, request.credential)
-        if not (reply.get("hide_errors") or request.function.hides_errors):
+        if not (reply.get(HIDE_ERRORS) or request.function.hides_errors):
             return error
         if request.token and request.token != request.credential:  # at a public path
             reply = await self._ask(name, request.token)
@@ -50,7 +50,7 @@ class ErrorFilter:
         """Return the error as the holder of a token may see it, who was accepted a moment ago."""
         if self.applies_to(error, function):
             reply = await self._ask(function, credential)
-            if reply.get("hide_errors") and not reply.get("caller"):
+            if reply.get(HIDE_ERRORS) and not reply.get("caller"):
                 return hidden(error, function=function, call_id="")
         return error
 

@@ -10,7 +10,7 @@ from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.queue import retries
 from funker.jobs.queue.store import Job, Transition
 from funker.protocol.errors import CallError
-from funker.protocol.hidden_errors import hidden
+from funker.protocol.hidden_errors import HIDE_ERRORS, hidden
 from funker.protocol.key_permissions import ANONYMOUS_OWNER
 from funker.protocol.messages import Error
 
@@ -26,7 +26,7 @@ async def must_hide(router: LoopTransport, function: str, caller: str) -> bool:
         reply = await router.query("function", function=function)
     except CallError:
         return True
-    return "function" not in reply or bool(reply.get("hide_errors"))
+    return "function" not in reply or bool(reply.get(HIDE_ERRORS))
 
 
 def hide_in_job(job: Job) -> Job:

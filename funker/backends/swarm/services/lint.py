@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from funker.backends.swarm.services import traefik_labels
+from funker.backends import traefik_labels
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_reader import (
     grace_period_of,

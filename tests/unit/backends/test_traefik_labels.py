@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.swarm.services.traefik_labels import conflicts
+from funker.backends.traefik_labels import conflicts
 
 PUBLIC = {"funker.http.public": "true"}
 SCALED = {"funker.scale.min": "1"}
