@@ -719,6 +719,8 @@ def _file_in(directory: Path) -> Path | None:
 def _is_project(file: Path) -> bool:
     """Whether the file describes a project, rather than a single function."""
     text = read_text(file, limit=MAX_SETTINGS_BYTES)
+    if text.lstrip().startswith("{"):  # JSON, or YAML's flow style
+        text = "\n".join(f"{key}:" for key in Document(file).content)
     # Includes the usual mistakes for `functions`, so that the error points at that key.
     return re.search(r"^(['\"]?)(functions?|services)\1\s*:", text, re.M) is not None
 

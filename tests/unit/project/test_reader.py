@@ -332,3 +332,11 @@ def test_a_mistaken_key_for_functions_is_the_error_that_is_reported(tmp_path, ke
 
     with pytest.raises(FileError, match=f"funker.yaml:2:1: {key}: no such setting"):
         read_project(find(tmp_path), {})
+
+
+def test_a_project_may_be_written_as_json(tmp_path):
+    file = tmp_path / "funker.yaml"
+    file.write_text('{"name": "shop", "functions": {"add": {"image": "add:1"}}}')
+    assert find(tmp_path).resolve() == file
+    file.write_text('{"timeout": "5s", "env": {"functions": "none"}}')
+    assert find(tmp_path) is None
