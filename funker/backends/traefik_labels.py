@@ -10,7 +10,8 @@ import re
 from collections.abc import Iterator, Mapping
 
 from funker.spec import FunctionSpec
-from funker.spec.labels import admits_anyone, read_http, read_policies, write_policies
+from funker.spec.access import Access
+from funker.spec.labels import read_http, read_policies, write_policies
 
 #: What to do about any conflict.
 FIX = "Move its Traefik routers to funker_gateway, as in docs/guides/https.md#traefik"
@@ -35,6 +36,7 @@ def conflicts(service_labels: Mapping[str, str]) -> Iterator[str]:
     }
     if not labels:
         return
+    access = Access.from_json(read_http(service_labels))
     scale = read_policies(service_labels).active_scale
     # Traefik exposes services by default, so a missing label may mean either.
     is_enabled = labels.get("traefik.enable", "true").lower() not in ("false", "f", "0")
@@ -44,11 +46,11 @@ def conflicts(service_labels: Mapping[str, str]) -> Iterator[str]:
             "its Traefik labels lead around the gateway, so the autoscaler sees no load, and stops "
             "replicas that are serving requests"
         )
-    if "http" in direct and not read_http(service_labels).get("public"):
+    if "http" in direct and not access.public:
         yield "its Traefik labels lead around the gateway, so these requests need no token"
     if is_enabled and not direct and scale is not None and not scale.min:
         yield "Traefik drops the routers and middlewares in its labels while it has no replicas"
-    if (middlewares := _middlewares(labels)) and admits_anyone(service_labels):
+    if (middlewares := _middlewares(labels)) and (access.public or access.paths):
         yield (
             "the gateway serves it to anyone, without the middlewares in its Traefik labels: "
             f"{', '.join(middlewares)}"

@@ -45,10 +45,17 @@ from funker.gateway.response import streaming
 from funker.gateway.response.error_filter import ErrorFilter
 from funker.gateway.response.from_outcome import respond
 from funker.gateway.response.intercepts import intercept
-from funker.protocol.errors import CallError, PayloadTooLarge, QueueFull, call_error
+from funker.protocol.errors import (
+    CallError,
+    PayloadTooLarge,
+    QueueFull,
+    RouterUnavailable,
+    call_error,
+)
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.key_permissions import ASYNC, is_reserved
 from funker.protocol.messages import Call, Error, Result
+from funker.telemetry.proxy_stats import STALE_ACCESS
 
 #: Limit on the total size of buffered bodies. Above it, only bodies that arrive in one read are
 #: accepted.
@@ -269,6 +276,13 @@ class App:
                     call, span = self._tracer.begin(call, request)
                 call = call.replace(stream=WINDOW_BYTES)
                 outcome = await self._outcome(call, body_stream)
+                while isinstance(outcome, Error) and outcome.code == STALE_ACCESS:
+                    if not (outcome.retry_safe and await self._refresher.refresh()):
+                        raise RouterUnavailable(outcome.message, hint=outcome.hint)
+                    request = self._request(target, cycle.head)
+                    repeated = request.call(body, self._timeout_s, upload=call.upload)
+                    call = repeated.replace(traceparent=call.traceparent, stream=call.stream)
+                    outcome = await self._outcome(call, body_stream)
                 if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}
                     outcome = await streaming.send_stream(outcome, request, cycle, self._errors)

@@ -120,7 +120,7 @@ async def serve(
             tracer=tracer,
             max_buffered_bytes=MAX_BUFFERED_BYTES // workers.size,
         )
-        dispatcher = Dispatcher(app, leases, refresher.cache, clients, sessions, tracer)
+        dispatcher = Dispatcher(app, leases, refresher, clients, sessions, tracer)
         has_access_log = environ.get("FUNKER_ACCESS_LOG") == "1"
         http = Listener(
             dispatcher.handler_for,

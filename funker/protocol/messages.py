@@ -221,6 +221,9 @@ class Call(Message, kind="CALL"):
     http: HttpRequest | None = None
     #: Set by gateways: the hex SHA-256 of the client's token. Empty if there is no token.
     credential: str = ""
+    #: Set by gateways: the `FunctionStatus.access_tag` of the settings that they have applied to
+    #: the request. The router refuses the call if those settings have changed.
+    access_tag: str = ""
     #: Name of the caller's key. The router overwrites it, except in calls from the job service.
     caller: str = ""
     #: The caller's swarm service. Short names resolve to functions in the same stack first.

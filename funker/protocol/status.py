@@ -176,6 +176,8 @@ class FunctionStatus:
     updating: bool | None = _reported(False)
     #: Why a newer version was automatically rolled back to this one. Empty if none was.
     rolled_back: str | None = _reported("")
+    #: The function's current or latest rollout (`RolloutRecord.to_status`). Empty if it has none.
+    rollout: Mapping[str, Any] | None = _reported({})
     #: Whether the replicas can join the router.
     routed: bool | None = _reported(True)
     #: What is wrong with the function. Empty if nothing is.
@@ -193,6 +195,8 @@ class FunctionStatus:
     triggers: Mapping[str, Any] | None = _reported({})
     #: The function's short names. None until reported.
     names: Sequence[str] | None = None
+    #: Identifies the function and its HTTP settings, apart from its address. None until reported.
+    access_tag: str | None = None
     #: The function's call policy. None until reported.
     policy: CallPolicy | None = None
 
@@ -239,7 +243,7 @@ REPORTED_FIELDS: Mapping[str, object] = {
     for name, definition in FunctionStatus.__dataclass_fields__.items()
     if "missing" in definition.metadata
 }
-_OMITTED_IF_NONE = {*REPORTED_FIELDS, "names", "policy"}
+_OMITTED_IF_NONE = {*REPORTED_FIELDS, "names", "access_tag", "policy"}
 
 
 class HealthReport(NamedTuple):

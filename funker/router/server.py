@@ -26,7 +26,6 @@ from pathlib import Path
 
 import zmq
 
-from funker.names.canaries import canary_of
 from funker.protocol.errors import FunkerError, PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_files import RouterKeys
@@ -456,10 +455,11 @@ class RouterServer:
                         "message": resolved.message,
                         "hint": resolved.hint,
                     }
+                http = self._reports.functions.get(resolved, {}).get("http", {})
                 return {
                     "function": resolved,
                     "caller": self._core.access.caller(peer, query.credential),
-                    HIDE_ERRORS: self._hides_errors(resolved),
+                    HIDE_ERRORS: bool(http.get(HIDE_ERRORS)),
                 }
             case "grants":
                 return self._core.access.grants(peer, query.id)
@@ -469,11 +469,6 @@ class RouterServer:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
                 supported = ", ".join(sorted({*names, "status", *self._log.outboxes}))
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
-
-    def _hides_errors(self, function: str) -> bool:
-        """Return whether the function has `--hide-errors`, or its canary, which gets its calls."""
-        reports = (self._reports.functions.get(name) for name in (function, canary_of(function)))
-        return any(report["http"].get(HIDE_ERRORS) for report in reports if report)
 
     def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)

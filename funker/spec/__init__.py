@@ -7,6 +7,7 @@ attachments         secrets, configs, mounts and networks
 resource_limits     ulimits and generic resources
 web_defaults        the defaults that `--port` implies
 route               custom domains, path prefixes, public paths and CORS origins
+access              who may reach a function over HTTP, also while versions overlap
 release_command     the syntax of release commands
 function_url        the URLs of a function
 parse               parsers for durations, sizes, `.env` files and other text

@@ -141,11 +141,6 @@ def read_http(labels: Mapping[str, str]) -> dict[str, Any]:
     return http
 
 
-def admits_anyone(labels: Mapping[str, str]) -> bool:
-    """Whether the gateway serves the function, or some of its paths, without a token."""
-    return bool(read_http(labels).keys() & {"public", "public_paths"})
-
-
 def host_settings(hosts: Sequence[str]) -> dict[str, Any]:
     """Return the `host` and `aliases` of `read_http` for these host names."""
     if len(hosts) > 1:

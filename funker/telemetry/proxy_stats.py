@@ -18,6 +18,8 @@ from funker.telemetry.path_stats import path_pattern
 
 #: The error code of a replica that doesn't accept leases. The gateway then falls back to calls.
 NO_LEASES = "no_visits"
+#: The error code for an outdated `Call.access_tag`. The gateway then handles the request again.
+STALE_ACCESS = "stale_access"
 #: The error code of a probe (`Call.probe`) to a function without replicas.
 ASLEEP = "asleep"
 #: Maximum number of counters per report that name an endpoint. Further requests are counted

@@ -18,13 +18,13 @@ from funker.gateway.response.from_outcome import hint_for
 from funker.protocol.errors import DeadlineExceeded, Unauthorized
 from funker.protocol.hidden_errors import hidden
 from funker.protocol.messages import Error
-from funker.telemetry.proxy_stats import NO_LEASES
+from funker.telemetry.proxy_stats import NO_LEASES, STALE_ACCESS
 
 #: How long a request waits before the page is shown. A page that only flashes is worse than a
 #: pause.
 COLD_START_PAGE_DELAY_S = 1.5
 #: Errors after which the browser reloads. A cold start may outlast the timeout of one request.
-_RELOAD_CODES = (DeadlineExceeded.code, Unauthorized.code, NO_LEASES)
+_RELOAD_CODES = (DeadlineExceeded.code, Unauthorized.code, NO_LEASES, STALE_ACCESS)
 
 
 class ColdStartPage(RequestHandler):

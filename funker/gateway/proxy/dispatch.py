@@ -8,12 +8,13 @@ from funker.gateway.http.connection import IncomingRequest, RequestHandler
 from funker.gateway.http.cycle import Handle, RequestCycle
 from funker.gateway.proxy.leases import Leases
 from funker.gateway.proxy.proxy_request import ProxyRequest
+from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.forwarded import ClientAddresses
-from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.function_request import Request
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
 from funker.gateway.response.intercepts import intercept
+from funker.telemetry.proxy_stats import STALE_ACCESS
 
 
 class Dispatcher:
@@ -23,7 +24,7 @@ class Dispatcher:
         self,
         app: Handle,
         leases: Leases,
-        cache: FunctionCache,
+        refresher: FunctionCacheRefresher,
         clients: ClientAddresses,
         sessions: Sessions,
         tracer: Tracer | None = None,
@@ -32,7 +33,8 @@ class Dispatcher:
         self._sessions = sessions
         self._leases = leases
         self._tracer = tracer
-        self._cache = cache
+        self._refresher = refresher
+        self._cache = refresher.cache
         self._clients = clients
 
     def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
@@ -40,6 +42,18 @@ class Dispatcher:
 
     def _app_handler(self, incoming: IncomingRequest) -> RequestHandler:
         return RequestCycle(incoming, self._app, self._proxy_handler)
+
+    def _fallback(self, incoming: IncomingRequest, code: str) -> RequestHandler:
+        """Return the handler for a request that got an error with this code instead of a lease."""
+        if code == STALE_ACCESS:
+            return RequestCycle(incoming, self._start_over, self._proxy_handler)
+        return self._app_handler(incoming)
+
+    async def _start_over(self, cycle: RequestCycle) -> None:
+        """Handle a request again, with the function's current settings."""
+        await self._refresher.refresh()
+        if not cycle.try_reroute():
+            await self._app(cycle)
 
     def _proxy_handler(
         self, incoming: IncomingRequest, *, is_looked_up: bool = True
@@ -72,4 +86,4 @@ class Dispatcher:
         if request.is_sign_in_endpoint or intercept(request) is not None:
             return None
         trace = RequestTrace(self._tracer, request) if self._tracer is not None else None
-        return ProxyRequest(incoming, request, self._leases, self._cache, trace, self._app_handler)
+        return ProxyRequest(incoming, request, self._leases, self._cache, trace, self._fallback)

@@ -80,6 +80,7 @@ class PoolKey(NamedTuple):
     credential: str
     affinity: str = ""
     probe: bool = False
+    access_tag: str = ""
 
 
 class UpstreamState:
@@ -388,13 +389,13 @@ class Leases:
     def __init__(self, router: LoopTransport, *, timeout_s: float) -> None:
         self.router = router
         self.timeout_s = timeout_s
-        self._pools: dict[tuple[str, str, str, bool], LeasePool] = {}
+        self._pools: dict[tuple[str, str, str, bool, str], LeasePool] = {}
         # Tokens missing from each function's sample bucket.
         self._samples_taken: dict[str, int] = {}
         self._upstreams: dict[UpstreamAddress, UpstreamState] = {}
         self._is_ticking = False
 
-    def pool_for(self, key: tuple[str, str, str, bool]) -> LeasePool:
+    def pool_for(self, key: tuple[str, str, str, bool, str]) -> LeasePool:
         """Return the pool for the fields of a `PoolKey`. A plain tuple is faster to create.
 
         Unused pools are discarded, so keep the reference only for the duration of a request.

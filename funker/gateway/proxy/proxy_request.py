@@ -37,7 +37,7 @@ from funker.protocol.affinity import affinity_id
 from funker.protocol.call_record import MAX_PATH_CHARS
 from funker.protocol.errors import DeadlineExceeded, FunctionTimeout, ReplicaLost, RouterUnavailable
 from funker.protocol.messages import Error
-from funker.telemetry.proxy_stats import NO_LEASES, RequestRecord
+from funker.telemetry.proxy_stats import NO_LEASES, STALE_ACCESS, RequestRecord
 
 if TYPE_CHECKING:
     from funker.gateway.request.function_cache import FunctionCache
@@ -77,10 +77,13 @@ class ProxyRequest(RequestHandler):
         leases: Leases,
         cache: FunctionCache,
         trace: RequestTrace | None,
-        as_call: Callable[[IncomingRequest], RequestHandler],
+        fallback: Callable[[IncomingRequest, str], RequestHandler],
     ) -> None:
-        """`as_call` returns the fallback handler for replicas that accept calls but no leases."""
-        self._as_call = as_call
+        """`fallback` returns the handler that takes over after an error with one of two codes.
+
+        These are `NO_LEASES` and `STALE_ACCESS`.
+        """
+        self._fallback = fallback
         self.is_waiting = True
         self._incoming = incoming
         self._serializer = incoming.serializer
@@ -118,8 +121,9 @@ class ProxyRequest(RequestHandler):
         if isinstance(attachment, PinnedConnection) and attachment.is_for(request):
             self._pinned = attachment
             affinity = affinity_id(attachment.replica)
+        tag = request.function.access_tag
         self._pool = leases.pool_for(
-            (request.target.function, request.credential, affinity, request.is_probe)
+            (request.target.function, request.credential, affinity, request.is_probe, tag)
         )
 
     def start(self) -> None:
@@ -148,8 +152,8 @@ class ProxyRequest(RequestHandler):
     def reject(self, error: Error) -> None:
         """Handle the failure to get a lease."""
         self.is_waiting = False
-        if error.code == NO_LEASES:
-            self._connection.start_handler(self._as_call(self._incoming))
+        if error.code in (NO_LEASES, STALE_ACCESS):
+            self._connection.start_handler(self._fallback(self._incoming, error.code))
             return
         self.request.request_id = error.id or self.request.request_id
         if error.code == DeadlineExceeded.code and self._is_starting():

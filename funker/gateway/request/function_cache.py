@@ -9,9 +9,9 @@ from funker.gateway.http.types import Header
 from funker.gateway.request.public_paths import is_public_path
 from funker.gateway.request.routes import HostNames, Target, target_of
 from funker.names.lookup import FunctionNames
-from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.protocol.key_permissions import ASYNC
 from funker.protocol.status import FunctionStatus
+from funker.spec.access import Access
 from funker.spec.route import Address
 
 
@@ -30,7 +30,7 @@ class CachedFunction(NamedTuple):
     origins: Sequence[str] = ()
     status: FunctionStatus = FunctionStatus()
     #: Path prefixes that need no token.
-    public_paths: Sequence[str] = ()
+    open_paths: Sequence[str] = ()
     #: Maps each host name that is redirected to the main one.
     redirects: Mapping[str, str] = {}
     #: Whether the function sees the whole path, including the prefix that selects it.
@@ -44,10 +44,12 @@ class CachedFunction(NamedTuple):
     hides_errors: bool = False
     #: Whether the reconciler lists the function. If not, the other settings are only defaults.
     is_listed: bool = False
+    #: Identifies these settings, so that the router can tell when they are outdated.
+    access_tag: str = ""
 
     def is_public_at(self, path: str) -> bool:
-        """Whether `path`, as the function sees it, is below one of `public_paths`."""
-        return bool(self.public_paths) and is_public_path(path, self.public_paths)
+        """Whether `path`, as the function sees it, is below one of `open_paths`."""
+        return bool(self.open_paths) and is_public_path(path, self.open_paths)
 
 
 #: The defaults for a name that matches no function, or more than one.
@@ -74,6 +76,7 @@ class FunctionIndex:
 
 def _from_status(status: FunctionStatus) -> CachedFunction:
     http = status.http or {}
+    access = Access.from_json(http)
     policy = status.policy
     # Only the router can retry a call, so functions with retries are never proxied.
     is_retried = policy is not None and bool(policy.retries or policy.idempotent)
@@ -81,20 +84,21 @@ def _from_status(status: FunctionStatus) -> CachedFunction:
     has_server = status.visits or (not status.replicas and bool(http.get("port")))
     hosts = [address.host for address in Address.read_all(http)] if http.get("redirect") else []
     return CachedFunction(
-        is_public=bool(http.get("public")),
+        is_public=access.public,
         is_proxied=has_server and not is_retried,
         may_be_proxied=not is_retried,
         is_app=bool(http.get("port")),
-        origins=http.get("origins") or (),
+        origins=access.origins,
         status=status,
-        public_paths=http.get("public_paths") or (),
+        open_paths=access.paths,
         redirects=dict.fromkeys(hosts[1:], hosts[0]) if hosts else {},
         keeps_prefix=bool(http.get("keep_prefix")),
         is_sticky=bool(http.get("sticky")),
-        forwards_identity=bool(http.get("forward_identity")),
+        forwards_identity=access.forwards_identity,
         stops_first=bool(http.get("stop_first")),
-        hides_errors=bool(http.get(HIDE_ERRORS)),
+        hides_errors=access.hides_errors,
         is_listed=status.http is not None,
+        access_tag=status.access_tag or "",
     )
 
 

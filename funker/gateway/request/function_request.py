@@ -174,6 +174,7 @@ class Request:
         call = base_call.replace(
             http=http,
             credential=self.credential,
+            access_tag=self.function.access_tag,
             traceparent=self.traceparent,
             parent=self.parent if _is_id(self.parent) else None,
             firm=timeout is not None,

@@ -90,6 +90,7 @@ from funker.router.core.state.replicas import Due, FunctionPool, Orphan, Replica
 from funker.router.core.stats.call_log import build_record
 from funker.router.core.stats.records import RawPayloadSample
 from funker.telemetry.payload_samples import MAX_SAMPLE_BYTES
+from funker.telemetry.proxy_stats import STALE_ACCESS
 
 log = logging.getLogger(__name__)
 
@@ -370,6 +371,11 @@ class CallStates:
                 enter(call, Phase.RETRYING)
                 self._deadlines.set(call.id, min(call.deadline, now + SWEEP_INTERVAL_S))
                 continue
+            if call.access_generation != self._lookup.access_generation and (
+                refusal := self._lookup.recheck_access(call, now)
+            ):
+                self._fail(call, refusal, now)
+                continue
             if call.body_size > replica.max_body:
                 self._fail(call, _too_large(call, replica), now)
                 continue
@@ -391,6 +397,8 @@ class CallStates:
             call = queue.first()
             if call is None or not may_prefetch(call, replica, now):
                 return
+            if call.access_generation != self._lookup.access_generation:
+                return  # `dispatch` checks its access first
             queue.pop()
             self._replicas.add_running(replica, call.id)
             self._send_call(call, replica, now)
@@ -969,7 +977,8 @@ class CallStates:
     def _fail(self, call: OpenCall, error: Error, now: float) -> None:
         error = error.replace(id=call.id, function=call.function)
         _log_step(call, error)
-        self._log(call, error, now)
+        if error.code != STALE_ACCESS:  # the gateway repeats that request as a new call
+            self._log(call, error, now)
         self.actions.append(Send(call.caller.peer, error))
         self._close(call, now, error)
 

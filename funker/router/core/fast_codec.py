@@ -30,6 +30,7 @@ _ROUTER_FIELDS = {
     "missing_ms",
     "routers",
     "credential",
+    "access_tag",
     "caller",
     "affinity",
     "probe",

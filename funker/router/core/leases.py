@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter, OrderedDict
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
 from funker.protocol.call_record import CallRecord
@@ -84,6 +84,13 @@ class Leases:
             lease = next(call for call in reversed(granted.values()) if _holder(call) == largest)
             self.record_end(lease)
             yield Send(lease.caller.peer, Cancel(id=lease.id))
+
+    def recall_stale(self, access_tags: Container[str]) -> Iterator[Action]:
+        """Recall the leases that were granted under HTTP settings that have changed since."""
+        for lease in [call for granted in self._granted.values() for call in granted.values()]:
+            if lease.message.access_tag and lease.message.access_tag not in access_tags:
+                self.record_end(lease)
+                yield Send(lease.caller.peer, Cancel(id=lease.id))
 
     def on_served(self, peer: bytes, id: str, served: ProxyStats, now: float) -> Iterator[Action]:
         """Yield actions that log the reported requests. Only the lease's holder may report."""

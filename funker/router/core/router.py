@@ -420,6 +420,8 @@ class Router:
                 self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid
         self._replicas.update(catalogue.desired_replicas, catalogue.policies, now)
         self._lookup.unrouted = catalogue.unrouted
+        self._lookup.update_access_tags(catalogue.access_tags)
+        self._calls.actions += self._leases.recall_stale(catalogue.access_tags)
 
     def _resolve_unknown(self, now: float) -> None:
         """Resolve calls again if their function has no replicas and isn't in the catalogue."""

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping, Sequence
+from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from funker.names.environments import Environment, Environments
@@ -41,6 +42,8 @@ _OVERDUE_HINT = (
 )
 #: The fields of a function that only a complete catalogue may change.
 _STRUCTURAL_FIELDS = ("names", "routed", "http")
+#: The HTTP settings that only select the function. A request that has found it needs them no more.
+_ADDRESS_SETTINGS = ("host", "aliases", "path", "redirect")
 
 
 class Catalogue(NamedTuple):
@@ -71,6 +74,8 @@ class Catalogue(NamedTuple):
     partly_public: Collection[str] = frozenset()
     #: Functions whose old replicas stop before new ones start.
     stop_first: Collection[str] = frozenset()
+    #: The `access_tag` of each function.
+    access_tags: frozenset[str] = frozenset()
 
 
 class CatalogueChanges(NamedTuple):
@@ -204,7 +209,7 @@ class ReconcilerReports:
             is_complete = "changes" not in snapshot
             reports = snapshot["functions" if is_complete else "changes"]
             keys = [Key.from_json(fields) for fields in snapshot.get("keys", ())]
-            functions = {function: _parse_report(report) for function, report in reports.items()}
+            functions = {name: _parse_report(name, report) for name, report in reports.items()}
             environments = list(snapshot.get("environments", ()))
             jobs_problem = _unavailable(snapshot.get("jobs_problem"))
             health_reports = [
@@ -255,6 +260,7 @@ class ReconcilerReports:
             keys=keys,
             public=_with_http_setting(functions, "public"),
             partly_public=_with_http_setting(functions, "public_paths"),
+            access_tags=frozenset(fields["access_tag"] for fields in functions.values()),
             environments=parsed_environments,
             **changes._asdict(),
         )
@@ -325,7 +331,7 @@ def _parse_names(names: object) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _parse_report(report: dict[str, Any]) -> dict[str, Any]:
+def _parse_report(function: str, report: dict[str, Any]) -> dict[str, Any]:
     fields = {name: report.get(name, missing) for name, missing in REPORTED_FIELDS.items()}
     for name, missing in REPORTED_FIELDS.items():
         if type(fields[name]) is not type(missing):
@@ -334,4 +340,14 @@ def _parse_report(report: dict[str, Any]) -> dict[str, Any]:
     if scaling is not None and type(scaling) is not dict:
         raise TypeError(f"scaling: {scaling!r}")
     policy = CallPolicy.from_json(report.get("calls", {}))
-    return fields | {"names": _parse_names(report["names"]), "scaling": scaling, "policy": policy}
+    return fields | {
+        "names": _parse_names(report["names"]),
+        "scaling": scaling,
+        "policy": policy,
+        "access_tag": _access_tag(function, fields["http"]),
+    }
+
+
+def _access_tag(function: str, http: Mapping[str, Any]) -> str:
+    settings = sorted(item for item in http.items() if item[0] not in _ADDRESS_SETTINGS)
+    return blake2b(json.dumps([function, settings]).encode(), digest_size=6).hexdigest()

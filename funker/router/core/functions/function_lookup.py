@@ -2,6 +2,9 @@
 
 Names resolve within the caller's environment or stack first. Until the caller's environment is
 known, the result is `UNDECIDED`, and the call waits.
+
+A function's access may narrow while a call waits, and the replica that gets the call may be of the
+version that has narrowed it. Such a call is checked again before it is dispatched.
 """
 
 from __future__ import annotations
@@ -9,12 +12,14 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from funker.names.canaries import function_of_canary
+from funker.protocol.errors import Unauthorized
 from funker.protocol.key_permissions import JOB_SERVICE_FUNCTIONS
 from funker.protocol.messages import Error
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.catalogue import NameResolver
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.replicas import FunctionPool, Replicas
+from funker.telemetry.proxy_stats import STALE_ACCESS
 
 #: If a replica joined this recently, the function is routable whatever the reconciler reports.
 RECENT_JOIN_WINDOW_S = 60.0
@@ -28,9 +33,38 @@ class FunctionLookup:
         self.unrouted: Collection[str] = ()
         #: The error for calls to the job service, if that service can't run.
         self.jobs_problem: Error | None = None
+        #: Increases whenever the HTTP settings of a function change.
+        self.access_generation = 0
+        self._access_tags: frozenset[str] = frozenset()
         self._replicas = replicas
         self._names = names
         self._access = access
+
+    def update_access_tags(self, tags: frozenset[str]) -> None:
+        if not self._access_tags <= tags:
+            self.access_generation += 1
+        self._access_tags = tags
+
+    def stale_access_error(self, call: OpenCall) -> Error | None:
+        """Return an error if a gateway has applied outdated HTTP settings to the call."""
+        tag = call.message.access_tag
+        if not tag or tag in self._access_tags or not self._access_tags:
+            return None
+        return Error(
+            code=STALE_ACCESS,
+            message="the function's HTTP settings have changed during the request",
+            hint="try again",
+            retry_safe=not call.may_have_started,
+        )
+
+    def recheck_access(self, call: OpenCall, now: float) -> Error | None:
+        """Return an error if a call that was admitted earlier is no longer allowed."""
+        if stale := self.stale_access_error(call):
+            return stale
+        function = self.function_of(call, now)
+        if isinstance(function, Error) and function.code == Unauthorized.code:
+            return function.replace(retry_safe=not call.may_have_started)
+        return None
 
     def function_of(self, call: OpenCall, now: float) -> str | Error:
         """Return the full name of the call's function, or the error that rejects the call."""

@@ -93,6 +93,8 @@ class Scheduler:
 
     def admit(self, call: OpenCall, now: float) -> FunctionPool | Error:
         """Queue a new call and set its `function`, or return the error that rejects it."""
+        if stale := self._lookup.stale_access_error(call):
+            return stale.replace(id=call.id)
         function = self._lookup.function_of(call, now)
         if function is UNDECIDED:
             return UNDECIDED
@@ -102,6 +104,8 @@ class Scheduler:
             if not is_unknown or not self._names.may_appear(name, now):
                 return function.replace(id=call.id, retry_safe=not call.may_have_started)
             function = name
+        else:
+            call.access_generation = self._lookup.access_generation
         function = self._stable_or_canary(function, call)
         pool = self._replicas.pools.get(function)
         if call.message.probe and (pool is None or len(pool.replicas) <= pool.draining):

@@ -52,6 +52,7 @@ _NO_QUERIES: Mapping[bytes, tuple[int, float]] = {}
 
 class OpenCall:
     __slots__ = (
+        "access_generation",
         "attempt",
         "awaited_since",
         "body_prefix",
@@ -103,6 +104,8 @@ class OpenCall:
         self.downstream_ms = _NO_DOWNSTREAM
         #: The id of the call that occupies a slot while waiting for this one, if any.
         self.parent = None if message.keep_ms else message.parent
+        #: The `FunctionLookup.access_generation` at which the call was admitted, if it was.
+        self.access_generation = -1
         self.phase = Phase.QUEUED
         #: The replica that may hold the call, depending on the phase.
         self.replica: bytes | None = None

@@ -49,19 +49,24 @@ def repeated(reports: ReconcilerReports, function: str) -> dict[str, Any]:
 def test_a_snapshot_has_names_and_reports() -> None:
     reports = ReconcilerReports()
     policy = CallPolicy(idempotent=True, retries=3, backoff=0.5, max_inflight=7, max_body=99)
-    assert reports.update(a_body(shop_add=ADD), 5.0) == Catalogue(
+    catalogue = reports.update(a_body(shop_add=ADD), 5.0)
+    (tag,) = catalogue.access_tags
+    assert catalogue == Catalogue(
         {"shop_add": ("add",)},
         desired_replicas={"shop_add": 2},
         policies={"shop_add": policy},
         keys=[],
         public=frozenset(["shop_add"]),
         changed=["shop_add", ""],
+        access_tags=frozenset([tag]),
     )
     assert reports.received_at == 5.0
     told = {k: v for k, v in ADD.items() if k != "calls"}
     assert repeated(reports, "shop_add") == told | {
         "updating": False,
         "rolled_back": "",
+        "rollout": {},
+        "access_tag": tag,
         "names": ("add",),
         "policy": ADD["calls"],
         "version": 0,
@@ -105,12 +110,12 @@ def test_a_function_is_redeployed_with_a_new_version_and_at_the_end_of_its_rollo
 
 def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     reports = ReconcilerReports()
-    reports.update(a_body(add={"names": [], "colour": "blue"}), 1.0)
+    (tag,) = reports.update(a_body(add={"names": [], "colour": "blue"}), 1.0).access_tags
     policy = {"idempotent": False, "retries": 0, "backoff": 0.2, "max_inflight": None}
     policy["max_body"] = 16 * 1024 * 1024
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
-    expected |= {"sleeps": False}
+    expected |= {"sleeps": False, "rollout": {}, "access_tag": tag}
     expected |= {"digest": "", "updating": False, "rolled_back": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert repeated(reports, "add") == expected

@@ -1,0 +1,232 @@
+"""Who may reach a function over HTTP, and how that changes while versions overlap. Pure.
+
+Access belongs to a version, but the router applies one access to all replicas of a function. While
+replicas of two versions run, the function therefore has only what both versions allow.
+
+That restricted access is stored in the function's ordinary settings, so that a controller of any
+release enforces it, and so does a restored backup. `LABEL` keeps the version's own access until the
+restriction is lifted.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import astuple, dataclass, replace
+from typing import Any, NamedTuple, Self, TypeVar
+
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import read_http, write_policies
+from funker.spec.settings_table import SETTINGS
+
+#: Holds the version's own access while it is restricted. Outside the reserved `funker.` prefix, so
+#: earlier releases preserve it as a user label.
+LABEL = "io.funker.access"
+#: Format version of the label.
+FORMAT = 1
+#: The spec field of each access setting, by its key in the result of `labels.read_http`. In the
+#: order of the fields of `Access`.
+FIELDS = {
+    "public": "public",
+    "public_paths": "public_paths",
+    "origins": "allow_origins",
+    "forward_identity": "forward_identity",
+    "hide_errors": "hide_errors",
+}
+_LABELS = {setting.label for setting in SETTINGS.values() if setting.field in FIELDS.values()}
+#: Stands for two lists of origins with nothing in common. An empty list would let the function's
+#: own CORS headers through, which both versions forbid.
+_NO_ORIGIN = "https://none.invalid"
+
+S = TypeVar("S", bound=FunctionSettings)
+
+
+class Grant(NamedTuple):
+    """Something that one access allows."""
+
+    #: The option that grants it, such as `--public-path /hook`.
+    option: str
+    #: What it means, as a clause about the function.
+    effect: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Access:
+    """The settings that decide what a client without a token can do, and what the function sees."""
+
+    public: bool = False
+    #: Path prefixes that need no token.
+    paths: tuple[str, ...] = ()
+    origins: tuple[str, ...] = ()
+    forwards_identity: bool = False
+    hides_errors: bool = False
+
+    @classmethod
+    def of(cls, spec: FunctionSettings) -> Self:
+        return cls.from_json({key: getattr(spec, field) for key, field in FIELDS.items()})
+
+    @classmethod
+    def from_json(cls, http: Mapping[str, Any]) -> Self:
+        """Read the result of `to_json`, or a function's HTTP settings."""
+        return cls(
+            public=bool(http.get("public")),
+            paths=tuple(http.get("public_paths") or ()),
+            origins=tuple(http.get("origins") or ()),
+            forwards_identity=bool(http.get("forward_identity")),
+            hides_errors=bool(http.get("hide_errors")),
+        )
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the settings that are set, in the form of a function's HTTP settings."""
+        values = {key: value for key, value in zip(FIELDS, astuple(self), strict=True) if value}
+        return {key: value if value is True else list(value) for key, value in values.items()}
+
+    def replacing(self, http: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a function's HTTP settings with this access."""
+        return {key: value for key, value in http.items() if key not in FIELDS} | self.to_json()
+
+    def applied_to(self, spec: S) -> S:
+        return spec.changed(**dict(zip(FIELDS.values(), astuple(self), strict=True)))
+
+    def beyond(self, other: Access) -> list[Grant]:
+        """Return what this access allows, and `other` doesn't."""
+        grants = []
+        if self.public and not other.public:
+            grants.append(Grant("--public", "it is public, so anyone can call it without a token"))
+        grants += [
+            Grant(f"--public-path {path}", f"{path} is public, so anyone can request it")
+            for path in self.paths
+            if not other._allows_path(path)
+        ]
+        grants += [
+            Grant(f"--allow-origin {origin}", f"scripts of {_sites(origin)} can read its responses")
+            for origin in self.origins
+            if not other._allows_origin(origin)
+        ]
+        if self.forwards_identity and not other.forwards_identity:
+            grants.append(Grant("--forward-identity", "it gets the identity headers of proxies"))
+        if other.hides_errors and not self.hides_errors:
+            grants.append(Grant("--no-hide-errors", "its error messages are public"))
+        return grants
+
+    def limited_to(self, limit: Access) -> Access:
+        """Return what both allow."""
+        if not self.beyond(limit):
+            return self
+        paths = (*self.paths, *limit.paths)
+        origins = (*self.origins, *limit.origins)
+        shared_paths = [p for p in paths if self._allows_path(p) and limit._allows_path(p)]
+        shared_origins = [o for o in origins if self._allows_origin(o) and limit._allows_origin(o)]
+        if self.origins and limit.origins and not shared_origins:
+            shared_origins = [_NO_ORIGIN]
+        return Access(
+            public=self.public and limit.public,
+            paths=tuple(dict.fromkeys(shared_paths)),
+            origins=tuple(dict.fromkeys(shared_origins)),
+            forwards_identity=self.forwards_identity and limit.forwards_identity,
+            hides_errors=self.hides_errors or limit.hides_errors,
+        )
+
+    def _allows_path(self, path: str) -> bool:
+        return self.public or any(f"{path}/".startswith(f"{own}/") for own in self.paths)
+
+    def _allows_origin(self, origin: str) -> bool:
+        return origin == _NO_ORIGIN or origin in self.origins or "*" in self.origins
+
+
+def _sites(origin: str) -> str:
+    return "any site" if origin == "*" else origin
+
+
+def options_of(grants: list[Grant]) -> str:
+    return ", ".join(f"`{grant.option}`" for grant in grants)
+
+
+def effects_of(grants: list[Grant]) -> str:
+    return "; ".join(grant.effect for grant in grants)
+
+
+@dataclass(frozen=True, slots=True)
+class AccessState:
+    """The access of a deployed function."""
+
+    #: What the function's version allows.
+    own: Access
+    #: What applies now. Never wider than `own`.
+    current: Access
+    #: Whether a deploy has restricted the access for a version that it has yet to write. Only a
+    #: deploy lifts such a restriction, so an interrupted one leaves the function closed.
+    is_pending: bool = False
+
+    @classmethod
+    def from_labels(cls, labels: Mapping[str, str]) -> Self:
+        """Read a function's labels, including those of its policies."""
+        return cls._read(Access.from_json(read_http(labels)), labels)
+
+    @classmethod
+    def from_stored(cls, spec: FunctionSettings) -> Self:
+        """Read the result of `to_stored`."""
+        return cls._read(Access.of(spec), spec.labels)
+
+    @classmethod
+    def _read(cls, current: Access, labels: Mapping[str, str]) -> Self:
+        try:
+            fields = json.loads(labels[LABEL])
+            own = Access.from_json(fields["own"])
+            if fields["format"] == FORMAT and not current.beyond(own):
+                return cls(own, current, bool(fields["pending"]))
+        except (KeyError, ValueError, TypeError, AttributeError):
+            pass  # unrestricted, or edited by hand
+        return cls(current, current)
+
+    @property
+    def withheld(self) -> list[Grant]:
+        """What the version allows, but doesn't apply now."""
+        return self.own.beyond(self.current)
+
+    def prepared_for(self, upcoming: Access) -> AccessState:
+        """Return the state in which replicas of a version with this access may start."""
+        if not self.own.beyond(upcoming):
+            return self
+        return AccessState(self.own, self.current.limited_to(upcoming), is_pending=True)
+
+    def with_version(self, own: Access) -> AccessState:
+        """Return the state after a version with this access is written. It is never wider."""
+        if own == self.own:
+            return self
+        if own.beyond(self.current):
+            return AccessState(own, self.current.limited_to(own))
+        return AccessState(own, own)
+
+    def released(self) -> AccessState:
+        """Return the state once no deploy is about to write a version."""
+        return replace(self, is_pending=False)
+
+    def lifted(self) -> AccessState:
+        return AccessState(self.own, self.own)
+
+    def to_stored(self, spec: S) -> S:
+        """Return the spec in the form in which it is stored."""
+        labels = {name: text for name, text in spec.labels.items() if name != LABEL}
+        return self.current.applied_to(spec).changed(labels=labels | self._label())
+
+    def to_labels(self, labels: Mapping[str, str]) -> dict[str, str]:
+        """Return a function's labels with this state. Labels that already have it are unchanged."""
+        if self == AccessState.from_labels(labels):
+            return dict(labels)
+        policies = write_policies(self.current.applied_to(FunctionSettings()))
+        others = {name: text for name, text in labels.items() if name not in {*_LABELS, LABEL}}
+        return others | {name: policies[name] for name in _LABELS & {*policies}} | self._label()
+
+    def _label(self) -> dict[str, str]:
+        if self.own == self.current:
+            return {}
+        fields = {"format": FORMAT, "own": self.own.to_json(), "pending": self.is_pending}
+        return {LABEL: json.dumps(fields, separators=(",", ":"))}
+
+
+def with_own_access(stored: S) -> S:
+    """Return the version that a stored spec belongs to, without any restriction."""
+    if LABEL not in stored.labels:
+        return stored
+    return AccessState.from_stored(stored).lifted().to_stored(stored)

@@ -1,0 +1,88 @@
+"""What two versions allow in common, and how a restriction is stored."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from funker.gateway.request.public_paths import is_public_path
+from funker.spec import FunctionSpec
+from funker.spec.access import LABEL, Access, AccessState, with_own_access
+from funker.spec.labels import write_policies
+
+PATHS = ("/a", "/a/b", "/ab", "/c")
+ORIGINS = ("*", "https://a.example", "https://b.example")
+PUBLIC, PRIVATE = Access(public=True), Access()
+accesses = st.builds(
+    Access,
+    public=st.booleans(),
+    paths=st.lists(st.sampled_from(PATHS), unique=True).map(tuple),
+    origins=st.lists(st.sampled_from(ORIGINS), unique=True).map(tuple),
+    forwards_identity=st.booleans(),
+    hides_errors=st.booleans(),
+)
+
+
+def allowed(access):
+    """Return what the gateway allows with these settings."""
+    requests = ("/", "/x", *PATHS, *(f"{path}/x" for path in PATHS))
+    return {
+        *(path for path in requests if access.public or is_public_path(path, access.paths)),
+        *(site for site in ORIGINS if {site, "*"} & {*access.origins}),
+        *(["identity"] if access.forwards_identity else []),
+        *([] if access.hides_errors else ["errors"]),
+    }
+
+
+@given(accesses, accesses)
+def test_a_limited_access_allows_exactly_what_both_allow(first, second):
+    assert allowed(first.limited_to(second)) == allowed(first) & allowed(second)
+
+
+@given(accesses, accesses)
+def test_an_access_is_beyond_another_exactly_if_it_allows_more(first, second):
+    assert bool(first.beyond(second)) == bool(allowed(first) - allowed(second))
+
+
+def test_lists_of_origins_with_nothing_in_common_still_replace_the_function_s_own_headers():
+    first, second = (Access(origins=(origin,)) for origin in ORIGINS[1:])
+    assert first.limited_to(second).origins
+
+
+@given(accesses, accesses, accesses)
+def test_no_state_of_a_deploy_allows_more_than_the_versions_that_may_run(old, new, third):
+    prepared = AccessState(old, old).prepared_for(new)
+    written = prepared.with_version(new)
+    for state in (prepared, written, written.with_version(old)):
+        assert allowed(state.current) == allowed(old) & allowed(new)
+    overtaken = written.prepared_for(third).with_version(third)
+    assert allowed(overtaken.current) == allowed(old) & allowed(new) & allowed(third)
+    assert written.lifted().current == new
+
+
+@given(accesses, accesses)
+def test_a_restriction_is_stored_in_the_settings_that_every_release_enforces(own, limit):
+    spec = own.applied_to(FunctionSpec(name="add", image="sha256:1", labels={"team": "blue"}))
+    state = AccessState(own, own).prepared_for(limit)
+
+    stored = state.to_stored(spec)
+    labels = state.to_labels(spec.labels | write_policies(spec))
+
+    assert Access.of(stored) == state.current
+    assert labels == stored.labels | write_policies(stored)
+    assert AccessState.from_stored(stored) == AccessState.from_labels(labels) == state
+    assert with_own_access(stored) == spec
+
+
+@pytest.mark.parametrize(
+    "text", ["", "[]", '{"format":2,"own":{"public":true},"pending":false}', '{"own":7}']
+)
+def test_a_label_that_cannot_be_read_widens_nothing(text):
+    assert AccessState.from_labels({LABEL: text}) == AccessState(PRIVATE, PRIVATE)
+
+
+def test_a_restriction_stays_pending_until_another_version_is_written():
+    prepared = AccessState(PUBLIC, PUBLIC).prepared_for(PRIVATE)
+    assert prepared.with_version(PUBLIC).is_pending
+    assert prepared.with_version(PRIVATE) == AccessState(PRIVATE, PRIVATE)
