@@ -14,6 +14,8 @@ ROOT = Path(__file__).parents[1]
 FIRST, *RELEASES = "6ca62b7", "2f1ba64", "5fffb1d", "94728cd"
 #: The latest release, from which `benchmarks/upgrade.py` upgrades.
 PREVIOUS = "4a63c2d"
+#: The last release whose reconciler keeps the state of rollouts only in memory.
+WITHOUT_ROLLOUT_RECORDS = "711148d"
 #: Releases whose routers and replicas support neither streams nor large bodies.
 WITHOUT_STREAMS = ("2f1ba64",)
 

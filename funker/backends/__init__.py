@@ -5,9 +5,12 @@ models, errors       the values and exceptions of that interface
 swarm                runs replicas as Docker Swarm services
 local                runs replicas as processes on this machine
 deployment           the deploy procedure that both backends share
+access_change        narrows a function's access before a deploy, and widens it afterwards
+propagation          waits until the router applies a change
 restarts             rolling restarts after a secret or key changes
 backup_worker        the process that makes a scheduled backup
 labelled_store       storage for versions, keys, and projects' secrets and configs
+rollout_store        storage for the records of rollouts
 controller_settings  the table of controller settings and `funker up` options
 route_conflicts      decides which function owns a contested host name and path
 traefik_labels       finds Traefik labels that conflict with the gateway

@@ -22,6 +22,7 @@ from funker.backends.models import (
     ExpectedState,
     LogLine,
     NodeReport,
+    OldReplicas,
     PreparedImage,
 )
 from funker.client.transport import base as transport
@@ -30,7 +31,9 @@ from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call, Error, Pong, Result
 from funker.protocol.status import HealthReport
 from funker.spec import FunctionSpec
+from funker.spec.access import AccessState, Grant
 from funker.spec.content import Kind
+from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
 
 if TYPE_CHECKING:
@@ -124,8 +127,8 @@ class FunctionManager(Protocol):
 
         If an update fails, the previous version keeps serving. `about` is stored with the new
         version. With `release`, the spec's release command runs first. Raises `DeployFailed`,
-        `Unverified`, or `Overtaken` if the function no longer matches `expected` (optimistic
-        concurrency control).
+        `Unverified`, `AccessNotEnforced`, or `Overtaken` if the function no longer matches
+        `expected` (optimistic concurrency control).
         """
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
@@ -182,6 +185,28 @@ class FunctionManager(Protocol):
         """
 
 
+class AccessManager(Protocol):
+    """Reads and restricts the access of functions. See `access_change`."""
+
+    def access(self, name: str) -> AccessState | None:
+        """Return a function's access, by full name. None if it is missing or part of a stack."""
+
+    def update_access(self, name: str, change: Callable[[AccessState], AccessState]) -> AccessState:
+        """Atomically change the access, and return the result. No replica is replaced.
+
+        Raises `Removed`.
+        """
+
+    def old_replicas(self, name: str) -> OldReplicas:
+        """Return the function's replicas of other versions. Raises `Removed`."""
+
+    def has_controller(self) -> bool:
+        """Return whether a controller has been started, even if it isn't responding."""
+
+    def controller(self) -> AbstractContextManager[Controller]:
+        """Open a connection to the router. Raises `NoController`."""
+
+
 class VersionStore(Protocol):
     """Keeps the version history, and rolls back."""
 
@@ -194,8 +219,27 @@ class VersionStore(Protocol):
         The current version stops receiving calls immediately. New calls wait for the first replica.
         """
 
-    def reject(self, spec: FunctionSpec, about: DeployInfo) -> None:
-        """Record a version as rolled back, so that no later rollback selects it."""
+    def reject(self, spec: FunctionSpec, about: DeployInfo, *, at: float) -> None:
+        """Record a version as rolled back, so that no later rollback selects it.
+
+        Idempotent for the same Unix time `at`.
+        """
+
+
+class RolloutStore(Protocol):
+    """Keeps the records of rollouts. See `spec.rollout`."""
+
+    def rollouts(self, function: str = "") -> list[RolloutRecord]:
+        """Return the records of the function with this full name, or of all functions."""
+
+    def save_rollout(self, record: RolloutRecord) -> RolloutRecord | None:
+        """Store a record, and return it with its new revision.
+
+        Returns None instead if the stored record no longer has the revision of this one.
+        """
+
+    def remove_rollouts(self, function: str) -> None:
+        """Remove a function's records."""
 
 
 class PendingDeployStore(Protocol):
@@ -387,7 +431,9 @@ class BackupManager(Protocol):
 class Backend(
     ImageBuilder,
     FunctionManager,
+    AccessManager,
     VersionStore,
+    RolloutStore,
     PendingDeployStore,
     NotificationStore,
     SecretStore,
@@ -450,8 +496,12 @@ class Fleet(Protocol):
         Returns whether replicas were started.
         """
 
-    def restore_version(self, name: str, version: str) -> bool:
-        """Restore a previously observed version. Return False if it is no longer available."""
+    def restore_version(self, name: str, version: str, *, replacing: str) -> list[Grant] | None:
+        """Restore a previously observed version of a stack's function, but not its wider access.
+
+        Returns what was left out, or None if the version is no longer available, or the function
+        has neither it nor `replacing`. Idempotent.
+        """
 
 
 # -- connections -------------------------------------------------------------------------------

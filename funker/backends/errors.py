@@ -155,6 +155,16 @@ class Removed(Overtaken):
         )
 
 
+class AccessNotEnforced(BackendError):
+    """Raised when the running controller can't narrow a function's access. Nothing is deployed."""
+
+    def __init__(self, name: str, effects: str, cause: str) -> None:
+        super().__init__(
+            f"{name} is still open: {effects}. The controller can't close it: {cause}",
+            hint="Nothing was deployed. Run `funker up`, and try again.",
+        )
+
+
 class ControllerFailed(BackendError):
     """Raised when the controller fails to start. `output_tail` is its last output."""
 

@@ -34,6 +34,8 @@ NUMBER_LABEL = "funker.content-number"
 DIGEST_LABEL = "funker.content-digest"
 #: Marks a config that records an unfinished project deploy. The value is the function's name.
 PENDING_LABEL = "funker.pending-deploy"
+#: Marks a config that holds the record of a rollout. The value is the function's name.
+ROLLOUT_LABEL = "funker.rollout-of"
 #: Marks the config with the state of notifications.
 ALERTS_LABEL = "funker.alerts"
 #: Marks the config with the state of scheduled backups.
@@ -110,15 +112,21 @@ class VersionStore:
         for _, item in stored[MAX_VERSIONS - 1 :]:
             self._store.remove(item)
 
-    def reject(self, spec: FunctionSpec, about: DeployInfo) -> None:
-        """Record a version that was tried, followed by a rollback to the current version."""
+    def reject(self, spec: FunctionSpec, about: DeployInfo, *, at: float) -> None:
+        """Record a version that was tried, followed by a rollback to the current version.
+
+        Both get the Unix time `at`, by which a repeated call finds what is already stored.
+        """
         versions = self.history(spec.name)
-        self.add(spec.name, next_version(versions, spec, about))
-        if versions and (current := versions[0]).spec is not None:
-            rollback = next_version(
-                self.history(spec.name), current.spec, about, back_to=current.number
-            )
-            self.add(spec.name, rollback)
+        if not any(version.at == at for version in versions):
+            self.add(spec.name, replace(next_version(versions, spec, about), at=at))
+            versions = self.history(spec.name)
+        if len(versions) < 2 or versions[0].at != at or versions[0].gives_up:
+            return
+        if (current := versions[1]).spec is not None:
+            about = replace(about, commit=current.about.commit)
+            rollback = next_version(versions, current.spec, about, back_to=current.number)
+            self.add(spec.name, replace(rollback, at=at))
 
     def all_text(self) -> str:
         """Return the stored text of all versions of all functions."""
@@ -193,8 +201,8 @@ class StoreBackend:
         self._versions = VersionStore(store)
         self._keys = KeyStore(store)
 
-    def reject(self, spec: FunctionSpec, about: DeployInfo) -> None:
-        self._versions.reject(spec, about)
+    def reject(self, spec: FunctionSpec, about: DeployInfo, *, at: float) -> None:
+        self._versions.reject(spec, about, at=at)
 
     def store_content(
         self, kind: Kind, base_name: str, content: bytes, *, create: bool = True

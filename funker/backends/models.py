@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from funker.spec import FunctionSpec
+from funker.spec.access import Access
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import host_settings, read_http
 from funker.spec.route import Address
@@ -53,8 +54,7 @@ class DeployedFunction:
     routed: bool = True
     #: Whether replicas accept calls only from routers, because the function has its own key.
     needs_router: bool = False
-    #: Identifies the version for `Fleet.restore_version`. Empty if the reconciler must not change
-    #: the version.
+    #: Identifies the version of a stack's function, for `Fleet.restore_version`. Otherwise empty.
     version: str = ""
     #: Whether a rolling update is in progress, so that replicas of two versions are running.
     updating: bool = False
@@ -68,6 +68,8 @@ class DeployedFunction:
     records_by_default: bool = False
     #: The host names in this function's labels at which another function owns the address.
     lost_hosts: tuple[str, ...] = ()
+    #: What else limits the access in the labels: that of a canary, or of a stack's old replicas.
+    access_limits: tuple[Access, ...] = ()
 
     @property
     def name(self) -> str:
@@ -87,8 +89,10 @@ class DeployedFunction:
 
     @property
     def http(self) -> dict[str, Any]:
-        """The HTTP settings from the labels, without addresses that other functions own."""
+        """The HTTP settings that apply: without others' addresses, and within `access_limits`."""
         http = read_http(self.labels)
+        for limit in self.access_limits:
+            http = Access.from_json(http).limited_to(limit).replacing(http)
         if not self.lost_hosts:
             return http
         hosts = [address.host for address in Address.read_all(http)]
@@ -115,6 +119,16 @@ class DeployedFunction:
             "triggers": spec.triggers.model_dump(mode="json"),
             "isolation": spec.isolation,
         }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OldReplicas:
+    """The names of a function's replicas that belong to another version than the deployed one."""
+
+    #: Those that are running, or may yet start.
+    alive: frozenset[str] = frozenset()
+    #: Those on a node that is down. They may still be connected to the router.
+    unreachable: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

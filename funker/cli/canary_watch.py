@@ -2,35 +2,40 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from funker.cli import exit_codes, output
 from funker.cli.output import milliseconds
 from funker.names.canaries import canary_of
-from funker.protocol.errors import FunkerError
-from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.protocol.errors import FunctionNotFound, FunkerError
+from funker.protocol.status import FunctionStatus
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
     from funker.backends.models import DeployedFunction
+    from funker.deploy.deployer import StartedCanary
 
 _POLL_INTERVAL_S = 1.0
 #: Seconds for which the controller may be unreachable before the command fails. Failover after a
 #: lost node takes 40 s. The controller's decision doesn't depend on this command.
 _CONTROLLER_TIMEOUT_S = 90.0
+_PROMOTED = "all calls go to the new version"
+_REMOVED = "the new version was removed"
 
 
-def watch_canaries(backend: Backend, previous_versions: Mapping[str, int], weight: float) -> int:
+def watch_canaries(backend: Backend, canaries: Mapping[str, StartedCanary], weight: float) -> int:
     """Show the metrics of both versions until each canary is promoted or rolled back.
 
-    `previous_versions` maps each function to its version before the deploy, and `weight` is the
-    canary's fraction of the calls. Return the exit code.
+    `canaries` are by the name of their function, and `weight` is their fraction of the calls.
+    Return the exit code.
     """
+    from funker.backends.propagation import router_status
     from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS
 
-    last_lines = dict.fromkeys(previous_versions, "")
+    last_lines = dict.fromkeys(canaries, "")
     code = exit_codes.OK
     last_seen = time.monotonic()
     output.note(
@@ -43,9 +48,8 @@ def watch_canaries(backend: Backend, previous_versions: Mapping[str, int], weigh
         with output.progress() as show:
             while last_lines:
                 try:
-                    deployed = backend.deployed()
-                    with backend.controller() as controller:
-                        statuses = RouterStatus.from_json(controller.query("status")).functions
+                    endings = {name: _ending(backend, name, canaries[name]) for name in last_lines}
+                    statuses = router_status(backend).functions
                 except FunkerError:
                     if time.monotonic() > last_seen + _CONTROLLER_TIMEOUT_S:
                         raise
@@ -53,9 +57,10 @@ def watch_canaries(backend: Backend, previous_versions: Mapping[str, int], weigh
                     continue
                 last_seen = time.monotonic()
                 for name, last_line in [*last_lines.items()]:
-                    if canary_of(name) not in deployed:
+                    if ending := endings[name]:
                         del last_lines[name]
-                        code = _report_decision(backend, name, previous_versions[name]) or code
+                        output.note(f"{name}: {ending.text}")
+                        code = code if ending.is_promoted else exit_codes.FUNCTION_FAILED
                         continue
                     new = _format_metrics(statuses, canary_of(name))
                     old = _format_metrics(statuses, name)
@@ -83,17 +88,39 @@ def canaries_of(names: Sequence[str], functions: Sequence[DeployedFunction]) -> 
     ]
 
 
-def _report_decision(backend: Backend, name: str, previous_version: int) -> int:
-    """Print the controller's decision. Return the exit code."""
-    newest = next(iter(backend.versions(name)), None)
-    if newest is None or newest.number == previous_version:
-        output.note(f"{name}: the new version was removed")
-        return exit_codes.FUNCTION_FAILED
-    if newest.gives_up:
-        output.note(f"{name}: {newest.about.message}")
-        return exit_codes.FUNCTION_FAILED
-    output.note(f"{name}: all calls go to the new version; {newest.about.message}")
-    return exit_codes.OK
+class _Ending(NamedTuple):
+    text: str
+    is_promoted: bool = False
+
+
+def _ending(backend: Backend, name: str, canary: StartedCanary) -> _Ending | None:
+    """Return how a canary has ended, or None if it hasn't."""
+    from funker.spec.rollout import canary_id
+
+    # Read before the record, which is stored before a canary is removed.
+    spec = backend.deployed().get(canary_of(name))
+    record = next((each for each in backend.rollouts(name) if each.id == canary.id), None)
+    is_running = spec is not None and canary_id(spec.labels) == canary.id
+    if record is None:
+        return None if is_running else _ending_without_record(backend, name, canary)
+    if record.outcome == "" or is_running:
+        return None
+    if record.outcome == "promoted":
+        return _Ending(f"{_PROMOTED}; promoted: {record.reason}", is_promoted=True)
+    if record.outcome == "aborted":
+        return _Ending(record.reason if record.decided_by else f"canary aborted: {record.reason}")
+    return _Ending(f"{_REMOVED}: {record.reason}" if record.decided else _REMOVED)
+
+
+def _ending_without_record(backend: Backend, name: str, canary: StartedCanary) -> _Ending:
+    """Read the decision of a controller of an earlier release from the function's versions."""
+    with contextlib.suppress(FunctionNotFound):
+        newest = next(iter(backend.versions(name)), None)
+        if newest is not None and newest.number != canary.previous_version:
+            if newest.gives_up:
+                return _Ending(newest.about.message)
+            return _Ending(f"{_PROMOTED}; {newest.about.message}", is_promoted=True)
+    return _Ending(_REMOVED)
 
 
 def _format_metrics(functions: dict[str, FunctionStatus], name: str) -> str:

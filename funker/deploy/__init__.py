@@ -6,7 +6,9 @@ remote                deploys through the controller with a key, without engine 
 typed_schema          gets the JSON schema of a typed handler's arguments
 controller_support    refuses settings that the controller is too old to enforce
 source_warnings       warnings about source that won't work as it suggests
-propagation           waits until the router applies new settings
+rollout_steps         the idempotent steps that promote or abort a canary, or roll back
+rollback_target       chooses what an automatic rollback deploys
+rollback              rollbacks that a user requests
 smoke_tests           calls that a new version must pass before it gets traffic
 ownership             decides whether a deploy may replace an existing function
 pending_deploys       tracks incomplete project deploys

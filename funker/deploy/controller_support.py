@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from funker.backends.base import Backend
+from funker.backends.propagation import router_status
 from funker.protocol.errors import FunkerError
-from funker.protocol.hidden_errors import HIDE_ERRORS
-from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec, SpecError
+from funker.spec.access import Access
 
 
 def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec | None) -> None:
     """Raise `SpecError` if the controller would ignore a setting that `spec` adds to `before`."""
-    if not _hides_errors(spec) or (before is not None and _hides_errors(before)):
+    if not Access.of(spec).hides_errors or (before and Access.of(before).hides_errors):
         return
     try:
-        with backend.controller() as controller:
-            status = RouterStatus.from_json(controller.query("status"))
+        status = router_status(backend)
     except FunkerError:
         return  # without a router, nobody gets errors over HTTP
     if not status.can_hide_errors:
@@ -24,7 +23,3 @@ def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec |
             "the controller is from an earlier release, and would show errors to everyone",
             hint="Upgrade it with `funker up`, and deploy again.",
         )
-
-
-def _hides_errors(spec: FunctionSpec) -> bool:
-    return HIDE_ERRORS in spec.non_defaults()

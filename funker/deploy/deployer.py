@@ -5,17 +5,20 @@ from __future__ import annotations
 import contextlib
 import functools
 import threading
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple, TypeVar
 
 from funker.backends import traefik_labels
+from funker.backends.access_change import require_enforceable
 from funker.backends.base import Backend, Permit
 from funker.backends.deployment import needs_release
 from funker.backends.errors import NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
+from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
-from funker.deploy import pending_deploys, propagation
+from funker.deploy import pending_deploys
 from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import build_spec, open_source
@@ -28,8 +31,8 @@ from funker.project import last_applied
 from funker.project.contents import ContentCache, with_contents
 from funker.project.reader import DesiredFunction, Project
 from funker.protocol.errors import FunctionNotFound, FunkerError
-from funker.protocol.status import RouterStatus
 from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
+from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from funker.spec.canary import as_canary, is_canary
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
@@ -37,6 +40,7 @@ from funker.spec.export import Difference, differences, export_settings
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
 from funker.spec.reserved_names import check_function_name
+from funker.spec.rollout import canary_id
 from funker.spec.signature import LABEL as SIGNATURE
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, find_rolled_back, is_same
 
@@ -72,6 +76,13 @@ class Plan(NamedTuple):
         return self.spec.name
 
 
+class StartedCanary(NamedTuple):
+    #: The id of its rollout's record.
+    id: str
+    #: The number of the function's latest version before the canary.
+    previous_version: int
+
+
 class TakenBack(FunkerError):
     """Raised instead of redeploying a version that was rolled back.
 
@@ -99,8 +110,8 @@ class Deployer:
     canary_weight: float = 0.0
     #: Runs the smoke tests that a new version must pass.
     check: Check = field(default=lambda *_: None)
-    #: For each function that got a canary, the number of its previous version.
-    canaries: dict[str, int] = field(default_factory=dict)
+    #: The canaries that this deployer has started, by the name of their function.
+    canaries: dict[str, StartedCanary] = field(default_factory=dict)
     before: dict[str, FunctionSpec] = field(init=False)
     _serving: Mapping[str, DeployedFunction] | None = None
     _serving_lock: threading.Lock = field(default_factory=threading.Lock)
@@ -220,6 +231,7 @@ class Deployer:
         gets_traffic = bool(self.canary_weight) and expected.spec is not None
         release = needs_release(spec, expected.spec)
         if uses_canary := bool(checks) or gets_traffic:
+            require_enforceable(self.backend, spec)
             self.backend.deploy(as_canary(spec, 0.0), release=release)
             release = False
         try:
@@ -238,18 +250,25 @@ class Deployer:
             raise
         if checks or self._is_canary(canary_name):  # the canary has been promoted
             self.backend.remove(canary_name, wait=False)
-        return propagation.wait_for_router(self.backend, deployment)
+        return deployment
 
     def _start_canary(self, spec: FunctionSpec, about: DeployInfo) -> Deployment:
         """Deploy the canary. Wait until its replicas are up, or it is promoted or rolled back."""
-        previous_number = propagation.latest_version_number(self.backend, spec.name)
+        canary = as_canary(spec, self.canary_weight, about, at=time.time())
+        started = StartedCanary(canary_id(canary.labels), self._latest_version(spec.name))
         try:
-            self.backend.deploy(as_canary(spec, self.canary_weight, about))
+            self.backend.deploy(canary)
         except FunkerError:
-            if propagation.latest_version_number(self.backend, spec.name) == previous_number:
+            records = self.backend.rollouts(spec.name)
+            is_decided = any(record.id == started.id and record.decided for record in records)
+            # A controller of an earlier release stores no record, but versions.
+            if not is_decided and self._latest_version(spec.name) == started.previous_version:
                 raise
-        self.canaries[spec.name] = previous_number
+        self.canaries[spec.name] = started
         return self._result(spec, "updated", spec.replicas)
+
+    def _latest_version(self, name: str) -> int:
+        return max((version.number for version in self.backend.versions(name)), default=0)
 
     def _unchanged(self, spec: FunctionSpec, before: FunctionSpec) -> Deployment | None:
         """Return the result for a function that is already up to date, or None if it isn't.
@@ -463,12 +482,11 @@ def _with_new(existing: Sequence[F], requested: Sequence[F], new_names: set[str]
 def _serving(backend: Backend) -> dict[str, DeployedFunction]:
     """Return the functions whose replicas are serving calls, or that are scaled to zero.
 
-    Pinned functions are excluded. Without a controller the result is empty, because only the router
-    has this information.
+    Functions that are pinned or have restricted access are excluded. Without a controller the
+    result is empty, because only the router has this information.
     """
     try:
-        with backend.controller() as controller:
-            status = RouterStatus.from_json(controller.query("status")).functions
+        status = router_status(backend).functions
     except FunkerError:
         return {}
     return {
@@ -477,6 +495,7 @@ def _serving(backend: Backend) -> dict[str, DeployedFunction]:
         if (live := status.get(function.name)) is not None
         and (live.free or live.busy or not function.wanted)
         and not (live.failing or function.pinned or function.updating)
+        and RESTRICTED_ACCESS not in function.labels
     }
 
 

@@ -56,6 +56,17 @@ def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
     return settings | ({"labels": user_labels} if user_labels and LABEL in labels else {})
 
 
+def updated(labels: Mapping[str, str], values: Mapping[str, Any]) -> dict[str, str]:
+    """Return the labels with these top-level settings replaced. Empty values are left out."""
+    try:
+        recorded = dict(json.loads(labels[LABEL]))
+    except (KeyError, ValueError, TypeError):
+        return dict(labels)
+    kept = {name: value for name, value in recorded.items() if name not in values}
+    settings = kept | {name: value for name, value in values.items() if value}
+    return {**labels, LABEL: json.dumps(settings, sort_keys=True, separators=(",", ":"))}
+
+
 def dropped_options(before: Fields, current: Fields) -> list[str]:
     """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`."""
     options: list[str] = []

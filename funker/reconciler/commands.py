@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from funker.spec.rollout import RolloutRecord
+
 
 @dataclass(frozen=True, slots=True)
 class RepairReplicas:
@@ -28,45 +30,37 @@ class LogMessage:
 
 
 @dataclass(frozen=True, slots=True)
-class RollBack:
-    """Restore a previously observed version of a function that belongs to a stack."""
+class _RecordCommand:
+    record: RolloutRecord
 
-    name: str
-    version: str
-
-
-@dataclass(frozen=True, slots=True)
-class RevertDeploy:
-    """Roll back from the deployed version with this number, as `funker rollback` does."""
-
-    name: str
-    version: int
-    reason: str
+    @property
+    def name(self) -> str:
+        return self.record.function
 
 
 @dataclass(frozen=True, slots=True)
-class PromoteCanary:
-    """Promote the canary to be the function's only version."""
-
-    name: str
-    #: A summary of the canary's results.
-    reason: str
+class SaveRollout(_RecordCommand):
+    """Store the record, unless another writer has changed it."""
 
 
 @dataclass(frozen=True, slots=True)
-class AbortCanary:
-    """Abort the canary and keep the function's current version."""
+class RunStep(_RecordCommand):
+    """Run the step of a stored record's phase, and store the next record."""
+
+
+@dataclass(frozen=True, slots=True)
+class LiftAccess:
+    """Give a function its version's own access, if no old replica can get a call any more."""
 
     name: str
-    reason: str
 
 
-Command = (
-    RollBack
-    | RevertDeploy
-    | PromoteCanary
-    | RepairReplicas
-    | SetReplicas
-    | LogMessage
-    | AbortCanary
-)
+@dataclass(frozen=True, slots=True)
+class ForgetRollouts:
+    """Remove the records of a function that is gone."""
+
+    name: str
+
+
+RolloutCommand = SaveRollout | RunStep | LiftAccess | ForgetRollouts
+Command = RepairReplicas | SetReplicas | LogMessage | RolloutCommand

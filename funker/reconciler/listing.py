@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from funker.backends.models import DeployedFunction
 from funker.backends.route_conflicts import with_owners
+from funker.names.canaries import function_of_canary
 from funker.spec import environments
+from funker.spec.access import Access
+from funker.spec.canary import weight_of
 from funker.spec.labels import read_http
 
 
@@ -24,7 +28,7 @@ class Listing:
 
     def __init__(self) -> None:
         self._listed: dict[str, DeployedFunction] = {}
-        #: The functions by name, with conflicts between their addresses resolved.
+        #: The functions by name, with the addresses and the access that apply.
         self.functions: dict[str, DeployedFunction] = {}
 
     def update(self, listed: Sequence[DeployedFunction]) -> Differences:
@@ -34,7 +38,7 @@ class Listing:
                 self._listed[function.name] = self.functions[function.name] = function
             return Differences([function.name for function in changed])
         previous = self.functions
-        resolved = with_owners(listed)
+        resolved = _with_canary_limits(with_owners(listed))
         self._listed = {function.name: function for function in listed}
         self.functions = {function.name: function for function in resolved}
         return Differences(
@@ -45,9 +49,21 @@ class Listing:
 
     def _affects_others(self, function: DeployedFunction) -> bool:
         previous = self.functions.get(function.name)
-        if previous is None or previous.lost_hosts:
+        if previous is None or previous.lost_hosts or previous.access_limits:
             return True
         return _structure(previous) != _structure(function)
+
+
+def _with_canary_limits(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]:
+    """Limit each function's access to that of its canary, which gets some of its calls."""
+    by_name = {function.name: function for function in functions}
+    for canary in functions:
+        if weight_of(canary.labels) and (function := by_name.get(function_of_canary(canary.name))):
+            limit = Access.from_json(canary.http)
+            if Access.from_json(function.http).beyond(limit):
+                limits = (*function.access_limits, limit)
+                by_name[function.name] = replace(function, access_limits=limits)
+    return [*by_name.values()]
 
 
 def _changed(
@@ -62,7 +78,8 @@ def _changed(
 
 
 def _structure(function: DeployedFunction) -> tuple[object, ...]:
-    """Return the properties that decide which function a name or an address refers to."""
+    """Return the properties that decide what a name or an address leads to, and for whom."""
     labels = function.labels
     environment = environments.read(labels), labels.get(environments.PROJECT_LABEL)
-    return function.names, function.routed, function.created, read_http(labels), environment
+    access = read_http(labels), function.access_limits, bool(weight_of(labels))
+    return function.names, function.routed, function.created, access, environment

@@ -18,9 +18,8 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from funker.backends import open_fleet
@@ -32,18 +31,15 @@ from funker.protocol.status import HealthReport
 from funker.reconciler import backups, notifications
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
-    AbortCanary,
     Command,
     LogMessage,
-    PromoteCanary,
     RepairReplicas,
-    RevertDeploy,
-    RollBack,
+    RolloutCommand,
     SetReplicas,
 )
 from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
-from funker.reconciler.rollout import canary_release, deploy_revert
+from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.reconciler.router_link import Link, RouterSilent, SnapshotRefused, open_link
 from funker.util import process_log
 
@@ -64,10 +60,6 @@ RETRY_DELAY_S = 0.5
 MAX_RETRY_DELAY_S = 2.0
 #: Graceful shutdown timeout for in-flight calls to `funker.fleet`, in seconds.
 SHUTDOWN_TIMEOUT_S = 1.0
-#: Seconds before retrying a rollback that couldn't start.
-REVERT_RETRY_S = 10.0
-#: Maximum concurrent rollbacks. All of a project's functions may crash for the same reason.
-MAX_CONCURRENT_REVERTS = 4
 #: The signals that stop the loop.
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
@@ -76,10 +68,6 @@ T = TypeVar("T")
 #: Seconds without a report from the job service after which the reconciler diagnoses the cause.
 JOB_SERVICE_REPORT_TIMEOUT_S = 6.0
 
-#: Promotes or aborts a canary. Returns False to request a retry.
-EndCanary = Callable[[PromoteCanary | AbortCanary], bool]
-#: Rolls back a deployed version. Returns False to request a retry.
-Revert = Callable[[RevertDeploy], bool]
 #: Returns why the job service can't run, or None.
 JobsProblem = Callable[[], FunkerError | None]
 #: Returns the functions that are being deployed, which may not be in the fleet yet.
@@ -93,19 +81,17 @@ class Reconciler:
         self,
         fleet: Fleet,
         link: Link,
-        end_canary: EndCanary,
+        rollouts: RolloutExecutor,
         pending_functions: PendingFunctions = lambda: (),
         jobs_problem: JobsProblem = lambda: None,
         on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
-        revert: Revert = lambda _: True,
         backup_reports: Callable[[], Sequence[HealthReport]] = lambda: (),
     ) -> None:
         self._backup_reports = backup_reports
-        self._revert = revert
         self._on_observed = on_observed
         self._fleet = fleet
         self._jobs_problem = jobs_problem
-        self._end_canary = end_canary
+        self._rollouts = rollouts
         self._pending_functions = pending_functions
         self._link = link
         self._planner = Planner()
@@ -114,12 +100,10 @@ class Reconciler:
         # A fleet isn't thread-safe, so one thread uses it. A second one only waits for changes.
         self._fleet_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-fleet")
         self._watch_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-watch")
-        # Deploys are slow and must not block the loop.
-        self._canary_thread = ThreadPoolExecutor(1, thread_name_prefix="funker-canary")
-        self._revert_threads = ThreadPoolExecutor(
-            MAX_CONCURRENT_REVERTS, thread_name_prefix="funker-revert"
-        )
-        self._deploy_tasks: set[asyncio.Task[None]] = set()
+        self._rollout_tasks: set[asyncio.Task[None]] = set()
+        self._has_loaded_rollouts = False
+        #: The last error of each function's rollout, so that retries don't repeat it in the log.
+        self._rollout_errors: dict[str, str] = {}
         #: Whether the fleet needs to be observed again.
         self._changed = False
         #: Unprocessed metrics of functions with queued calls.
@@ -208,6 +192,11 @@ class Reconciler:
 
     async def _observe(self) -> None:
         """Observe all functions and act on the result. Raises `BackendError`."""
+        if not self._has_loaded_rollouts:
+            records = await self._run_in(self._fleet_thread, self._rollouts.stored_records)
+            self._planner.rollouts.load(records)
+            self._has_loaded_rollouts = True
+        self._planner.rollouts.begin_observation()
         observed = await self._run_in(self._fleet_thread, self._fleet.observe)
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
@@ -272,12 +261,10 @@ class Reconciler:
                     )
                 case RepairReplicas(name):
                     await self._repair_replicas(name)
-                case RollBack(name, version):
-                    await self._roll_back(name, version)
-                case PromoteCanary() | AbortCanary():
-                    self._in_background(self._end_canary_in_thread(command))
-                case RevertDeploy():
-                    self._in_background(self._revert_in_thread(command))
+                case _:
+                    task = asyncio.create_task(self._advance_rollout(command))
+                    self._rollout_tasks.add(task)
+                    task.add_done_callback(self._rollout_tasks.discard)
         if not replica_counts:
             return False
         errors = await self._run_in(self._fleet_thread, self._fleet.scale, replica_counts)
@@ -297,34 +284,30 @@ class Reconciler:
             commands = self._planner.on_repair_failed(name, error.message)
         await self._execute(commands)
 
-    def _in_background(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
-        self._deploy_tasks.add(task)
-        task.add_done_callback(self._deploy_tasks.discard)
+    async def _advance_rollout(self, command: RolloutCommand) -> None:
+        """Execute a command of the rollout tracker and those that follow, without blocking."""
+        tracker = self._planner.rollouts
+        name = command.name
+        next_command: RolloutCommand | None = command
+        while next_command is not None:
+            threads = self._rollouts.threads_for(next_command, self._fleet_thread)
+            try:
+                stored = await self._run_in(threads, self._rollouts.execute, next_command)
+            except Exception as error:  # a bug must not leave the function without an owner
+                if self._rollout_errors.get(name) != str(error):
+                    is_bug = not isinstance(error, FunkerError)
+                    message = "%s: its rollout will be retried: %s"
+                    log.warning(message, name, error, exc_info=is_bug, extra={"function": name})
+                self._rollout_errors[name] = str(error)
+                tracker.on_failed(next_command, time.monotonic())
+                return
+            self._rollout_errors.pop(name, None)
+            next_command = tracker.on_done(next_command, stored, time.monotonic())
+            if stored is not None and stored.decided:  # the router has to learn of a decision
+                self._changed = True
+                self._wakeup.set()
 
-    async def _revert_in_thread(self, command: RevertDeploy) -> None:
-        if not await self._run_in(self._revert_threads, self._revert, command):
-            self._planner.retry_revert(command.name, time.time() + REVERT_RETRY_S)
-
-    async def _end_canary_in_thread(self, command: PromoteCanary | AbortCanary) -> None:
-        if not await self._run_in(self._canary_thread, self._end_canary, command):
-            await asyncio.sleep(MAX_RETRY_DELAY_S)
-            self._planner.retry_canary(command.name)
-
-    async def _roll_back(self, name: str, version: str) -> None:
-        try:
-            was_restored = await self._run_in(
-                self._fleet_thread, self._fleet.restore_version, name, version
-            )
-        except BackendError as error:
-            log.warning("%s can't be rolled back to its previous version: %s", name, error.message)
-            return
-        if was_restored:
-            log.info("%s runs its previous version again", name, extra={"function": name})
-
-    async def _run_in(
-        self, thread: ThreadPoolExecutor, function: Callable[..., T], *arguments: object
-    ) -> T:
+    async def _run_in(self, thread: Executor, function: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(thread, function, *arguments)
 
 
@@ -353,16 +336,14 @@ class _Reachability:
 async def _serve() -> None:
     try:
         fleet, backend = open_fleet(os.environ)
-        end_canary = partial(canary_release.execute, backend)
         api_handler = fleet_function.open_fleet_function(os.environ, backend)
         reconciler = Reconciler(
             fleet,
             open_link(os.environ),
-            end_canary,
+            RolloutExecutor(backend, fleet),
             api_handler.context.deploys.pending_functions,
             backend.jobs_problem,
             Expiry(backend).observe,
-            partial(deploy_revert.execute, backend),
             backups.start(os.environ, backend),
         )
         server = fleet_function.serve(os.environ, api_handler)

@@ -3,7 +3,7 @@
 - `autoscaler` chooses the replica count of functions that have a scaling policy.
 - A repair starts missing replicas and stops surplus ones where the engine has failed to do so.
   Repairs that don't help are retried with exponential backoff.
-- `canary_decision`, `deploy_watch` and `auto_rollback` evaluate new versions.
+- `rollout.tracker` follows new versions and canaries.
 - Each change and each problem is logged once. A flapping problem is logged again only after it has
   been absent for `RESOLVED_AFTER_S` seconds.
 - Only *active* functions are evaluated and listed in snapshots. A function becomes inactive once it
@@ -31,16 +31,17 @@ from funker.protocol.status import (
     functions_from_json,
 )
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
-from funker.reconciler.commands import Command, LogMessage, RepairReplicas, RollBack
+from funker.reconciler.commands import Command, LogMessage, RepairReplicas
 from funker.reconciler.key_grace_period import KeyGracePeriod
 from funker.reconciler.listing import Listing
-from funker.reconciler.rollout.auto_rollback import AutoRollback
-from funker.reconciler.rollout.canary_decision import Canaries
-from funker.reconciler.rollout.deploy_watch import DeployWatch, rollback_note
 from funker.reconciler.rollout.regression import Regression
+from funker.reconciler.rollout.tracker import RolloutTracker
+from funker.spec.access import LABEL as RESTRICTED_ACCESS
+from funker.spec.access import AccessState, options_of
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.canary import weight_of
 from funker.spec.environments import environments, with_environment_names
+from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import version_number_of
 
 #: Seconds for which a function must have no problems before they count as resolved.
@@ -53,7 +54,7 @@ REPAIR_DELAY_S = 2.0
 #: Upper bound of that exponential backoff, in seconds.
 MAX_REPAIR_DELAY_S = 60.0
 #: Seconds for which a function must be asleep before it is no longer evaluated. Longer than the
-#: timers that may still run then, such as `auto_rollback.STABLE_AFTER_S`.
+#: timers that may still run then, such as `judge.STABLE_AFTER_S`.
 INACTIVE_AFTER_S = 10.0
 #: Maximum seconds between two snapshots that list all functions.
 RESYNC_INTERVAL_S = 300.0
@@ -74,7 +75,7 @@ class Planner:
         self._sent_keys: Sequence[Key] = ()
         self._key_expiry = math.inf
         self._autoscaler = Autoscaler()
-        self._canaries = Canaries()
+        self.rollouts = RolloutTracker()
         self._started = False
         self._epoch = ""
         self.keys: Sequence[Key] = ()
@@ -90,11 +91,13 @@ class Planner:
     @property
     def is_urgent(self) -> bool:
         """Whether calls are queued or a canary is being evaluated, which needs frequent metrics."""
-        return self._autoscaler.has_queued_calls or self._canaries.is_evaluating
+        has_canary = any(map(self.rollouts.has_canary_under_test, self._active))
+        return self._autoscaler.has_queued_calls or has_canary
 
     def observe(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
         """Process an observation of all functions. `now` is monotonic time."""
         commands: list[Command] = []
+        self.rollouts.end_observation()
         differences = self._listing.update(observed)
         functions = self._listing.functions
         states = self._functions
@@ -147,16 +150,10 @@ class Planner:
             function_status = router.functions.get(name, FunctionStatus())
             commands += state.log_problems(function_status, self._autoscaler.problem(name), now)
             if status:
-                commands += state.check_versions(function_status, now)
-                if revert := state.watch.observe(state.function, function_status, unix):
-                    commands.append(revert)
+                state.track_errors(function_status)
         if not status:
             return commands
-        labels = {name: state.function.labels for name, state in self._active.items()}
-        canary_labels = {
-            name: values[CANARY_LABEL] for name, values in labels.items() if weight_of(values)
-        }
-        commands += self._canaries.evaluate(canary_labels, router.functions, now)
+        commands += self.rollouts.plan(self._active, self._listing.functions, router, now, unix)
         statuses = {name: each for name, each in router.functions.items() if name in self._active}
         commands += self._autoscaler.on_status(statuses, now)
         for name, state in self._active.items():
@@ -175,17 +172,10 @@ class Planner:
         function = state.function
         if function.running or function.updating or function.failing or state.logged_problems:
             return False
+        if self.rollouts.is_in_progress(name) or RESTRICTED_ACCESS in function.labels:
+            return False
         has_canary = CANARY_LABEL in function.labels or canary_of(name) in self._functions
         return not has_canary and self._autoscaler.is_asleep(name)
-
-    def retry_canary(self, name: str) -> None:
-        """Reevaluate a canary whose promotion or abort has failed."""
-        self._canaries.reevaluate(name)
-
-    def retry_revert(self, name: str, unix: float) -> None:
-        """Reevaluate a rollback that couldn't start, at the given Unix time."""
-        if name in self._functions:
-            self._functions[name].watch.retry(unix)
 
     def on_demand(self, functions: Mapping[str, Mapping[str, Any]], now: float) -> list[Command]:
         """Process the metrics of functions whose calls are queued for lack of replicas."""
@@ -254,18 +244,19 @@ class Planner:
     def _active_entries(self, now: float, unix: float) -> dict[str, dict[str, Any]]:
         return {
             name: {
-                **_snapshot_entry(state.function),
+                **_snapshot_entry(state.function, gets_share=self._gets_share(name)),
                 "wanted": self._autoscaler.desired_replicas(name),
                 "problem": state.problem or self._autoscaler.problem(name),
                 "warned": state.has_only_warnings,
-                "hint": state.auto_rollback.rollback_reason
-                or state.regression_hint
-                or self._autoscaler.hint(name),
-                "rolled_back": rollback_note(state.function.labels),
+                "hint": state.access_hint or state.regression_hint or self._autoscaler.hint(name),
+                **_rollout_entry(self.rollouts.records(name)),
                 "scaling": self._autoscaler.report(name, now, unix),
             }
             for name, state in self._active.items()
         }
+
+    def _gets_share(self, name: str) -> bool:
+        return not self.rollouts.has_rejected_canary(function_of_canary(name))
 
     def _deactivate_sleeping(self, now: float) -> None:
         # A new dictionary, because iterating takes as long after deletions as before.
@@ -369,11 +360,7 @@ class _FunctionState:
     last_problem_at: float = 0.0
     #: Why no replica could start. Cleared once a replica runs.
     start_error: str = ""
-    auto_rollback: AutoRollback = field(default_factory=AutoRollback)
-    watch: DeployWatch = field(default_factory=DeployWatch)
     regression: Regression = field(default_factory=Regression)
-    #: The total of successful calls in the router's last status.
-    successful_calls: int = 0
     #: Since when the function has been asleep and unchanged. Infinite if it isn't asleep.
     asleep_since: float = math.inf
 
@@ -422,33 +409,9 @@ class _FunctionState:
             LogMessage(f"{function.name}: {problem}", function.name) for problem in new_problems
         ]
 
-    def check_versions(self, status: FunctionStatus, now: float) -> list[Command]:
-        """Track the version's error rate, and roll back a stack function that is broken."""
-        name = self.function.name
-        successes = status.calls - status.errors
-        self.regression.update(
-            f"{self.function.image} {self.function.version}", status.calls, status.faults
-        )
-        # A single one-shot replica is rarely observed as ready, so successful calls count too.
-        is_serving = status.free or status.busy or successes > self.successful_calls
-        self.successful_calls = successes
-        if not (watch_s := self.function.spec.watch):
-            self.auto_rollback = AutoRollback()
-            return []
-        target = self.auto_rollback.observe(
-            self.function.version,
-            now,
-            failing=status.failing or "",
-            is_serving=bool(is_serving) and not self.function.updating,
-        )
-        if not target and status.crash_loop and not self.function.updating:
-            target = self.auto_rollback.on_crash_loop(status.crash_loop, now, watch_s=watch_s)
-        if not target:
-            return []
-        return [
-            LogMessage(f"{name}: {self.auto_rollback.rollback_reason}", name),
-            RollBack(name, target),
-        ]
+    def track_errors(self, status: FunctionStatus) -> None:
+        version = f"{self.function.image} {self.function.version}"
+        self.regression.update(version, status.calls, status.faults)
 
     @property
     def problem(self) -> str:
@@ -464,6 +427,19 @@ class _FunctionState:
         return bool(self.function.warnings) and is_seen and self.function.has_only_warnings
 
     @property
+    def access_hint(self) -> str:
+        """Describe what the version allows but doesn't get yet, if anything."""
+        if RESTRICTED_ACCESS not in self.function.labels:
+            return ""
+        access = AccessState.from_labels(self.function.labels)
+        if not access.withheld:
+            return ""
+        options = options_of(access.withheld)
+        if access.is_pending:
+            return f"a deploy has turned off {options}. If it was interrupted, deploy again"
+        return f"it gets {options} once its new replicas have replaced the old ones"
+
+    @property
     def regression_hint(self) -> str:
         """Describe a regression of the new version, if any."""
         if not (problem := self.regression.problem):
@@ -474,9 +450,15 @@ class _FunctionState:
         return f"{problem}. To roll back: {remedy}"
 
 
-def _snapshot_entry(function: DeployedFunction) -> dict[str, Any]:
+def _rollout_entry(records: Sequence[RolloutRecord]) -> dict[str, Any]:
+    rollbacks = [record.summary for record in records if record.outcome == "rolled_back"]
+    entry = {"rolled_back": rollbacks[0] if rollbacks else ""}
+    return {**entry, "rollout": records[0].to_status()} if records else entry
+
+
+def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> dict[str, Any]:
     limit = function.spec.max_body
-    weight = weight_of(function.labels)
+    weight = weight_of(function.labels) if gets_share else 0.0
     scale = function.spec.scale
     return {
         "names": list(function.names),

@@ -19,6 +19,7 @@ reserved_names      function names, secret names and labels that users can't use
 reserved_variables  environment variables that users can't set
 versions            version history and rollback targets
 canary              the spec and label of a canary
+rollout             the stored record of a rollout, and its phases
 environments        the label that assigns a function to an environment
 previews            names, hosts and expiry of preview environments
 content             revisions of a project's secrets and configs

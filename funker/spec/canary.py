@@ -52,9 +52,12 @@ def parse_weight(text: str) -> float:
 
 
 def as_canary(
-    spec: FunctionSpec, weight: float, about: DeployInfo = NO_DEPLOY_INFO
+    spec: FunctionSpec, weight: float, about: DeployInfo = NO_DEPLOY_INFO, *, at: float = 0.0
 ) -> FunctionSpec:
-    """Return the spec of the canary that runs a function's next spec. Raises `SpecError`."""
+    """Return the spec of the canary that runs a function's next spec. Raises `SpecError`.
+
+    `at`, the Unix time, distinguishes the canary from earlier ones with the same spec.
+    """
     name = canary_of(spec.name)
     if spec.stops_first:
         raise SpecError(
@@ -71,7 +74,7 @@ def as_canary(
     # A canary with weight 0 only gets the deploy's check calls, so one replica is enough.
     scaling = {} if weight else {"replicas": 1, "scale": None}
     content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": asdict(about)}
-    text = json.dumps(content, separators=(",", ":"))
+    text = json.dumps(content | {"at": at}, separators=(",", ":"))
     return spec.changed(
         name=name,
         triggers=Triggers(),

@@ -28,8 +28,11 @@ RESERVED_SECRETS = frozenset(
         "funker-store",
     }
 )
-#: Labels that assign a function to a project or environment, or mark it as a canary.
-RESERVED_LABELS = frozenset({"io.funker.canary", "io.funker.environment", "io.funker.project"})
+#: Labels that assign a function to a project or environment, mark it as a canary, or keep its
+#: access during a rollout.
+RESERVED_LABELS = frozenset(
+    {"io.funker.access", "io.funker.canary", "io.funker.environment", "io.funker.project"}
+)
 
 
 def check_function_name(name: str, *, exists: bool) -> tuple[str, ...]:
@@ -53,5 +56,5 @@ def check_secret_name(name: str) -> None:
 def check_user_labels(labels: Iterable[str]) -> None:
     """Raise `SpecError` for a label that only a deploy may set."""
     if reserved := RESERVED_LABELS.intersection(labels):
-        hint = "Leave it out. Funker sets it for projects, environments and canaries."
+        hint = "Leave it out. Funker sets it for projects, environments and rollouts."
         raise SpecError("label", f"{min(reserved)} is reserved", hint=hint)

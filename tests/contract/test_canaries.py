@@ -14,8 +14,6 @@ import pytest
 from funker.backends.errors import Overtaken
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionError
-from funker.reconciler.commands import PromoteCanary
-from funker.reconciler.rollout.canary_release import execute
 from funker.spec.canary import as_canary
 from funker.spec.versions import DeployInfo
 from tests.effort import pause
@@ -84,7 +82,9 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
 def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(platform: Any) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name, isolation="process")
-    backend.deploy(as_canary(backend.deployed()[name].changed(timeout=9), 0.0))
+    backend.deploy(as_canary(backend.deployed()[name].changed(timeout=9), 0.5))
+    until(lambda: backend.rollouts(name), "the canary's record")
     backend.remove(name)
-    assert execute(backend, PromoteCanary(name, "all is well"))
-    assert not {name, canary_of(name)} & {*backend.deployed()}
+    until(lambda: canary_of(name) not in backend.deployed(), "the canary's removal")
+    until(lambda: not backend.rollouts(name), "the removal of its record")
+    assert name not in backend.deployed()

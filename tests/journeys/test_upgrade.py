@@ -8,16 +8,20 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import docker
 import pytest
 
+from funker.spec.canary import weight_of
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
-from tests.releases import FIRST, PREVIOUS, RELEASES, unpacked
+from tests.journeys.access import App
+from tests.ports import free_port
+from tests.releases import FIRST, PREVIOUS, RELEASES, WITHOUT_ROLLOUT_RECORDS, unpacked
 from tests.waiting import until
 
 SOURCE = """
@@ -181,3 +185,47 @@ def test_functions_and_jobs_of_a_swarm_go_on(
     assert funker.ok("call", "greet", "x=5").stdout == "hello 5"
     for number, job in enumerate(waiting):
         assert funker.ok("jobs", "result", job).stdout == f"hello {number}"
+
+
+def start_canary(funker, machine, stack):
+    """Deploy `greet`, and start a canary whose command keeps running. Return that command."""
+    source = machine.write(SOURCE, "greet")
+    funker("deploy", source, "--isolation", "none", "-e", "GREETING=old")
+    words = ("deploy", source, "--isolation", "none", "-e", "GREETING=new", "--canary", "90%")
+    command = stack.enter_context(ThreadPoolExecutor(1)).submit(funker, *words)
+    functions = machine.backend.functions
+    until(lambda: any(weight_of(each.labels) and each.running for each in functions()), "a canary")
+    return command
+
+
+def test_a_canary_that_the_last_release_has_started_ends(machine: Machine, tmp_path: Path) -> None:
+    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
+    before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
+    before("up")
+    with contextlib.ExitStack() as stack:
+        command = start_canary(before, machine, stack)
+        machine.funker.ok("--backend", "local", "up", "--http", "off")
+        until(lambda: [machine.call("greet") for _ in range(10)] and command.done(), "a decision")
+    assert "promoted: 0 of" in command.result().stderr
+    assert [*machine.backend.deployed()] == ["greet"]
+    assert [version.number for version in machine.backend.versions("greet")] == [2, 1]
+    assert machine.call("greet") == "new 1"
+
+
+def test_commands_work_with_a_controller_that_stores_no_rollouts(
+    machine: Machine, tmp_path: Path
+) -> None:
+    port = free_port()
+    environ = {**machine.environ, "FUNKER_BACKEND": "local"}
+    of_release(unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ, "up", "--http", str(port))
+    with contextlib.ExitStack() as stack:
+        command = start_canary(machine.funker.ok, machine, stack)
+        until(lambda: [machine.call("greet") for _ in range(10)] and command.done(), "a decision")
+    assert "promoted: 0 of" in command.result().stderr
+
+    app = App(machine.funker, f"127.0.0.1:{port}", "app", "public", token="")
+    assert app.deploy(1, "narrow").code == 0
+    with app.requested():
+        for version, access in ((2, "wide"), (3, "narrow")):
+            assert (done := app.deploy(version, access, START_S="1")).code == 0, done
+            assert app.request().is_wide == (access == "wide")

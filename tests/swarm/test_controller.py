@@ -17,7 +17,7 @@ from docker import DockerClient
 from docker.models.containers import Container
 from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMode
 
-from funker.reconciler.rollout.auto_rollback import STABLE_AFTER_S
+from funker.reconciler.rollout.judge import STABLE_AFTER_S
 from tests.swarm.conftest import task_of
 
 PROGRAMS = Path(__file__).parent / "programs"

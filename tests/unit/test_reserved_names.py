@@ -8,7 +8,7 @@ from funker.backends.local import logs
 from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.control_plane import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
-from funker.spec import canary, environments, reserved_names
+from funker.spec import access, canary, environments, reserved_names
 from funker.telemetry.latency_regression import QUEUE_KEY, CallTotals
 from funker.telemetry.rollups import Rollup
 
@@ -17,6 +17,7 @@ def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
     own = {getattr(secrets, name) for name in dir(secrets) if name.endswith("_SECRET")}
     assert own | {CLIENT_SECRET} == reserved_names.RESERVED_SECRETS
     assert {
+        access.LABEL,
         canary.LABEL,
         environments.LABEL,
         environments.PROJECT_LABEL,

@@ -13,15 +13,15 @@ import contextlib
 import os
 import shutil
 import socket
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn
 
-from funker.backends import deployment
+from funker.backends import access_change, deployment
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
-from funker.backends.errors import BackendError, NoController, NoPolicy, Unsupported
+from funker.backends.errors import BackendError, NoController, NoPolicy, Removed, Unsupported
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, logs
 from funker.backends.local.backup import files as backup_files
@@ -36,6 +36,7 @@ from funker.backends.local.fleet import (
     deployed_function,
     deployed_functions,
     notify_agent,
+    old_replicas,
     update_record,
 )
 from funker.backends.local.state import Record, StateDirectory
@@ -46,14 +47,17 @@ from funker.backends.models import (
     ExpectedState,
     LogLine,
     NodeReport,
+    OldReplicas,
     PreparedImage,
 )
+from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backup.restore_state import require_complete
 from funker.names.lookup import resolve_name
 from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
+from funker.spec.access import AccessState
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
@@ -67,7 +71,7 @@ if TYPE_CHECKING:
 _NO_IMAGES_HINT = "Images require a swarm. A local function is deployed from its source."
 
 
-class Local(StoreBackend):
+class Local(StoreBackend, RolloutStore):
     """The local backend, for the state directory that `environ` selects."""
 
     name = "local"
@@ -164,7 +168,16 @@ class Local(StoreBackend):
             spec, self._running(spec.name), self._versions, about=about
         )
         rollout = LocalRollout(self._state, spec, permit=permit, release=release)
-        return deployment.deploy(spec, rollout, self._versions, network="", expected=expected)
+        return self._roll_out(spec, rollout, expected)
+
+    def _roll_out(
+        self, spec: FunctionSpec, rollout: deployment.Rollout, expected: ExpectedState | None
+    ) -> Deployment:
+        return access_change.deploy(
+            self,
+            spec,
+            lambda: deployment.deploy(spec, rollout, self._versions, network="", expected=expected),
+        )
 
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         _require_supported(spec)
@@ -197,8 +210,7 @@ class Local(StoreBackend):
         spec = deployment.assign_version(
             version.spec, running, self._versions, about=about, back_to=version.number
         )
-        rollout = LocalRollout(self._state, spec, immediate=True)
-        return deployment.deploy(spec, rollout, self._versions, network="", expected=expected)
+        return self._roll_out(spec, LocalRollout(self._state, spec, immediate=True), expected)
 
     def functions(self) -> list[DeployedFunction]:
         return with_owners(deployed_functions(self._state, self._status()))
@@ -277,10 +289,36 @@ class Local(StoreBackend):
         name = self._full_name(name)
         with self._state.write_lock():
             self._state.drop(name)
+        self.remove_rollouts(name)
         notify_agent(self._state)
         if wait:
             with contextlib.suppress(NoController):
                 wait_for_removal(self._state, name)
+
+    # Access
+
+    def access(self, name: str) -> AccessState | None:
+        record = self._state.record(name)
+        return None if record is None else record.access
+
+    def update_access(self, name: str, change: Callable[[AccessState], AccessState]) -> AccessState:
+        with self._state.write_lock():
+            if (record := self._state.record(name)) is None:
+                raise Removed(name)
+            access = change(record.access)
+            if access == record.access:
+                return access
+            self._state.put(record.with_access(access))
+        notify_agent(self._state)
+        return access
+
+    def old_replicas(self, name: str) -> OldReplicas:
+        if (record := self._state.record(name)) is None:
+            raise Removed(name)
+        return old_replicas(record, agent_api.send_request(self._state, "status"))
+
+    def has_controller(self) -> bool:
+        return lifecycle.agent_status(self._state) is not None
 
     # Secrets and configs
 

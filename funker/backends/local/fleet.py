@@ -15,10 +15,11 @@ from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import read_public_key
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.models import DeployedFunction
+from funker.backends.models import DeployedFunction, OldReplicas
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.key_permissions import Key, function_key
 from funker.protocol.status import HealthReport
+from funker.spec.access import Grant
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import read_policies, write_policies
 
@@ -134,9 +135,9 @@ class LocalFleet:
         """Do nothing: the agent never stops trying to start a replica."""
         return False
 
-    def restore_version(self, name: str, version: str) -> bool:  # noqa: ARG002 - required by `Fleet`
-        """Do nothing: a new version serves only after a successful start."""
-        return False
+    def restore_version(self, name: str, version: str, *, replacing: str) -> list[Grant] | None:  # noqa: ARG002 - required by `Fleet`
+        """Do nothing: there are no stacks."""
+        return None
 
 
 def update_record(state: StateDirectory, name: str, update: Callable[[Record], Record]) -> None:
@@ -203,8 +204,20 @@ def _is_updating(record: Record, function_status: Mapping[str, Any]) -> bool:
     )
 
 
+def old_replicas(record: Record, status: agent_api.Status) -> OldReplicas:
+    """Return the replicas of other revisions, including any that the agent may start."""
+    function_status = _status_of(record.spec.name, status)
+    names = {
+        replica["replica"]
+        for replica in function_status.get("replicas", ())
+        if replica["revision"] != record.revision
+    }
+    startable = {function_status.get(field, "") for field in ("revision", "last_good")}
+    return OldReplicas(alive=frozenset(names | (startable - {"", record.revision})))
+
+
 def deployed_function(record: Record, status: agent_api.Status) -> DeployedFunction:
-    spec = record.spec
+    spec = record.effective_spec
     labels = {**spec.labels, **write_policies(spec)}
     function_status = _status_of(spec.name, status)
     problem = (function_status.get("failure") or {"message": ""})["message"].partition("\n")[0]

@@ -96,10 +96,14 @@ class Pool:
         if self.last_good == rolled_back:
             self.last_good = ""
         if revision != self.target:
+            if not replicas:  # a preflight has verified it, so a later start needs no fallback
+                self.last_good = ""
             self.target = revision
             self.settled = {
                 replica.slot for replica in self._replicas_of(revision) if replica.state == "ready"
             }
+            if self.settled:
+                self.last_good = revision
             self.failure = None
             self._slots.clear()
         self.desired = replicas

@@ -11,6 +11,7 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 
 from funker.backends import restarts
+from funker.backends.access_change import access_after_write
 from funker.backends.base import Permit
 from funker.backends.deployment import (
     WriteResult,
@@ -31,6 +32,7 @@ from funker.backends.local.state import Record, StateDirectory
 from funker.backends.local.store import FileStore
 from funker.progress_log import report_progress
 from funker.spec import FunctionSpec
+from funker.spec.access import Access
 
 #: How long to wait for a new replica to register with the router.
 _REGISTRATION_TIMEOUT_S = 5.0
@@ -114,11 +116,15 @@ class LocalRollout:
             if self._before is None:
                 self._state.drop(name)
             elif self._before.autoscaled:
-                self._state.put(self._before.scaled(current.spec.replicas))
+                self._restore(self._before.scaled(current.spec.replicas), current)
             else:
-                self._state.put(self._before)
+                self._restore(self._before, current)
         notify_agent(self._state)
         return True
+
+    def _restore(self, record: Record, current: Record) -> None:
+        """Write an earlier record, without widening the access. The caller holds the lock."""
+        self._state.put(record.with_access(current.access.with_version(Access.of(record.spec))))
 
     @contextmanager
     def _released(self) -> Iterator[Record | None]:
@@ -151,7 +157,7 @@ class LocalRollout:
                 with self._state.write_lock():
                     current = self._state.record(name)
                     if current is not None and current.is_unchanged_since(stopped):
-                        self._state.put(before)
+                        self._restore(before, current)
                 notify_agent(self._state)
                 raise
 
@@ -186,9 +192,10 @@ class LocalRollout:
             else:
                 old = before or Record(spec=spec, created=now, updated=now)
                 rolled_back_revision = old.revision if self._immediate else ""
+                access = access_after_write(spec.name, (current or old).access, Access.of(spec))
                 self._after = replace(
                     old, spec=spec, updated=now, pinned=False, given_up=rolled_back_revision
-                )
+                ).with_access(access)
                 self._state.put(self._after)
         return before, self._after
 

@@ -4,6 +4,7 @@
     functions/NAME.key       the key of the function's replicas
     functions/NAME.versions  the version history
     code/HASH                an immutable snapshot of a function's files, described by HASH.json
+    rollouts/                the records of rollouts; see `funker.spec.rollout`
     secrets/, configs/       secrets and configs for functions
     keys/NAME.json           a user-created key, without its secret
     client-key               the key of the owner's programs; see `funker.protocol.key_files`
@@ -46,6 +47,7 @@ from funker.backends.errors import BackendError
 from funker.backends.local import paths
 from funker.protocol.errors import FunctionNotFound
 from funker.spec import FunctionSpec, SpecError
+from funker.spec.access import Access, AccessState, with_own_access
 from funker.spec.content import Kind
 from funker.spec.replica_env import environment
 
@@ -107,6 +109,8 @@ class Record:
     retired: tuple[str, ...] = ()
     #: The revision that was rolled back. Its replicas must not accept another call.
     given_up: str = ""
+    #: Set while the function has less access than `spec` allows.
+    restricted: AccessState | None = None
     #: Fields of the file that only other releases support. Preserved on write.
     unknown: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     #: Fields of the spec that only other releases support. Preserved on write.
@@ -115,6 +119,20 @@ class Record:
     @property
     def autoscaled(self) -> bool:
         return self.spec.scale is not None and not self.pinned
+
+    @property
+    def access(self) -> AccessState:
+        own = Access.of(self.spec)
+        return self.restricted or AccessState(own, own)
+
+    def with_access(self, access: AccessState) -> Record:
+        """`access.own` must be that of the spec."""
+        return dataclasses.replace(self, restricted=access if access.withheld else None)
+
+    @property
+    def effective_spec(self) -> FunctionSpec:
+        """The spec with the access that applies now, as it is stored."""
+        return self.restricted.to_stored(self.spec) if self.restricted else self.spec
 
     def is_unchanged_since(self, earlier: Record) -> bool:
         """Whether the function is unchanged since `earlier`, apart from autoscaling."""
@@ -140,7 +158,7 @@ class Record:
 
     def settings(self) -> dict[str, Any]:
         """Return the spec as JSON values, for the file and for `inspect`."""
-        return {**self.spec.model_dump(mode="json"), "stop_grace": self.spec.stop_grace}
+        return {**self.effective_spec.model_dump(mode="json"), "stop_grace": self.spec.stop_grace}
 
 
 class StateDirectory:
@@ -387,8 +405,10 @@ def _parse(name: str, text: bytes) -> Record | NotUnderstood | None:
         spec = FunctionSpec(
             **{key: settings[key] for key in settings.keys() & _SETTINGS} | {"name": name}
         )
+        access = AccessState.from_stored(spec)
         return Record(
-            spec=spec,
+            spec=with_own_access(spec),
+            restricted=access if access.withheld else None,
             created=float(fields["created"]),
             updated=float(fields["updated"]),
             pinned=bool(fields.get("pinned")) and spec.scale is not None,

@@ -3,6 +3,7 @@
 functions/NAME.versions  the versions of a function: a list of JSON objects, newest first
 keys/NAME.json           a user-created key
 pending/NAME             marks a function that a project deploy has yet to change
+rollouts/NAME@ITEM       a revision of the record of a function's rollout
 secrets/BASE.NUMBER      the content of a project's secret, with a digest in `.BASE.NUMBER.digest`
 configs/BASE.NUMBER      the content of a project's config, likewise
 notifications/alerts     the state of notifications
@@ -25,6 +26,7 @@ from funker.backends.labelled_store import (
     DIGEST_LABEL,
     NUMBER_LABEL,
     PENDING_LABEL,
+    ROLLOUT_LABEL,
     VERSION_LABEL,
     Item,
     item_name,
@@ -35,6 +37,7 @@ from funker.spec.labels import KEY_LABEL
 
 #: The subdirectory that records unfinished project deploys, with one file per function.
 _PENDING_DIRECTORY = "pending"
+_ROLLOUT_DIRECTORY = "rollouts"
 
 
 class FileStore:
@@ -66,6 +69,7 @@ class FileStore:
             KEY_LABEL: self._keys,
             CONTENT_LABEL: self._contents,
             PENDING_LABEL: self._pending,
+            ROLLOUT_LABEL: self._rollouts,
             ALERTS_LABEL: partial(self._only_item, ALERTS_LABEL),
             BACKUP_STATE_LABEL: partial(self._only_item, BACKUP_STATE_LABEL),
         }
@@ -111,6 +115,13 @@ class FileStore:
                 if not file.name.startswith("."):  # still being written
                     yield Item(kind, file.name, {PENDING_LABEL: file.name}, file.read_bytes())
 
+    def _rollouts(self, kind: Kind, function: str) -> Iterator[Item]:
+        for file in (self._state.root / _ROLLOUT_DIRECTORY).glob(f"{function}@*"):
+            owner, _, name = file.name.partition("@")
+            with contextlib.suppress(FileNotFoundError):  # just removed
+                if not owner.startswith("."):  # still being written
+                    yield Item(kind, name, {ROLLOUT_LABEL: owner}, file.read_bytes())
+
     def _only_item(self, label: str, kind: Kind, _: str) -> Iterator[Item]:
         labels = {label: "true"}
         file = self._file(kind, "", labels)
@@ -131,6 +142,8 @@ class FileStore:
             return self._state.keys / f"{key}.json"
         if function := labels.get(PENDING_LABEL):
             return self._state.root / _PENDING_DIRECTORY / function
+        if function := labels.get(ROLLOUT_LABEL):
+            return self._state.root / _ROLLOUT_DIRECTORY / f"{function}@{name}"
         if ALERTS_LABEL in labels:
             return self._state.notifications / "alerts"
         if BACKUP_STATE_LABEL in labels:

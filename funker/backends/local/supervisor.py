@@ -416,6 +416,7 @@ class Supervisor:
         failure = pool.failure
         return {
             "revision": pool.target,
+            "last_good": pool.last_good,
             "wanted": pool.desired,
             "running": sum(replica.state == "ready" for replica in pool.replicas.values()),
             "settled": len(pool.settled),

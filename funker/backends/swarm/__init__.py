@@ -2,6 +2,7 @@
 
 backend           implements `Backend`, for the CLI
 fleet             implements `Fleet`, for the reconciler
+stack_versions    remembers the versions of a stack's function, for the fleet
 engine            the connection to a Docker engine
 services          translates between function specs and Docker services
 rollout           rolling updates of functions: preflight, update, readiness, rollback

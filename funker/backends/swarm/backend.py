@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from funker.backends import deployment
+from funker.backends import access_change, deployment
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import StoreBackend
@@ -24,8 +24,10 @@ from funker.backends.models import (
     ExpectedState,
     LogLine,
     NodeReport,
+    OldReplicas,
     PreparedImage,
 )
+from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
 from funker.backends.swarm.engine.client import Engine
@@ -36,14 +38,16 @@ from funker.backends.swarm.services import components, function_keys, logs, plac
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.references import has_client_key, image_config
-from funker.backends.swarm.services.service_reader import spec_of, stack_of
+from funker.backends.swarm.services.service_reader import access_of, is_function, spec_of, stack_of
 from funker.backends.swarm.services.service_status import (
     deployed_function,
     details_of,
     node_reports,
 )
 from funker.backends.swarm.services.store import SwarmStore
+from funker.backends.swarm.services.tasks import old_replicas
 from funker.spec import FunctionSpec, SpecError
+from funker.spec.access import AccessState
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
@@ -54,7 +58,7 @@ if TYPE_CHECKING:
     from funker.images.source.reader import Source
 
 
-class Swarm(StoreBackend):
+class Swarm(StoreBackend, RolloutStore):
     """Implements `base.Backend` through the Docker API of a manager node."""
 
     name = "swarm"
@@ -142,9 +146,7 @@ class Swarm(StoreBackend):
             service = version_update.ServiceRollout(
                 self._engine, spec, subnet=self._subnet, permit=permit, release=release
             )
-            result = deployment.deploy(
-                spec, service, self._versions, network=self.network, expected=expected
-            )
+            result = self._roll_out(spec, service, expected)
             if not (spec.mounts and result.warnings):
                 return result
             tasks = self._services.tasks(self._services.existing(spec.name))
@@ -189,9 +191,18 @@ class Swarm(StoreBackend):
                 version.spec, running, self._versions, about=about, back_to=version.number
             )
             service = version_update.Rollback(self._engine, spec, subnet=self._subnet)
-            return deployment.deploy(
-                spec, service, self._versions, network=self.network, expected=seen
-            )
+            return self._roll_out(spec, service, seen)
+
+    def _roll_out(
+        self, spec: FunctionSpec, rollout: deployment.Rollout, expected: ExpectedState | None
+    ) -> Deployment:
+        def run() -> Deployment:
+            with self._engine.errors():
+                return deployment.deploy(
+                    spec, rollout, self._versions, network=self.network, expected=expected
+                )
+
+        return access_change.deploy(self, spec, run)
 
     def functions(self) -> list[DeployedFunction]:
         functions = (deployed_function(service) for service in self._services.functions())
@@ -248,6 +259,7 @@ class Swarm(StoreBackend):
         self._versions.remove_all(service["Spec"]["Name"])
         self._services.remove(service, wait=wait)
         function_keys.remove(self._engine, service["Spec"]["Name"])
+        self.remove_rollouts(service["Spec"]["Name"])
 
     def scale(self, name: str, replicas: int, *, wait: bool = True) -> None:
         service = self._services.function(name)
@@ -258,6 +270,24 @@ class Swarm(StoreBackend):
         service = self._services.function(name)
         with self._engine.errors():
             self._services.unpin(service)
+
+    def access(self, name: str) -> AccessState | None:
+        service = self._services.named(name)
+        if service is None or stack_of(service) or not is_function(service):
+            return None
+        return access_of(service)
+
+    def update_access(self, name: str, change: Callable[[AccessState], AccessState]) -> AccessState:
+        with self._engine.errors():
+            return self._services.update_access(self._services.existing(name), change)
+
+    def old_replicas(self, name: str) -> OldReplicas:
+        service = self._services.existing(name)
+        with self._engine.errors():
+            return old_replicas(service["Spec"], self._services.tasks(service))
+
+    def has_controller(self) -> bool:
+        return "router" in components.services_by_component(self._engine)
 
     def secrets(self, *, deployer_owned: bool = False) -> list[str]:
         return function_secrets.names(self._engine, deployer_owned=deployer_owned)

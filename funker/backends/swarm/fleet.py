@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import hashlib
-import json
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -31,13 +29,13 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
     Service,
+    access_of,
     desired_replicas,
     is_routed,
     is_updating,
     labels_of,
     networks_of,
     policies_of,
-    stack_of,
 )
 from funker.backends.swarm.services.service_status import deployed_function
 from funker.backends.swarm.services.store import SwarmStore
@@ -46,10 +44,12 @@ from funker.backends.swarm.services.tasks import (
     missing_replicas_reason,
     stopping_tasks,
 )
+from funker.backends.swarm.stack_versions import StackVersions, version_of
 from funker.backends.swarm.storage.monitor import IMAGE_EVENTS, StorageMonitor
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import HealthReport
+from funker.spec.access import Grant
 from funker.spec.labels import stops_first
 
 #: How long replicas may be missing before `observe` fetches their tasks to find the reason. A
@@ -68,8 +68,6 @@ _UNUSED_KEY_MIN_AGE_S = 600.0
 _FIRST_PRUNE_DELAY_S = 600.0
 #: Interval between runs of the image pruning job.
 _PRUNE_INTERVAL_S = 86_400.0
-#: Service specs kept for each function of a stack: the current one, and one to roll back to.
-_MAX_STORED_VERSIONS = 2
 
 
 class SwarmFleet:
@@ -87,8 +85,8 @@ class SwarmFleet:
         self._observed_services: dict[str, Service] = {}
         #: The names of the functions' networks by ID. The name of a removed network is empty.
         self._networks: dict[str, str] = {}
-        #: Service specs of stack functions by name and version. The latest version is last.
-        self._versions: dict[str, dict[str, dict[str, Any]]] = {}
+        #: The versions of stack functions, by name.
+        self._versions: dict[str, StackVersions] = {}
         self._nodes: list[dict[str, Any]] = []
         self._next_node_refresh_at = 0.0
         self._observations: dict[str, _Observation] = {}
@@ -110,7 +108,7 @@ class SwarmFleet:
         self._missing = {
             name: missing for name, missing in self._missing.items() if name in services
         }
-        self._versions = {name: specs for name, specs in self._versions.items() if name in services}
+        self._versions = {name: each for name, each in self._versions.items() if name in services}
         # Reuse unchanged observations: among a thousand functions, few change between two polls.
         cluster_state = (self._nodes, self._networks)
         previous = self._observations
@@ -172,12 +170,17 @@ class SwarmFleet:
             self._services.stop_surplus(service)
             return self._services.revive(service)
 
-    def restore_version(self, name: str, version: str) -> bool:
-        spec = self._versions.get(name, {}).get(version)
-        if spec is None or name not in self._observed_services:
-            return False
+    def restore_version(self, name: str, version: str, *, replacing: str) -> list[Grant] | None:
         with self._engine.errors():
-            return self._services.restore_spec(self._observed_services[name], spec)
+            service = self._services.named(name)
+            current = service and version_of(service["Spec"])
+            spec = self._versions[name].specs.get(version) if name in self._versions else None
+            if service is None or spec is None or current not in (version, replacing):
+                return None
+            withheld = access_of({"Spec": spec}).current.beyond(access_of(service).current)
+            if current == version or self._services.restore_spec(service, spec):
+                return withheld
+            return None
 
     def close(self) -> None:
         self._storage.close()
@@ -211,11 +214,12 @@ class SwarmFleet:
         funker_networks = [
             network_id for network_id, name in self._networks.items() if name == NETWORK
         ]
+        if function.stack:
+            function = self._with_stack_version(function, service)
         return replace(
             function,
             cores=placement.cores(service["Spec"]["TaskTemplate"], self._nodes),
             routed=is_routed(service["Spec"], funker_networks),
-            version=self._version(name, service),
             updating=is_updating(service),
             problem=missing_reason or function.problem,
             failing=self._missing[name].crash_loop_reason if missing_reason else "",
@@ -232,21 +236,13 @@ class SwarmFleet:
             missing.crash_loop_reason = crash_loop_reason(tasks)
         return missing.reason
 
-    def _version(self, name: str, service: Service) -> str:
-        """Return the version hash of a stack's function, and keep its spec for a rollback.
-
-        Returns an empty string for other functions, whose versions have passed a preflight.
-        """
-        if not stack_of(service):
-            return ""
-        container = service["Spec"]["TaskTemplate"].get("ContainerSpec")
-        version = hashlib.sha256(json.dumps(container, sort_keys=True).encode()).hexdigest()
-        specs = self._versions.setdefault(name, {})
-        specs.pop(version, None)
-        specs[version] = service["Spec"]
-        while len(specs) > _MAX_STORED_VERSIONS:
-            del specs[next(iter(specs))]
-        return version
+    def _with_stack_version(self, function: DeployedFunction, service: Service) -> DeployedFunction:
+        """Add what a deploy would have stored, and keep the spec for a rollback."""
+        versions = self._versions.setdefault(function.name, StackVersions(service))
+        version = versions.observe(service)
+        with self._engine.errors():
+            limits = versions.access_limits(service, lambda: self._services.tasks(service))
+        return replace(function, version=version, access_limits=limits)
 
     def _read_nodes(self) -> None:
         if time.monotonic() >= self._next_node_refresh_at:
@@ -273,8 +269,11 @@ class _Observation(NamedTuple):
 
     def is_valid_for(self, service: Service, cluster_state: tuple[object, object]) -> bool:
         """Whether observing these inputs would give the same result."""
-        has_all_replicas = self.function.running >= self.function.wanted
-        return has_all_replicas and self.cluster_state == cluster_state and self.service == service
+        function = self.function
+        depends_on_tasks = function.running < function.wanted or function.access_limits
+        return (
+            not depends_on_tasks and self.cluster_state == cluster_state and self.service == service
+        )
 
 
 @dataclass(slots=True)

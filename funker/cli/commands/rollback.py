@@ -9,13 +9,11 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.author import deploy_metadata
-from funker.cli.canary_watch import canaries_of
 from funker.cli.deploy_all import describe_deployment, format_value
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend
     from funker.spec.versions import Version
 
 _COLUMNS = columns_of("version", "age", "by", "commit", "image", "note")
@@ -92,41 +90,33 @@ def rollback(
     """Roll a function back to an earlier version, immediately.
 
     The current version gets no new calls; they wait for a replica of the earlier one. If the
-    function has a canary, only the canary is removed. Redeploying the project doesn't restore a
-    version that was rolled back.
+    function has a canary, only the canary is removed. All settings return, so a warning names what
+    becomes public. Redeploying the project doesn't restore a version that was rolled back.
     """
     backend = backend_of(ctx)
-    if version is None and (canaries := _abort_canaries(backend, name, message)):
-        output.data(f"{name}\n")
-        output.note(f"{', '.join(canaries)} gets no more calls; {name} stays as it is")
-        return
-    from funker.backends.route_conflicts import require_free_address
-    from funker.deploy import propagation
+    from funker.deploy import rollback
+    from funker.names.canaries import canary_of
+    from funker.spec.access import Access, effects_of
     from funker.spec.versions import rollback_target
 
+    about = deploy_metadata(message)
+    function = backend.find(name)
+    if version is None and (canary := rollback.abort_canary(backend, function.name, about)):
+        if opened := Access.of(function.spec).beyond(canary.access):
+            output.warn(f"without its canary, {name} is open again: {effects_of(opened)}")
+        output.data(f"{name}\n")
+        output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
+        return
     target = rollback_target(name, backend.versions(name), version)
     assert target.spec is not None
-    require_free_address(target.spec, backend.functions())
+    if opened := rollback.check(backend, target):
+        output.warn(f"version {target.number} opens {name} again: {effects_of(opened)}")
     with output.progress():
-        deployment = backend.roll_back(target, about=deploy_metadata(message))
-    _abort_canaries(backend, deployment.name, message)
-    deployment = propagation.wait_for_router(backend, deployment)
+        deployment = rollback.roll_back(backend, target, about)
     for warning in deployment.warnings:
         output.warn(warning)
     output.data(f"{deployment.name}\n")
     output.note(f"{describe_deployment(deployment, target.spec)}, as in version {target.number}")
-
-
-def _abort_canaries(backend: Backend, name: str, message: str | None) -> list[str]:
-    """Abort and remove the function's canaries, and return their names."""
-    from funker.spec.canary import read_canary
-
-    canaries = canaries_of([backend.find(name).name], backend.functions())
-    for canary in canaries:
-        if canary_info := read_canary(backend.deployed()[canary].labels):
-            backend.reject(canary_info.spec, deploy_metadata(message or "canary aborted"))
-        backend.remove(canary)
-    return canaries
 
 
 def _row(version: Version, *, now: float, is_rolled_back: bool) -> dict[str, Any]:

@@ -66,7 +66,7 @@ function NextStep({ fn, condition: { kind, cause, since }, me, reload }) {
   if (cause) return html`<a class="button" href="#/function/${cause}">View ${cause}</a>`;
   const versions = fn.versions ?? [];
   const previous = (since || kind === "start" || kind === "crash") && versions.slice(1).find((version) => !version.given_up && !version.repeats);
-  if (previous) return html`<${Rollback} name=${fn.name} version=${previous.number} me=${me} reload=${reload} main />`;
+  if (previous) return html`<${Rollback} name=${fn.name} version=${previous} me=${me} reload=${reload} main />`;
   if (kind === "jobs") return me.may.jobs && html`<a class="button" href="#/jobs?function=${fn.name}">View jobs</a>`;
   const example = kind === "errors" ? fn.failed : fn.slowest;
   return example && html`<a class="button" href="#/call/${example}">View ${kind === "errors" ? "the last failed call" : "a slow call"}</a>`;

@@ -138,6 +138,7 @@ class Function(DashboardRequest):
             details["versions"] = (
                 await context.fleet(fleet_api.versions(name), version=version) or []
             )
+            details["rollout"] = snapshot.functions[name].rollout or None
             details["settings"] = _settings(info) if info else None
         return details
 

@@ -14,8 +14,7 @@ from pydantic import AwareDatetime, BeforeValidator, Field
 from funker import __version__
 from funker.backends.errors import NoPolicy
 from funker.backends.models import DeployedFunction, LogLine
-from funker.backends.route_conflicts import require_free_address
-from funker.deploy import pending_deploys, propagation
+from funker.deploy import pending_deploys, rollback
 from funker.images.runtime import program_version
 from funker.names.canaries import canary_of
 from funker.protocol.errors import FunctionNotFound
@@ -23,6 +22,7 @@ from funker.reconciler.api.background_deploys import (
     BackgroundDeploy,
 )
 from funker.reconciler.api.context import FleetContext, FleetRequest
+from funker.spec.access import Access
 from funker.spec.canary import LABEL as CANARY_LABEL
 from funker.spec.parse.values import rfc3339
 from funker.spec.versions import (
@@ -159,10 +159,12 @@ class Versions(_FunctionRequest):
     do = "versions"
 
     def handle(self, fleet: FleetContext) -> object:
-        versions = fleet.backend.versions(fleet.find(self.name).name)
+        function = fleet.find(self.name)
+        versions = fleet.backend.versions(function.name)
         rolled_back = rolled_back_numbers(versions)
+        access = Access.from_json(function.http)
         return [
-            _describe_version(version, is_rolled_back=version.number in rolled_back)
+            _describe_version(version, access, is_rolled_back=version.number in rolled_back)
             for version in versions
         ]
 
@@ -181,13 +183,16 @@ class Rollback(_FunctionRequest):
         backend = fleet.backend
         name = fleet.find(self.name).name
         target = rollback_target(name, backend.versions(name), self.version)
-        assert target.spec is not None
-        require_free_address(target.spec, backend.functions())
+        opened = rollback.check(backend, target)
         fleet.deploys.cancel(name)
         metadata = DeployInfo(by=self.by, message=self.message)
-        deployment = backend.roll_back(target, about=metadata)
-        propagation.wait_for_router(backend, deployment)
-        return {"version": target.number, "replicas": deployment.replicas}
+        deployment = rollback.roll_back(backend, target, metadata)
+        return {
+            "version": target.number,
+            "replicas": deployment.replicas,
+            "opens": [grant.effect for grant in opened],
+            "warnings": list(deployment.warnings),
+        }
 
 
 class Rm(_FunctionRequest):
@@ -236,7 +241,8 @@ def describe_function(
     }
 
 
-def _describe_version(version: Version, *, is_rolled_back: bool) -> dict[str, Any]:
+def _describe_version(version: Version, access: Access, *, is_rolled_back: bool) -> dict[str, Any]:
+    """`access` is what the function allows now."""
     metadata = version.about
     spec = version.spec
     return {
@@ -250,6 +256,8 @@ def _describe_version(version: Version, *, is_rolled_back: bool) -> dict[str, An
         "image": (spec.image_name or spec.image) if spec else "",
         # Call records refer to the image by this digest.
         "digest": spec.image if spec else "",
+        # What a rollback to this version would allow in addition.
+        "opens": [grant.effect for grant in Access.of(spec).beyond(access)] if spec else [],
     }
 
 

@@ -1,9 +1,9 @@
-"""Canary releases and automatic rollbacks.
+"""Owns every rollout from its deploy to its end: canaries, watch periods and automatic rollbacks.
 
-canary_decision  decides whether to promote or abort a canary (pure)
-canary_release   executes that decision
-deploy_watch     decides whether to roll back a version during its watch period (pure)
-deploy_revert    executes that rollback
-auto_rollback    decides on rollbacks for functions deployed from stack files (pure)
-regression       compares the error rate of a new version with the previous one (pure)
+Each rollout has a stored record (`spec.rollout`), whose steps are in `deploy.rollout_steps`.
+
+judge       decides from a record and an observation what becomes of a version (pure)
+tracker     follows all rollouts, and decides what to store and which step to run (pure)
+executor    stores records and runs steps, in threads
+regression  compares the error rate of a new version with the previous one, for a hint (pure)
 """

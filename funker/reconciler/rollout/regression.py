@@ -2,30 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from funker.spec.rollout import CallCount
 from funker.telemetry.latency_regression import fails_more
-
-
-@dataclass(slots=True)
-class CallCount:
-    """Accumulates calls and errors from the router's counters, which reset when it restarts."""
-
-    calls: int = 0
-    errors: int = 0
-    _last: tuple[int, int] | None = None
-
-    def update(self, calls: int, errors: int) -> None:
-        previous = self._last
-        if previous is not None:
-            was_reset = calls < previous[0]
-            self.calls += calls if was_reset else calls - previous[0]
-            self.errors += errors if was_reset else errors - previous[1]
-        self._last = calls, errors
-
-    @property
-    def error_rate(self) -> float:
-        return self.errors / self.calls if self.calls else 0.0
 
 
 class Regression:
@@ -45,7 +23,7 @@ class Regression:
                 self._previous = self._current
                 self._current = CallCount()
             self._version = version
-        self._current.update(calls, errors)
+        self._current = self._current.updated(calls, errors)
 
     @property
     def problem(self) -> str:

@@ -93,19 +93,19 @@ def test_deploy_and_rollback_warn_if_the_router_keeps_the_old_settings(machine: 
     up(machine, str(port))
     funker = Funker(machine.environ)
     source = machine.write(ADD, "add")
-    funker.ok("deploy", source)
     funker.ok("deploy", "--public", source)
+    funker.ok("deploy", source)
     reconciler = machine.controller()["reconciler"]
     warning = "the reconciler isn't responding, so the old settings of add"
 
     os.kill(reconciler, signal.SIGSTOP)
     try:
         assert warning in funker.ok("rollback", "add").stderr
-        assert warning in funker.ok("deploy", "--retries", "2", source).stderr
-        assert ask(port) == b"3"
+        assert warning in funker.ok("deploy", "--public", "--retries", "2", source).stderr
+        assert b"unauthorized" in ask(port)
     finally:
         os.kill(reconciler, signal.SIGCONT)
-    until(lambda: b"unauthorized" in ask(port))
+    until(lambda: ask(port) == b"3")
 
 
 def test_a_404_names_the_reconciler_if_the_router_cannot_learn_of_the_function(

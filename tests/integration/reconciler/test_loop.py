@@ -25,6 +25,7 @@ from funker.protocol.key_files import Keys, enable_curve, make_keys, parse
 from funker.protocol.messages import Call, Ping, Query, decode, encode
 from funker.reconciler import loop
 from funker.reconciler.loop import Reconciler
+from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.reconciler.router_link import Link
 from funker.spec import ScalePolicy
 from funker.util import process_log
@@ -32,6 +33,7 @@ from tests.deployed import deployed
 from tests.limits import NEVER_S
 from tests.ports import free_port
 from tests.releases import PREVIOUS, unpacked
+from tests.unit.cli.fake_backend import FakeBackend
 from tests.warm_python import Popen
 
 PATIENCE = 30.0
@@ -238,8 +240,8 @@ def fleet():
     )
 
 
-def no_trials(command):
-    raise AssertionError(command)
+def no_rollouts(fleet):
+    return RolloutExecutor(FakeBackend(), fleet)
 
 
 @pytest.fixture
@@ -248,7 +250,7 @@ async def said(fleet, router):
     sayings = Sayings()
     link = Link(router.control, router.keys())
     with sayings.attached():
-        running = asyncio.create_task(Reconciler(fleet, link, no_trials).run())
+        running = asyncio.create_task(Reconciler(fleet, link, no_rollouts(fleet)).run())
         yield sayings
         running.cancel()
         with contextlib.suppress(asyncio.CancelledError):
@@ -303,7 +305,7 @@ async def test_a_watcher_follows_changes_across_a_failover(
 async def test_callers_hear_why_the_jobs_process_can_t_run(fleet, router):
     problem = ControllerFailed("jobs wait for node2", hint="They run when the node is back.")
     link = Link(router.control, router.keys())
-    reconciler = Reconciler(fleet, link, no_trials, jobs_problem=lambda: problem)
+    reconciler = Reconciler(fleet, link, no_rollouts(fleet), jobs_problem=lambda: problem)
     caller = LoopTransport(router.address, keys=router.keys())
     running = asyncio.create_task(reconciler.run())
     try:
@@ -424,7 +426,8 @@ async def test_a_link_with_another_key_is_not_heard(router):
     public, secret = (strangers[f"ROUTER_{which}"].encode() for which in ("PUBLIC", "SECRET"))
     sayings = Sayings()
     link = Link(router.control, Keys(router=router.keys().router, public=public, secret=secret))
-    running = asyncio.create_task(Reconciler(Fleet(), link, no_trials).run())
+    fleet = Fleet()
+    running = asyncio.create_task(Reconciler(fleet, link, no_rollouts(fleet)).run())
     with sayings.attached():
         assert "has another key" in await sayings.hears("no router responds")
     running.cancel()

@@ -24,6 +24,7 @@ from funker.backends.models import (
     NodeReport,
     PreparedImage,
 )
+from funker.backends.rollout_store import RolloutStore
 from funker.client.call_encoding import decode_value, encode_value
 from funker.client.transport.base import invoke
 from funker.jobs.dashboard.overview import Snapshot
@@ -32,6 +33,7 @@ from funker.protocol.key_permissions import DASHBOARD_FUNCTION, JOBS
 from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
+from funker.spec.access import AccessState
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
@@ -50,7 +52,7 @@ ID = "0123456789abcdef0123456789abcdef"
 OTHER = "0123456789ab00000000000000000000"
 
 
-class FakeBackend(StoreBackend):
+class FakeBackend(StoreBackend, RolloutStore):
     """A `Backend` in memory. Tests can read what commands have changed."""
 
     name = "memory"
@@ -193,6 +195,13 @@ class FakeBackend(StoreBackend):
         name = self._choose(name)
         del self.specs[name]
         self._versions.remove_all(name)
+        self.remove_rollouts(name)
+
+    def access(self, name: str) -> AccessState | None:
+        return AccessState.from_stored(self.specs[name]) if name in self.specs else None
+
+    def has_controller(self) -> bool:
+        return self._is_up
 
     def renew_login(self, spec: FunctionSpec) -> None: ...
 

@@ -16,7 +16,17 @@ _MARKER = "restore.json"
 _PUBLIC_KEY = "backup-key.json"
 #: Entries that describe running processes, or that a controller recreates.
 _TRANSIENT = frozenset(
-    {"controller.json", "handouts", "lock", "logs", "releases", "run", "runtime", "sockets"}
+    {
+        "controller.json",
+        "handouts",
+        "lock",
+        "logs",
+        "releases",
+        "rollouts",
+        "run",
+        "runtime",
+        "sockets",
+    }
 )
 
 

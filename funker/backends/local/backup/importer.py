@@ -129,6 +129,8 @@ def _move_into_place(staged: StateDirectory, state: StateDirectory) -> None:
     # SQLite would apply an earlier store's write-ahead log to the restored one.
     for path in state.root.glob(f"{state.jobs.name}*"):
         path.unlink()
+    # The first router would apply the access in an earlier router's cached catalogue.
+    remove_tree(state.dispatch_log)
     for source in sorted(staged.root.iterdir()):
         target = state.root / source.name
         if target.is_symlink() or not target.is_dir():

@@ -150,7 +150,7 @@ class ServiceChange:
     def _restore(self, before: Service) -> None:
         is_in_place = self._stops_first and not stack_of(before)
         overrides = {"UpdateConfig": UPDATE_IN_PLACE} if is_in_place else {}
-        self._services.update(before["ID"], before["Spec"] | overrides)
+        self._services.update(before["ID"], before["Spec"] | overrides, is_undo=True)
 
 
 class ServiceEdit(ServiceChange):

@@ -208,7 +208,7 @@ class ServiceRollout:
                 self._release(change)
                 yield
             except BaseException:
-                self._services.update(before["ID"], before["Spec"])
+                self._services.update(before["ID"], before["Spec"], is_undo=True)
                 raise
 
     def _release(self, change: ServiceChange) -> None:

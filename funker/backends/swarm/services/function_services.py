@@ -12,16 +12,19 @@ from typing import Any
 import docker.auth
 import docker.errors
 
+from funker.backends.access_change import access_after_write
 from funker.backends.errors import BackendError, NameTaken, NoPolicy, Removed
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.network import removed_network_error
 from funker.backends.swarm.services.placement import Node, is_down
 from funker.backends.swarm.services.service_reader import (
     Service,
+    access_of,
     container_of,
     desired_replicas,
     grace_period_of,
     is_function,
+    labels_of,
     policies_of,
     stack_of,
 )
@@ -37,6 +40,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.names import lookup
 from funker.progress_log import report_progress
+from funker.spec.access import AccessState
 from funker.spec.labels import FUNCTION_LABEL, PINNED_LABEL, read_policies
 
 #: Attempts to write a service when concurrent updates cause version conflicts.
@@ -126,13 +130,21 @@ class Services:
             raise removed_network_error(exc) or exc from exc.__cause__
 
     def update(
-        self, service_id: str, desired_spec: dict[str, Any], *, restart: bool = False
+        self,
+        service_id: str,
+        desired_spec: dict[str, Any],
+        *,
+        restart: bool = False,
+        is_undo: bool = False,
     ) -> None:
         """Write a new spec, but keep the autoscaler's replica count, clamped to the new limits.
 
-        With `restart`, all tasks are replaced, like `docker service update --force`.
+        With `restart`, all tasks are replaced, like `docker service update --force`. A function's
+        access never widens. Raises like `access_after_write`, unless the write `is_undo`.
         """
-        policy = read_policies(desired_spec.get("Labels") or {}).active_scale
+        labels = desired_spec.get("Labels") or {}
+        policy = read_policies(labels).active_scale
+        own_access = AccessState.from_labels(labels).own
         for attempt in itertools.count(1):
             latest = self._inspect(service_id, desired_spec["Name"])
             # Resetting this counter would restart all tasks.
@@ -141,13 +153,17 @@ class Services:
             replicas = desired_replicas(latest["Spec"])
             if policy and replicas is not None and policies_of(latest).active_scale:
                 desired_spec["Mode"] = {"Replicated": {"Replicas": max(1, policy.clamp(replicas))}}
+            if is_undo:
+                access = access_of(latest).with_version(own_access)
+            else:
+                access = access_after_write(desired_spec["Name"], access_of(latest), own_access)
             try:
                 self._engine.api.update_service(
                     service_id,
                     latest["Version"]["Index"],
                     task_template=desired_spec["TaskTemplate"],
                     name=desired_spec["Name"],
-                    labels=desired_spec.get("Labels") or {},
+                    labels=access.to_labels(labels),
                     mode=desired_spec["Mode"],
                     update_config=desired_spec.get("UpdateConfig"),
                     rollback_config=desired_spec.get("RollbackConfig"),
@@ -184,7 +200,7 @@ class Services:
         return self._edit(service, apply, cached=service)
 
     def restore_spec(self, service: Service, spec: Mapping[str, Any]) -> bool:
-        """Restore an earlier spec, but keep the replica count.
+        """Restore an earlier spec, but keep the replica count, and widen no access.
 
         Returns False if the function was redeployed since `service` was read.
         """
@@ -193,10 +209,26 @@ class Services:
             if container_of(latest) != container_of(service):
                 return
             force = latest["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
+            access = access_of({"Spec": spec}).current.limited_to(access_of(latest).current)
             latest["Spec"] = {**copy.deepcopy(dict(spec)), "Mode": latest["Spec"]["Mode"]}
+            latest["Spec"]["Labels"] = AccessState(access, access).to_labels(labels_of(latest))
             latest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
 
         return self._edit(service, restore)
+
+    def update_access(
+        self, service: Service, change: Callable[[AccessState], AccessState]
+    ) -> AccessState:
+        """Change the labels that hold a function's access, and return the result."""
+        access = access_of(service)
+
+        def apply(latest: Service) -> None:
+            nonlocal access
+            access = change(access_of(latest))
+            latest["Spec"]["Labels"] = access.to_labels(labels_of(latest))
+
+        self._edit(service, apply, cached=service)
+        return access
 
     def unpin(self, service: Service) -> bool:
         """Resume autoscaling, and return whether the function was pinned. Raises `NoPolicy`."""

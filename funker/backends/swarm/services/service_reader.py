@@ -24,6 +24,7 @@ from funker.images.dockerfiles.runtime_dockerfile import UID
 from funker.protocol.defaults import DEFAULT_HANDLER_TIMEOUT_S
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Network, SpecError, parse_duration
+from funker.spec.access import AccessState, with_own_access
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
     CREATED_LABEL,
@@ -84,6 +85,10 @@ def policies_of(service: Service) -> Policies:
     mode = ", ".join(service["Spec"]["Mode"]).lower()
     problem = f"it has labels of scaling, but its mode is {mode}; only `replicated` can be scaled"
     return replace(policies, scale=None, pinned=False, problems=(*policies.problems, problem))
+
+
+def access_of(service: Service) -> AccessState:
+    return AccessState.from_labels(labels_of(service))
 
 
 def is_updating(service: Service) -> bool:
@@ -216,11 +221,12 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
     """Return the function spec that would deploy to this service. `networks` maps IDs to names.
 
     Omits what a deploy adds automatically: the key, the `funker` network, the node constraint for a
-    local image, and the default user. Raises `SpecError` if no deploy could create the service.
+    local image, the default user, and a restriction of its access. Raises `SpecError` if no deploy
+    could create the service.
     """
     image = str(container_of(service).get("Image") or "")
     attachments = aliases_by_network(service["Spec"]).items()
-    return FunctionSpec(
+    stored = FunctionSpec(
         **_settings(service),
         # A stack file may refer to the image by tag, without a digest.
         image=image if "sha256:" in image else f"{image}@sha256:",
@@ -232,6 +238,7 @@ def spec_of(service: Service, networks: Mapping[str, str]) -> FunctionSpec:
             if aliases or networks.get(network_id) != NETWORK
         ),
     )
+    return with_own_access(stored)
 
 
 def valid_settings(service: Service) -> FunctionSettings:

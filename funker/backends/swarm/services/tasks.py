@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from funker.backends.errors import LOGIN_HINT, DeployFailed, ImageMissing, NoNodeFits
+from funker.backends.models import OldReplicas
 from funker.backends.swarm.services.placement import REGISTRY_HINT
 from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
 from funker.backends.swarm.services.service_spec import specs_equal
@@ -148,6 +149,20 @@ def version_fields(template: dict[str, Any]) -> dict[str, Any]:
     because changing it restarts no task whose node still satisfies it.
     """
     return {key: value for key, value in template.items() if key not in ("Networks", "Placement")}
+
+
+def old_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> OldReplicas:
+    """Return the replicas that run another version than the service's spec."""
+    current = version_fields(spec["TaskTemplate"])
+    states = {
+        f"{spec['Name']}.{_slot(task)}.{task['ID']}": state_of(task)
+        for task in tasks
+        if not specs_equal(version_fields(task["Spec"]), current)
+    }
+    return OldReplicas(
+        alive=frozenset(name for name, state in states.items() if state in ACTIVE_STATES),
+        unreachable=frozenset(name for name, state in states.items() if state == "orphaned"),
+    )
 
 
 def state_of(task: Task) -> str:

@@ -123,7 +123,7 @@ def test_an_interrupted_deploy_without_a_trial_restores_the_old_version(
     deploy = verified(before, made(generic_resources=GPU, env={"NEW": "1"}), monkeypatch, full=True)
     deploy.after = {"Spec": deploy.desired_spec}
     written: list[dict[str, Any]] = []
-    monkeypatch.setattr(deploy._services, "update", lambda _, spec: written.append(spec))
+    monkeypatch.setattr(deploy._services, "update", lambda _, spec, **__: written.append(spec))
 
     def interrupted(*_: Any, **__: Any) -> None:
         raise KeyboardInterrupt

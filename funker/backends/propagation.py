@@ -1,0 +1,120 @@
+"""Waits until the reconciler has passed a change of a function on to the router."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+
+from funker.backends.base import AccessManager
+from funker.backends.errors import BackendError
+from funker.names.canaries import canary_of
+from funker.protocol.errors import FunkerError
+from funker.protocol.status import RouterStatus
+from funker.spec import FunctionSpec
+from funker.spec.access import Access
+from funker.spec.versions import version_number_of
+
+#: A working reconciler reports at least this often, and passes a change on in a fraction of it.
+_REPORT_TIMEOUT_S = 5.0
+_POLL_INTERVAL_S = 0.05
+#: Delay before connecting again to a router that didn't respond.
+_RETRY_DELAY_S = 0.5
+
+
+class ReconcilerDown(BackendError):
+    """Raised when the reconciler doesn't report to the router."""
+
+    def __init__(self) -> None:
+        super().__init__("the reconciler isn't responding")
+
+
+def router_status(backend: AccessManager) -> RouterStatus:
+    """Raises `FunkerError` if no router responds."""
+    with backend.controller() as controller:
+        return RouterStatus.from_json(controller.query("status"))
+
+
+def wait_for_router(
+    backend: AccessManager,
+    is_done: Callable[[RouterStatus], bool],
+    *,
+    timeout_s: float,
+    needs_router: bool = False,
+) -> None:
+    """Poll the router's status until `is_done` accepts it.
+
+    Raises `ReconcilerDown`, or another `FunkerError` if the change doesn't arrive or no router
+    responds. With `needs_router`, a router has until the timeout to respond.
+    """
+    deadline = time.monotonic() + timeout_s
+    while True:
+        try:
+            return _poll(backend, is_done, deadline, max_report_age_s=timeout_s)
+        except FunkerError as error:
+            is_final = isinstance(error, ReconcilerDown) or time.monotonic() >= deadline
+            if is_final or not needs_router:
+                raise
+        time.sleep(_RETRY_DELAY_S)
+
+
+def require_reconciler(backend: AccessManager, *, timeout_s: float) -> None:
+    """Raise like `wait_for_router`, unless the reconciler has reported recently."""
+    wait_for_router(
+        backend,
+        lambda status: _report_age_s(status) < _REPORT_TIMEOUT_S,
+        timeout_s=timeout_s,
+        needs_router=True,
+    )
+
+
+def wait_for_version(backend: AccessManager, spec: FunctionSpec) -> list[str]:
+    """Wait until the router has a deployed spec. Return a warning if the reconciler is down."""
+    number = version_number_of(spec.labels)
+
+    def has_version(status: RouterStatus) -> bool:
+        function = status.functions.get(spec.name)
+        if function is None or (function.version or 0) < number:
+            return False
+        is_restricted = Access.of(spec).beyond(Access.from_json(function.http or {}))
+        return not is_restricted or canary_of(spec.name) in status.functions
+
+    try:
+        wait_for_router(backend, has_version, timeout_s=_REPORT_TIMEOUT_S)
+    except ReconcilerDown as error:
+        settings = f"the old settings of {spec.name}, including who may call it,"
+        return [f"{error.message}, so {settings} still apply. `funker up` restarts it"]
+    except FunkerError:
+        pass  # without a working router, there is nothing to wait for
+    return []
+
+
+def wait_for_removal(backend: AccessManager, name: str) -> None:
+    """Wait until the router no longer lists a removed function, if the controller is working."""
+
+    def is_gone(status: RouterStatus) -> bool:
+        return name not in status.functions or status.functions[name].http is None
+
+    with contextlib.suppress(FunkerError):
+        wait_for_router(backend, is_gone, timeout_s=_REPORT_TIMEOUT_S)
+
+
+def _poll(
+    backend: AccessManager,
+    is_done: Callable[[RouterStatus], bool],
+    deadline: float,
+    *,
+    max_report_age_s: float,
+) -> None:
+    with backend.controller() as controller:
+        while not is_done(status := RouterStatus.from_json(controller.query("status"))):
+            is_late = time.monotonic() >= deadline
+            if _report_age_s(status) > (_REPORT_TIMEOUT_S if is_late else max_report_age_s):
+                raise ReconcilerDown
+            if is_late:
+                raise BackendError("the router hasn't received the change in time")
+            time.sleep(_POLL_INTERVAL_S)
+
+
+def _report_age_s(status: RouterStatus) -> float:
+    return status.uptime_s if status.snapshot_age_s is None else status.snapshot_age_s

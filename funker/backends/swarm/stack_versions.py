@@ -1,0 +1,55 @@
+"""Remembers the versions of a stack's function, which `docker stack deploy` replaces at once."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from funker.backends.swarm.services.service_reader import Service, access_of
+from funker.backends.swarm.services.tasks import Task, old_replicas
+from funker.spec.access import Access
+
+#: Service specs to keep: the current one, and one to roll back to.
+_MAX_SPECS = 2
+
+
+def version_of(spec: Mapping[str, Any]) -> str:
+    """Return a hash of what a service's replicas run."""
+    container = spec["TaskTemplate"].get("ContainerSpec")
+    return hashlib.sha256(json.dumps(container, sort_keys=True).encode()).hexdigest()
+
+
+class StackVersions:
+    """The recent specs of one service, and the access that its old replicas allow."""
+
+    def __init__(self, service: Service) -> None:
+        #: Service specs by version. The latest version is last.
+        self.specs: dict[str, dict[str, Any]] = {}
+        self._limit: Access | None = None
+        if previous := service.get("PreviousSpec"):  # an update may be in progress
+            self.specs[version_of(previous)] = previous
+
+    def observe(self, service: Service) -> str:
+        """Record the service's spec, and return its version."""
+        version = version_of(service["Spec"])
+        if self.specs and (latest := next(reversed(self.specs))) != version:
+            replaced = access_of({"Spec": self.specs[latest]}).current
+            self._limit = replaced.limited_to(self._limit or replaced)
+        self.specs.pop(version, None)
+        self.specs[version] = service["Spec"]
+        while len(self.specs) > _MAX_SPECS:
+            del self.specs[next(iter(self.specs))]
+        return version
+
+    def access_limits(
+        self, service: Service, fetch_tasks: Callable[[], Sequence[Task]]
+    ) -> tuple[Access, ...]:
+        """Return the access of replaced versions, if it is narrower and they have replicas."""
+        if self._limit is not None and not (
+            access_of(service).current.beyond(self._limit)
+            and old_replicas(service["Spec"], fetch_tasks()).alive
+        ):
+            self._limit = None
+        return () if self._limit is None else (self._limit,)

@@ -1,0 +1,73 @@
+"""Rollbacks that a user requests, with `funker rollback` or on the dashboard."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from dataclasses import replace
+
+from funker.backends import propagation
+from funker.backends.base import Backend
+from funker.backends.errors import Overtaken
+from funker.backends.models import Deployment
+from funker.backends.route_conflicts import require_free_address
+from funker.deploy import rollout_steps
+from funker.names.canaries import canary_of
+from funker.spec.access import Access, Grant
+from funker.spec.rollout import RolloutRecord, canary_id
+from funker.spec.versions import DeployInfo, Version
+
+
+def check(backend: Backend, target: Version) -> list[Grant]:
+    """Return what a version allows beyond the function's access now. Raises `AddressTaken`."""
+    assert target.spec is not None
+    require_free_address(target.spec, backend.functions())
+    state = backend.access(target.spec.name)
+    return Access.of(target.spec).beyond(state.current) if state else []
+
+
+def roll_back(backend: Backend, target: Version, about: DeployInfo) -> Deployment:
+    """Restore a version that has passed `check`, and abort the function's canary."""
+    assert target.spec is not None
+    deployment = backend.roll_back(target, about=about)
+    # Afterwards, because the canary may be all that keeps the replaced version's access narrow. A
+    # promotion that has begun ends by itself, since the function has changed.
+    with contextlib.suppress(Overtaken):
+        abort_canary(backend, deployment.name, about)
+    return deployment
+
+
+def abort_canary(backend: Backend, name: str, about: DeployInfo) -> RolloutRecord | None:
+    """Reject and remove the function's canary. Return its record, or None if there is no canary.
+
+    Needs no reconciler. Raises `Overtaken` if the canary is already being promoted.
+    """
+    spec = backend.deployed().get(canary_of(name))
+    if spec is None or not (id := canary_id(spec.labels)):
+        return None
+    now = time.time()
+    record = next((each for each in backend.rollouts(name) if each.is_canary), None)
+    while record is None or record.id != id or not record.has_step:
+        decision = RolloutRecord(
+            function=name,
+            kind="canary",
+            id=id,
+            phase="watching",
+            started=now,
+            access=Access.of(spec),
+            decided_by=about.by,
+            revision=record.revision if record else 0,
+        ).decide("aborting", about.message or "canary aborted", now)
+        record = rollout_steps.save(backend, decision)
+    if record.phase == "promoting" or record.outcome == "promoted":
+        raise Overtaken(
+            f"the canary of {name} is already being promoted",
+            hint=f"Wait until `funker ls` no longer lists {canary_of(name)}, and roll back then.",
+        )
+    while record.id == id and record.has_step:
+        stored = rollout_steps.advance(
+            backend, record, lambda current: rollout_steps.run_step(backend, current, now)
+        )
+        record = stored or replace(record, phase="ended")  # the function has been removed
+    propagation.wait_for_removal(backend, canary_of(name))
+    return record

@@ -1,0 +1,56 @@
+"""Chooses what an automatic rollback deploys. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from funker.project import last_applied
+from funker.spec import FunctionSpec
+from funker.spec.access import FIELDS as ACCESS_FIELDS
+from funker.spec.access import Access
+from funker.spec.settings_table import SETTINGS
+from funker.spec.versions import NoVersion, Version, is_same, rollback_target, version_number_of
+
+#: The spec fields that can change without restarting replicas.
+_POLICY_FIELDS = frozenset(
+    {"labels", "replicas"}
+    | {row.field.partition(".")[0] for row in SETTINGS.values() if row.label and not row.variable}
+)
+
+
+def automatic_target(name: str, versions: Sequence[Version], now: float) -> Version:
+    """Return the version to roll back to. `versions` are newest first. Raises `NoVersion`.
+
+    After a deploy that changed only policies, the previous version has identical replicas and would
+    crash too. It is skipped if it is still within its own watch period. Otherwise its replicas have
+    proven stable and the cause lies elsewhere, so there is no rollback.
+    """
+    current = versions[0].spec
+    # Undo a manual rollback. An aborted canary's record also sets `gives_up`, but was never
+    # deployed.
+    if versions[0].gives_up and current and version_number_of(current.labels) == versions[0].number:
+        return rollback_target(name, versions, versions[0].gives_up)
+    while True:
+        target = rollback_target(name, versions)
+        assert target.spec is not None
+        if current is None or not _has_same_replicas(current, target.spec):
+            return target
+        if target.repeats or now >= target.at + target.spec.watch:
+            raise NoVersion(f"version {target.number} of {name} runs the same replicas")
+        remaining = (version for version in versions[1:] if version.number != target.number)
+        versions = [versions[0], *remaining]
+
+
+def with_access_limit(spec: FunctionSpec, limit: Access) -> FunctionSpec:
+    """Return the spec without what `limit` forbids, also in the options that `--keep` keeps."""
+    limited = Access.of(spec).limited_to(limit).applied_to(spec)
+    changed = {
+        field: getattr(limited, field)
+        for field in ACCESS_FIELDS.values()
+        if getattr(limited, field) != getattr(spec, field)
+    }
+    return limited.changed(labels=last_applied.updated(spec.labels, changed))
+
+
+def _has_same_replicas(spec: FunctionSpec, other: FunctionSpec) -> bool:
+    return is_same(spec, other.changed(**{field: getattr(spec, field) for field in _POLICY_FIELDS}))

@@ -1,0 +1,35 @@
+"""What the dashboard says about rollouts, and before a rollback that widens access."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.integration.dashboard.conftest import ALL
+from tests.integration.dashboard.shop import Shop
+from tests.integration.local.conftest import MachineOfItsOwn
+
+
+@pytest.fixture(scope="module")
+def shop():
+    with MachineOfItsOwn() as machine:
+        shop = Shop(machine)
+        machine.backend.up({"FUNKER_HTTP": str(shop.port), "FUNKER_REMOTE_DEPLOY": "1"})
+        shop.deploy("wiki", "def handle(): return 1", "--public")
+        shop.deploy("wiki", "def handle(): return 2")
+        shop.deploy("wiki", "def handle(): return 3")
+        yield shop
+
+
+def test_the_confirmation_of_a_rollback_says_what_becomes_public(shop, enter, axe):
+    page = enter(shop, shop.token("ann", *ALL), "function/wiki")
+    expect(page.locator(".rollout")).to_have_text(re.compile(r"^Version 3 is being watched until "))
+    private, public = (page.locator(".versions li").nth(index) for index in (1, 2))
+    for version in (private, public):
+        version.get_by_role("button", name="Roll back").click()
+
+    expect(private).to_contain_text("Roll back to version 2? Calls wait")
+    expect(public).to_contain_text("This opens wiki again: it is public, so anyone can call it")
+    assert axe(page) == []

@@ -1,0 +1,351 @@
+"""No response ever comes from a version whose own settings forbid it.
+
+The table combines each way to change a function, each access setting, both directions, and a
+reconciler that is up or down. Every run tests a diagonal, with one setting in each case.
+`scripts/test release` tests all of it, with one app for each setting at the same time.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from funker.names.canaries import canary_of
+from funker.spec.access import LABEL as RESTRICTED_ACCESS
+from tests.journeys.access import APP, SETTINGS, TRUST_THE_TESTS, App, Reconciler
+from tests.waiting import PATIENCE, until
+
+DIAGONAL = {
+    ("deploy", "widened", "up"): "public",
+    ("deploy", "narrowed", "down"): "path",
+    ("failed_deploy", "widened", "up"): "path",
+    ("canary", "narrowed", "up"): "identity",
+    ("promotion", "widened", "down"): "origin",
+    ("abort", "narrowed", "up"): "public",
+    ("rollback", "narrowed", "up"): "origin",
+    ("automatic_rollback", "widened", "up"): "public",
+    ("project_deploy", "narrowed", "up"): "identity",
+}
+#: The cases of the diagonal that every run also tests on a swarm.
+ON_A_SWARM = {("deploy", "widened", "up"), ("rollback", "narrowed", "up")}
+_numbers = itertools.count(1)
+
+
+@pytest.fixture(scope="module")
+def token(home):
+    home.funker.ok("up", env=TRUST_THE_TESTS)
+    created = home.funker.ok("keys", "create", "tester", "--call", "*", "-o", "json").json
+    yield created["token"]
+    home.funker.ok("keys", "rm", "tester")
+
+
+@pytest.fixture
+def reconciler(home):
+    reconciler = Reconciler(home)
+    yield reconciler
+    reconciler.resume()
+
+
+@pytest.fixture
+def new_app(home, token, reconciler):
+    apps = []
+
+    def create(setting="public"):
+        apps.append(App(home.funker, home.url, f"{setting}-{next(_numbers)}", setting, token))
+        return apps[-1]
+
+    yield create
+    reconciler.resume()
+    if names := {app.name for app in apps} & {*home.backend.deployed()}:
+        home.funker.ok("rm", "-y", *names)
+
+
+class Change:
+    """One app's way through a case. The apps of a case pause and resume the reconciler together."""
+
+    def __init__(self, home, app, direction, barriers):
+        self.home, self.app = home, app
+        self.old, self.new = ("narrow", "wide") if direction == "widened" else ("wide", "narrow")
+        #: Empty if the reconciler stays up.
+        self._barriers = barriers
+
+    @contextlib.contextmanager
+    def reconciler_as_in_the_case(self):
+        for barrier in self._barriers[:1]:
+            barrier.wait(2 * PATIENCE)
+        yield
+        self.app.until_requested(5)
+        for barrier in self._barriers[1:]:
+            barrier.wait(2 * PATIENCE)
+
+    @property
+    def is_refused(self):
+        return bool(self._barriers) and self.new == "narrow"
+
+    def start_with(self, *accesses, **variables):
+        for version, access in enumerate(accesses, start=1):
+            last = variables if version == len(accesses) else {}
+            assert (done := self.app.deploy(version, access, **last)).code == 0, done
+
+    def run(self, command, *, before, after):
+        """Run a command that replaces the version `before` with `after`."""
+        app = self.app
+        with self.reconciler_as_in_the_case():
+            done = command()
+            if self.is_refused:
+                assert done.code == 125, done
+                assert f"{app.name} is still open" in done.stderr
+                assert app.request().is_wide
+            else:
+                assert done.code == 0, done
+                is_enforced = self.new == "wide" and not self._barriers
+                assert app.request().is_wide == is_enforced, "the change applies at once"
+        if self.is_refused:
+            assert {each.version for each in [*app.authorized]} == {before}
+            app.until_settled(before, is_wide=True)
+        else:
+            app.until_settled(after, is_wide=self.new == "wide")
+        return done
+
+    def assert_no_request_failed(self):
+        assert {each.status for each in [*self.app.authorized]} == {200}, self.app.authorized
+
+    @contextlib.contextmanager
+    def canary(self, share, **variables):
+        """Run the block once version 2 gets requests as a canary. Yields its command."""
+        words = self.app.deploy_command(2, self.new, "--canary", share, **variables)
+        with self.app.funker.started(*words) as command:
+            try:
+                self.app.until_served_by(2)
+                yield command
+            except BaseException:
+                command.kill()
+                raise
+
+
+def deploy(change):
+    change.start_with(change.old)
+    with change.app.requested():
+        change.run(lambda: change.app.deploy(2, change.new, START_S="1"), before=1, after=2)
+    change.assert_no_request_failed()
+
+
+def project_deploy(change):
+    app = change.app
+    place = change.home.sources / app.name
+    place.mkdir()
+
+    def deploy_project(version, access):
+        function = {"source": str(APP), **app.fields(version, access, START_S="1")}
+        project = {"name": app.name, "functions": {app.name: function}}
+        (place / "funker.yaml").write_text(json.dumps(project))
+        return app.funker("deploy", cwd=place)
+
+    assert (done := deploy_project(1, change.old)).code == 0, done
+    with app.requested():
+        change.run(lambda: deploy_project(2, change.new), before=1, after=2)
+    change.assert_no_request_failed()
+
+
+def failed_deploy(change):
+    app = change.app
+    change.start_with(change.old)
+    with app.requested():
+        with change.reconciler_as_in_the_case():
+            done = app.deploy(2, change.new, FAULT="no start")
+        assert done.code == (125 if change.is_refused else 1), done
+        assert (f"{app.name} is still open" in done.stderr) == (change.old == "wide")
+        app.until_settled(1, is_wide=change.old == "wide")
+    change.assert_no_request_failed()
+
+
+def rollback(change):
+    app = change.app
+    change.start_with(change.new, change.old)
+    with app.requested():
+        done = change.run(lambda: app.funker("rollback", app.name), before=2, after=1)
+    assert (f"version 1 opens {app.name} again" in done.stderr) == (change.new == "wide")
+
+
+def automatic_rollback(change):
+    app = change.app
+    # On a swarm, the process also has to outlive its container's first health check.
+    lifetime_s = 3 if change.home.backend.name == "local" else 8
+    change.start_with(change.new, change.old, FAULT=f"crash after {lifetime_s}")
+
+    def note():
+        rows = app.funker.ok("ls", "-o", "json").json
+        (row,) = [row for row in rows if row["name"] == app.name]
+        return next((each["says"] for each in row["troubles"] if each["kind"] == "rollback"), "")
+
+    with app.requested():
+        with change.reconciler_as_in_the_case():
+            app.until_requested(10)
+        text = until(note, "the rollback", within=2 * PATIENCE)
+        app.until_settled(1, is_wide=False)
+    assert text.startswith("Rolled back from version 2 to 1: ")
+    assert ("the narrower access stays, without `--" in text) == (change.new == "wide")
+    assert not any(each.is_wide and each.version == 1 for each in app.anonymous)
+    kept = app.funker.ok("deploy", "--keep", "-e", "VERSION=3", "-e", "FAULT=", APP, app.name)
+    assert not app.request().is_wide, kept
+
+
+def canary(change):
+    """A canary that a user aborts, which needs no reconciler."""
+    app = change.app
+    change.start_with(change.old)
+    # Too slowly for a promotion, and for the gateway to reuse a lease of either version.
+    with app.requested(pause_s=0.6), change.canary("30%") as command:
+        with change.reconciler_as_in_the_case():
+            assert not app.request().is_wide
+            done = app.funker.ok("rollback", app.name)
+        assert ("is open again" in done.stderr) == (change.old == "wide")
+        assert command.wait(PATIENCE) == 1
+        app.until_settled(1, is_wide=change.old == "wide")
+
+
+def promotion(change):
+    app = change.app
+    change.start_with(change.old)
+    with app.requested(), change.canary("70%") as command:
+        with change.reconciler_as_in_the_case():
+            pass
+        _, stderr = command.communicate(timeout=3 * PATIENCE)
+        assert command.returncode == 0, stderr
+        app.until_settled(2, is_wide=change.new == "wide")
+    change.assert_no_request_failed()
+    assert [version.number for version in change.home.backend.versions(app.name)] == [2, 1]
+
+
+def abort(change):
+    app = change.app
+    change.start_with(change.old)
+    with app.requested(), change.canary("70%", FAULT="errors") as command:
+        with change.reconciler_as_in_the_case():
+            pass
+        _, stderr = command.communicate(timeout=PATIENCE)
+        assert (command.returncode, b"canary aborted" in stderr) == (1, True), stderr
+        assert (b"keeps its wider access" in stderr) == (change.old == "wide")
+        app.until_settled(1, is_wide=change.old == "wide")
+    assert canary_of(app.name) not in change.home.backend.deployed()
+    assert [version.number for version in change.home.backend.versions(app.name)] == [3, 2, 1]
+
+
+CHANGES = (
+    deploy, failed_deploy, canary, promotion, abort, rollback, automatic_rollback, project_deploy
+)  # fmt: skip
+#: In these changes, the reconciler that was down is replaced by a new one.
+WITH_RESTART = (promotion, abort, automatic_rollback)
+
+
+def cases():
+    for change, *rest in itertools.product(CHANGES, ("widened", "narrowed"), ("up", "down")):
+        case = (change.__name__, *rest)
+        if setting := DIAGONAL.get(case):
+            marks = () if case in ON_A_SWARM else pytest.mark.release(on="swarm")
+            yield pytest.param(change, *rest, [setting], marks=marks, id="-".join((*case, setting)))
+        name = "-".join((*case, "all"))
+        yield pytest.param(change, *rest, [*SETTINGS], marks=pytest.mark.release, id=name)
+
+
+@pytest.mark.parametrize(("change", "direction", "state", "settings"), [*cases()])
+def test_no_version_responds_to_what_its_own_settings_forbid(
+    home, new_app, reconciler, change, direction, state, settings
+):
+    how = signal.SIGKILL if change in WITH_RESTART else signal.SIGCONT
+    actions = (reconciler.pause, lambda: reconciler.resume(how)) if state == "down" else ()
+    barriers = [threading.Barrier(len(settings), action) for action in actions]
+
+    def run(app):
+        try:
+            change(Change(home, app, direction, barriers))
+        except threading.BrokenBarrierError:
+            pass  # another app has failed
+        except BaseException:
+            for barrier in barriers:
+                barrier.abort()
+            raise
+
+    with ThreadPoolExecutor(len(settings)) as threads:
+        list(threads.map(run, [new_app(setting) for setting in settings]))
+    assert not any(barrier.broken for barrier in barriers)
+
+
+@pytest.mark.release(on="swarm")
+def test_a_request_that_waits_for_a_replica_is_checked_against_the_version_that_gets_it(
+    home, new_app
+):
+    apps = [new_app(setting) for setting in SETTINGS]
+
+    def check(app):
+        assert app.deploy(1, "wide", "--replicas", "0").code == 0
+        with ThreadPoolExecutor(1) as client, home.backend.controller() as router:
+            until(lambda: app.name in router.query("status")["functions"], "the function")
+            waiting = client.submit(app.request)
+            until(lambda: router.query("status")["functions"][app.name]["queued"], "the request")
+            assert app.deploy(2, "narrow").code == 0
+            return waiting.result()
+
+    with ThreadPoolExecutor(len(apps)) as threads:
+        responses = list(threads.map(check, apps))
+    assert [(each.status, each.is_wide) for each in responses] == [
+        (401, False),
+        (401, False),
+        (200, False),
+        (200, False),
+    ]
+
+
+@pytest.mark.release(on="swarm")
+def test_the_reconciler_widens_the_access_of_a_deploy_that_was_killed(home, new_app):
+    app = new_app()
+    assert app.deploy(1, "narrow").code == 0
+    with app.requested():
+        with app.funker.started(*app.deploy_command(2, "wide", START_S="3")) as command:
+            until(lambda: RESTRICTED_ACCESS in home.backend.find(app.name).labels, "the write")
+            command.kill()
+        app.until_settled(2, is_wide=True)
+    assert RESTRICTED_ACCESS not in home.backend.find(app.name).labels
+
+
+@pytest.mark.release(on="swarm")
+@pytest.mark.parametrize(
+    ("interruption", "stays_closed"), [(signal.SIGKILL, True), (signal.SIGINT, False)]
+)
+def test_a_deploy_that_is_interrupted_after_it_has_narrowed_the_access(
+    home, new_app, interruption, stays_closed
+):
+    app = new_app()
+    assert app.deploy(1, "wide").code == 0
+    slow = app.deploy_command(2, "narrow", "--release-command", "sleep 20")
+    with app.funker.started(*slow) as command:
+        until(lambda: not app.request().is_wide, "narrower access")
+        command.send_signal(interruption)
+    if stays_closed:
+        hint = "a deploy has turned off `--public`. If it was interrupted, deploy again"
+        until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
+        app.until_settled(1, is_wide=False)
+        assert app.deploy(1, "wide").code == 0
+    app.until_settled(1, is_wide=True)
+    assert [version.number for version in home.backend.versions(app.name)] == [1]
+
+
+@pytest.mark.release(on="swarm")
+@pytest.mark.parametrize("options", [("--check", "x=1"), ("--canary", "10%")], ids=str)
+def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
+    home, new_app, reconciler, options
+):
+    app = new_app()
+    assert app.deploy(1, "wide").code == 0
+    reconciler.pause()
+    with home.backend.controller() as router:
+        until(lambda: router.query("controller")["snapshot_age_s"] > 5, "an overdue report")
+    done = app.deploy(2, "narrow", *options)
+    assert (done.code, f"{app.name} is still open: it is public" in done.stderr) == (125, True)
+    assert canary_of(app.name) not in home.backend.deployed()

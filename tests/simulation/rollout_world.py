@@ -1,0 +1,307 @@
+"""A backend in memory whose every operation can fail, and a reconciler that can crash.
+
+The deploy procedure, the stores, the judge, the tracker and the steps are the product's own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import Counter
+
+from funker.backends import access_change, deployment
+from funker.backends.deployment import RunningVersion, WriteResult
+from funker.backends.errors import DeployFailed, EngineUnavailable
+from funker.backends.labelled_store import StoreBackend
+from funker.backends.models import DeployedFunction, ExpectedState, OldReplicas
+from funker.backends.rollout_store import RolloutStore
+from funker.names.canaries import canary_of
+from funker.protocol.errors import FunctionNotFound, FunkerError
+from funker.protocol.status import CrashLoop, FunctionStatus, RouterStatus
+from funker.reconciler.rollout.executor import RolloutExecutor
+from funker.reconciler.rollout.tracker import RolloutTracker
+from funker.spec.access import Access, AccessState, with_own_access
+from funker.spec.canary import weight_of
+from funker.spec.labels import write_policies
+from funker.spec.versions import NO_DEPLOY_INFO, version_number_of, without_version_labels
+from tests.unit.cli.fake_backend import MemoryStore
+
+CRASH_LOOP = CrashLoop(crashes=3, how="exited with status 1", uptime_s=5)
+
+
+class Crash(BaseException):
+    """The reconciler's process has died."""
+
+
+class Faults:
+    """Makes operations fail, before or after they have taken effect."""
+
+    def __init__(self, random):
+        self._random = random
+        self.rate = 0.0
+        self.is_crashed = False
+        self.injected = Counter()
+
+    @contextlib.contextmanager
+    def operation(self):
+        self._maybe_fail("before")
+        yield
+        self._maybe_fail("after")
+
+    @contextlib.contextmanager
+    def suspended(self):
+        rate, self.rate = self.rate, 0.0
+        yield
+        self.rate = rate
+
+    def _maybe_fail(self, when):
+        if not self.is_crashed and self._random.random() < self.rate:
+            self.is_crashed = self._random.random() < 0.3
+            self.injected["crash" if self.is_crashed else "error", when] += 1
+            if not self.is_crashed:
+                raise EngineUnavailable("the engine doesn't respond")
+        if self.is_crashed:
+            raise Crash
+
+
+class _Store(MemoryStore):
+    def __init__(self, faults):
+        super().__init__()
+        self._faults = faults
+
+    def put(self, *arguments):
+        with self._faults.operation():
+            return super().put(*arguments)
+
+    def items(self, *arguments):
+        with self._faults.operation():
+            return super().items(*arguments)
+
+    def remove(self, item):
+        with self._faults.operation():
+            super().remove(item)
+
+
+class Backend(StoreBackend, RolloutStore):
+    """A version behaves as its image's name says: good, errors, quiet, crashes or broken."""
+
+    def __init__(self, faults):
+        super().__init__(_Store(faults))
+        self.faults = faults
+        #: Specs in their stored form.
+        self.specs = {}
+        #: Every spec that was ever written, in order.
+        self.writes = []
+        self._functions = {}
+
+    def write(self, spec):
+        self.specs[spec.name] = spec
+        self.writes.append(spec)
+        labels = spec.labels | write_policies(spec)
+        self._functions[spec.name] = DeployedFunction(spec=spec, labels=labels, wanted=1, running=1)
+
+    def observe(self):
+        return {name: self._functions[name] for name in self.specs}
+
+    def deployed(self):
+        with self.faults.operation():
+            return {
+                name: without_version_labels(with_own_access(spec))
+                for name, spec in self.specs.items()
+            }
+
+    def functions(self):
+        with self.faults.operation():
+            return [*self.observe().values()]
+
+    def find(self, name):
+        with self.faults.operation():
+            if name not in self.specs:
+                raise FunctionNotFound(name)
+            return self.observe()[name]
+
+    def versions(self, name):
+        return deployment.version_history(self._versions.history(name), self._running(name))
+
+    def deploy(self, spec, *, about=NO_DEPLOY_INFO, expected=None, back_to=0):
+        running = self._running(spec.name)
+        spec = deployment.assign_version(
+            spec, running, self._versions, about=about, back_to=back_to
+        )
+        rollout = _Rollout(self, spec)
+        return access_change.deploy(
+            self,
+            spec,
+            lambda: deployment.deploy(spec, rollout, self._versions, network="", expected=expected),
+        )
+
+    def roll_back(self, version, *, about):
+        expected = ExpectedState(version.spec, is_exact=False)
+        return self.deploy(version.spec, about=about, expected=expected, back_to=version.number)
+
+    def remove(self, name, **_):
+        self._versions.remove_all(name)
+        with self.faults.operation():
+            self.specs.pop(name, None)
+
+    def access(self, name):
+        with self.faults.operation():
+            return AccessState.from_stored(self.specs[name]) if name in self.specs else None
+
+    def update_access(self, name, change):
+        with self.faults.operation():
+            state = change(AccessState.from_stored(self.specs[name]))
+            self.write(state.to_stored(self.specs[name]))
+            return state
+
+    def old_replicas(self, _):
+        with self.faults.operation():
+            return OldReplicas()
+
+    def has_controller(self):
+        return True
+
+    def controller(self):
+        return contextlib.nullcontext(self)
+
+    def query(self, _):
+        """Respond as a router that learns of each change at once."""
+        functions = {
+            name: {"http": function.http, "version": version_number_of(function.labels)}
+            for name, function in self.observe().items()
+        }
+        return {"functions": functions}
+
+    def _running(self, name):
+        spec = self.specs.get(name)
+        return spec and RunningVersion(with_own_access(spec), 0.0, lambda: True)
+
+
+class _Rollout:
+    def __init__(self, backend, spec):
+        self._backend, self._spec = backend, spec
+        self._before = backend.specs.get(spec.name)
+
+    def old_spec(self):
+        return self._before and with_own_access(self._before)
+
+    def new_spec(self):
+        return self._spec
+
+    def write(self):
+        spec = self._spec
+        if self._before is None:
+            self._backend.write(spec)
+            return WriteResult(outcome="created", replicas=1, restarted=True)
+        if spec.image == "sha256:broken":
+            raise DeployFailed(f"{spec.name} can't load its handler")
+        with self._backend.faults.operation():
+            latest = AccessState.from_stored(self._backend.specs[spec.name])
+            access = access_change.access_after_write(spec.name, latest, Access.of(spec))
+            self._backend.write(access.to_stored(spec))
+        outcome = "unchanged" if self.old_spec() == spec else "updated"
+        return WriteResult(outcome=outcome, replicas=1, restarted=True)
+
+    def wait(self):
+        with self._backend.faults.operation():
+            pass
+
+    def revert(self):
+        with self._backend.faults.operation():
+            old = self.old_spec()
+            latest = AccessState.from_stored(self._backend.specs[old.name])
+            self._backend.write(latest.with_version(Access.of(old)).to_stored(old))
+        return True
+
+
+class World:
+    """Commands and observations take a random number of steps."""
+
+    def __init__(self, random):
+        self.random = random
+        self.faults = Faults(random)
+        self.backend = Backend(self.faults)
+        self.now = 0.0
+        self._started = time.time()
+        self.restart_router()
+        self.restart_reconciler()
+
+    def restart_router(self):
+        self._epoch = f"router-{self.now}-{self.random.random()}"
+        self._counts = {}
+
+    def restart_reconciler(self):
+        self.faults.is_crashed = False
+        self._tracker = None
+        self._executor = RolloutExecutor(self.backend, None, clock=self._unix)
+        self._commands = []
+        self._functions = None
+        self._observation = None
+
+    def step(self, seconds):
+        self.now += seconds
+        self._count_calls()
+        try:
+            with contextlib.suppress(FunkerError):
+                self._observe()
+            self._run_commands()
+            if self._functions is not None:
+                status = self._router_status()
+                self._commands += self._tracker.plan(
+                    self._functions, self._functions, status, self.now, self._unix()
+                )
+        except Crash:
+            self.restart_reconciler()
+
+    @property
+    def is_idle(self):
+        return self._functions == self.backend.observe() and not (
+            self._commands or any(map(self._tracker.is_in_progress, self._functions))
+        )
+
+    def _unix(self):
+        return self._started + self.now
+
+    def _observe(self):
+        if self._tracker is None:
+            records = self._executor.stored_records()
+            self._tracker = RolloutTracker()
+            self._tracker.load(records)
+        if self._observation is None:
+            self._tracker.begin_observation()
+            self._observation = self.backend.observe()
+        if self.random.random() < 0.6:
+            self._functions, self._observation = self._observation, None
+            self._tracker.end_observation()
+
+    def _run_commands(self):
+        for command in [each for each in self._commands if self.random.random() < 0.6]:
+            self._commands.remove(command)
+            try:
+                stored = self._executor.execute(command)
+                if self.random.random() < 5 * self.faults.rate:
+                    self.faults.injected["repetition"] += 1
+                    stored = self._executor.execute(command)
+            except FunkerError:
+                self._tracker.on_failed(command, self.now)
+            else:
+                following = self._tracker.on_done(command, stored, self.now)
+                self._commands += [following] if following else []
+
+    def _count_calls(self):
+        self._counts = {name: self._counts.get(name, Counter()) for name in self.backend.specs}
+        for name, spec in self.backend.specs.items():
+            is_idle = name.endswith(canary_of("")) and not weight_of(spec.labels)
+            calls = 0 if is_idle or spec.image == "sha256:quiet" else self.random.randint(1, 6)
+            self._counts[name].update(calls=calls, faults=calls * (spec.image == "sha256:errors"))
+
+    def _router_status(self):
+        functions = {
+            name: FunctionStatus(
+                free=1,
+                crash_loop=CRASH_LOOP if spec.image == "sha256:crashes" else None,
+                **self._counts.get(name, {}),
+            )
+            for name, spec in self.backend.specs.items()
+        }
+        return RouterStatus(epoch=self._epoch, functions=functions)

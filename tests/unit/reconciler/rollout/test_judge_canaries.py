@@ -1,0 +1,140 @@
+"""When a canary is promoted or aborted."""
+
+from __future__ import annotations
+
+import json
+import random
+
+import pytest
+
+from funker.backends.models import DeployedFunction
+from funker.protocol.status import CrashLoop, FunctionStatus
+from funker.reconciler.rollout.judge import Observation, judge
+from funker.spec import FunctionSpec
+from funker.spec.canary import CANARY_TIMEOUT_S, PROMOTION_CALLS, as_canary
+from funker.spec.rollout import RolloutRecord
+
+ADD = FunctionSpec(name="add", image="sha256:1")
+
+
+def observed(spec):
+    return DeployedFunction(spec=spec, labels=spec.labels, wanted=1, running=1)
+
+
+FUNCTION, CANARY, OTHER_CANARY = (
+    observed(spec) for spec in (ADD, as_canary(ADD, 0.1, at=1), as_canary(ADD, 0.1, at=2))
+)
+
+
+def judged(record, new, old, now=0.0, **fields):
+    """Return the next record, given the router's counts of calls and errors of both versions."""
+    seen = {
+        "function": FUNCTION,
+        "status": FunctionStatus(calls=old[0], faults=old[1]),
+        "canary": CANARY,
+        "canary_status": FunctionStatus(calls=new[0], faults=new[1]),
+    }
+    return judge(record, Observation(name="add", **seen | fields), now, of_canary=True)
+
+
+def started():
+    return judged(None, (0, 0), (0, 0))
+
+
+@pytest.mark.parametrize(
+    ("new", "old", "phase"),
+    [
+        ((3, 2), (100, 0), "watching"),
+        ((3, 3), (100, 0), "aborting"),
+        ((40, 3), (100, 0), "aborting"),
+        ((40, 3), (100, 1), "watching"),  # perhaps by chance
+        ((40, 12), (100, 1), "aborting"),
+        ((PROMOTION_CALLS, 6), (450, 45), "promoting"),  # both versions fail one call in ten
+        ((20, 20), (100, 55), "aborting"),  # can't fail twice as often, but never works
+        (
+            (PROMOTION_CALLS, 25),
+            (5, 0),
+            "watching",
+        ),  # too few calls to compare with, so no release either
+        ((40, 3), (10, 5), "watching"),  # the present version fails as well
+        ((PROMOTION_CALLS, 2), (0, 0), "promoting"),
+        ((PROMOTION_CALLS, 3), (100, 50), "promoting"),
+        ((PROMOTION_CALLS - 1, 0), (0, 0), "watching"),
+    ],
+)
+def test_few_calls_decide(new, old, phase):
+    record = judged(None, (7, 7), (900, 300))
+    assert record.phase == "watching", "earlier calls don't count"
+    record = judged(record, (7 + new[0], 7 + new[1]), (900 + old[0], 300 + old[1]))
+    assert record.phase == phase
+    if phase != "watching":
+        assert judged(record, (999, 999), (999, 300)) == record, "a decision is final"
+
+
+@pytest.mark.parametrize("share", [0.1, 0.5, 0.9])
+@pytest.mark.parametrize("failure_rate", [0.05, 0.2, 0.5])
+def test_an_equally_good_version_is_promoted(share, failure_rate):
+    chance = random.Random(1)
+
+    def decision():
+        record, new, old = None, [0, 0], [0, 0]
+        while (record := judged(record, new, old)).phase == "watching":
+            version = new if chance.random() < share else old
+            version[0] += 1
+            version[1] += chance.random() < failure_rate
+        return record.phase
+
+    assert sum(decision() == "promoting" for _ in range(50)) >= 38
+
+
+@pytest.mark.parametrize(
+    ("new", "old", "reason"),
+    [
+        ((PROMOTION_CALLS, 25), (5, 0), "25 of 50 calls failed, 0 of 5 in the current version"),
+        ((4, 0), (9, 0), "it had only 4 calls in 10 minutes"),
+    ],
+)
+def test_an_undecided_canary_is_aborted_at_its_deadline(new, old, reason):
+    assert judged(started(), new, old, CANARY_TIMEOUT_S - 1).phase == "watching"
+    record = judged(started(), new, old, CANARY_TIMEOUT_S)
+    assert (record.phase, record.reason) == ("aborting", reason)
+
+
+def test_a_canary_in_a_crash_loop_is_aborted_without_any_call():
+    loop = CrashLoop(crashes=3, how="exited with status 1", uptime_s=5)
+    record = judged(None, (0, 0), (0, 0), canary_status=FunctionStatus(crash_loop=loop))
+    assert (record.phase, record.reason) == ("aborting", f"crash loop: {loop}")
+
+
+@pytest.mark.parametrize(("calls", "epoch"), [(5, ""), (31, "new")])
+def test_the_counts_continue_after_the_router_has_restarted(calls, epoch):
+    record = judged(started(), (30, 2), (900, 60))
+    record = judged(record, (calls, 0), (0, 0), router_epoch=epoch)
+    assert (record.new.calls, record.new.errors) == (30 + calls, 2)
+
+
+def test_the_counts_and_the_deadline_continue_after_the_reconciler_has_restarted():
+    stored = json.dumps(judged(started(), (30, 0), (0, 0)).to_json())
+    record = judged(RolloutRecord.from_json(json.loads(stored)), (49, 0), (0, 0), 300)
+    assert (record.phase, record.new.calls, record.deadline) == ("watching", 49, CANARY_TIMEOUT_S)
+
+
+def test_another_canary_is_judged_anew():
+    record = judged(started(), (30, 2), (0, 0))
+    for new in ((6, 1), (45, 1)):
+        record = judged(record, new, (0, 0), canary=OTHER_CANARY)
+        assert record.phase == "watching"
+    record = judged(record, (56, 1), (0, 0), canary=OTHER_CANARY)
+    assert (record.phase, record.reason) == ("promoting", "0 of 50 calls failed")
+
+
+@pytest.mark.parametrize("canary", [None, observed(as_canary(ADD, 0.0))])
+def test_a_canary_without_traffic_is_withdrawn_and_gets_no_new_record(canary):
+    record = judged(started(), (0, 0), (0, 0), canary=canary)
+    assert (record.phase, record.outcome) == ("ended", "withdrawn")
+    assert judged(None, (0, 0), (0, 0), canary=canary) is None
+
+
+def test_the_canary_of_a_removed_function_is_removed():
+    record = judged(started(), (PROMOTION_CALLS, 0), (0, 0), function=None)
+    assert (record.phase, record.outcome) == ("removing", "withdrawn")
