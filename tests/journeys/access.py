@@ -22,12 +22,12 @@ ORIGIN, OTHER_ORIGIN = "https://site.example", "https://other.example"
 SETTINGS = {
     "public": {"wide": {"public": True}, "narrow": {}},
     "path": {
-        "wide": {"public_path": ["/hook", "/other"]},
-        "narrow": {"public_path": ["/other"]},
+        "wide": {"public_paths": ["/hook", "/other"]},
+        "narrow": {"public_paths": ["/other"]},
     },
     "origin": {
-        "wide": {"public": True, "allow_origin": [ORIGIN, OTHER_ORIGIN]},
-        "narrow": {"public": True, "allow_origin": [OTHER_ORIGIN]},
+        "wide": {"public": True, "allow_origins": [ORIGIN, OTHER_ORIGIN]},
+        "narrow": {"public": True, "allow_origins": [OTHER_ORIGIN]},
     },
     "identity": {"wide": {"public": True, "forward_identity": True}, "narrow": {"public": True}},
 }
@@ -60,7 +60,7 @@ class App:
     def deploy_command(self, version, access, *options, **variables):
         words = ["deploy", APP, self.name, *options]
         for name, value in self.fields(version, access, **variables).items():
-            flag = f"--{name.replace('_', '-')}"
+            flag = f"--{name.replace('_', '-').removesuffix('s')}"
             if isinstance(value, dict):
                 value = [f"{variable}={text}" for variable, text in value.items()]
             values = value if isinstance(value, list) else [value]
