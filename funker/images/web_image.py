@@ -4,6 +4,9 @@ Such an image may lack Python and a shell, or use a different C library (Alpine)
 added with a self-contained Python (see `dockerfiles.relocatable_python`). The runtime then starts
 the image's command. OpenFaaS images are handled the same way, because they run `of-watchdog`, an
 HTTP server.
+
+The original ENTRYPOINT follows the runtime in the new ENTRYPOINT, and CMD stays as it is. So a
+container's arguments, such as `command:` in a stack file, replace only the original CMD.
 """
 
 from __future__ import annotations
@@ -51,6 +54,7 @@ from funker.images.plan import (
     repository,
 )
 from funker.images.runtime import VERSION_VARIABLE, runtime_files, runtime_version
+from funker.progress_log import report_warning
 from funker.spec.web_defaults import is_root
 
 #: The executable that identifies an OpenFaaS image.
@@ -88,7 +92,31 @@ def startup_options(config: Mapping[str, Any], port: int | None) -> tuple[str, .
 
 
 def command_of(config: Mapping[str, Any]) -> list[str]:
-    return [*(config.get("Entrypoint") or []), *(config.get("Cmd") or [])]
+    return [*server_entrypoint(config), *(config.get("Cmd") or [])]
+
+
+def has_relocatable_runtime(config: Mapping[str, Any]) -> bool:
+    """Whether an image with this configuration starts the runtime that `build` adds."""
+    entrypoint = config.get("Entrypoint") or []
+    return entrypoint[: len(RELOCATABLE_ENTRYPOINT)] == RELOCATABLE_ENTRYPOINT
+
+
+def server_entrypoint(config: Mapping[str, Any]) -> list[str]:
+    """Return an image's ENTRYPOINT without the runtime.
+
+    It is empty for images of earlier releases, which have the server's whole command in CMD.
+    """
+    entrypoint = [*(config.get("Entrypoint") or [])]
+    if has_relocatable_runtime(config):
+        return entrypoint[len(RELOCATABLE_ENTRYPOINT) :]
+    if has_runtime(config) and entrypoint and entrypoint[0].startswith(f"{RELOCATABLE_DIR}/"):
+        return []  # a runtime with an earlier layout
+    return [] if entrypoint == [""] else entrypoint  # Docker ignores [""]
+
+
+def has_health_check(config: Mapping[str, Any]) -> bool:
+    """Whether an image's configuration, or a service's container spec, has a health check."""
+    return ((config.get("Healthcheck") or {}).get("Test") or ["NONE"]) != ["NONE"]
 
 
 def build(
@@ -121,14 +149,9 @@ def build(
 
 def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
     """Upgrade the runtime in an image made by `build`. Raises `BaseImageError` or `BuildError`."""
-    config = {**image["Config"], "Entrypoint": None}  # CMD already has the server's full command
-    base = config["Labels"][LABEL_BASE]
+    base = image["Config"]["Labels"][LABEL_BASE]
     return _with_runtime(
-        {**image, "Config": config},
-        name,
-        [],
-        docker=docker,
-        base=base if inspect_image(docker, base) else None,
+        image, name, [], docker=docker, base=base if inspect_image(docker, base) else None
     )
 
 
@@ -163,7 +186,13 @@ def _with_runtime(
         plan = plan_image(
             name, image, directory, [f"ENV {VERSION_VARIABLE}={runtime_version(files)}", *lines]
         )
-        if not (find_planned(docker, plan) or find_planned(docker, directory)):
+        is_built = find_planned(docker, plan)
+        if not is_built and has_health_check(image["Config"]):
+            report_warning(
+                "the image's HEALTHCHECK is dropped, because the runtime probes the server. To "
+                "choose the path, use --health-path, or FUNKER_HEALTH_PATH in a stack file"
+            )
+        if not (is_built or find_planned(docker, directory)):
             ensure_runtime(docker, runtime, files, base)
             detail = ", the runtime for web server images"
             ensure_planned(docker, directory, detail=detail, extra=scripts)
@@ -218,8 +247,8 @@ def plan_image(
         # The runtime drains on SIGTERM, and only then sends the server its own stop signal.
         "STOPSIGNAL SIGTERM",
         "HEALTHCHECK NONE",
-        f"ENTRYPOINT {json.dumps(RELOCATABLE_ENTRYPOINT)}",
-        f"CMD {json.dumps(command_of(config))}",
+        f"ENTRYPOINT {json.dumps([*RELOCATABLE_ENTRYPOINT, *server_entrypoint(config)])}",
+        f"CMD {json.dumps(config.get('Cmd') or [])}",
     ]
     dockerfile = "\n".join(lines) + "\n"
     source = digest([dockerfile, directory.labels[LABEL_SOURCE]])

@@ -75,9 +75,43 @@ def test_the_runtime_starts_the_original_command() -> None:
         "USER app",
         "STOPSIGNAL SIGTERM",
         "HEALTHCHECK NONE",
-        f"ENTRYPOINT {json.dumps(RELOCATABLE_ENTRYPOINT)}",
-        'CMD ["/init", "fwatchdog"]',
+        f"ENTRYPOINT {json.dumps([*RELOCATABLE_ENTRYPOINT, '/init'])}",
+        'CMD ["fwatchdog"]',
     ]
+
+
+def commands_of(**config):
+    """Return the ENTRYPOINT and CMD of the image that is planned for this configuration."""
+    lines = planned(**config)[0].dockerfile.splitlines()[-2:]
+    return [json.loads(line.partition(" ")[2]) for line in lines]
+
+
+SHELL = ["/bin/sh", "-c", "setup && serve"]
+
+
+@pytest.mark.parametrize(
+    ("entrypoint", "cmd", "kept"),
+    [
+        (["/init", "-v"], ["serve"], ["/init", "-v"]),
+        (["/init"], SHELL, ["/init"]),
+        (SHELL, None, SHELL),
+        (["/usr/bin/fwatchdog"], [], ["/usr/bin/fwatchdog"]),
+        (None, ["fwatchdog"], []),
+        ([], SHELL, []),
+        ([""], ["serve"], []),
+        (["/opt/funker/their-own"], None, ["/opt/funker/their-own"]),
+    ],
+)
+def test_entrypoint_and_cmd_stay_apart_in_a_build_and_a_rebuild(entrypoint, cmd, kept):
+    built = commands_of(Entrypoint=entrypoint, Cmd=cmd)
+    assert built == [[*RELOCATABLE_ENTRYPOINT, *kept], cmd or []]
+    assert commands_of(Entrypoint=built[0], Cmd=built[1], **OURS) == built
+
+
+@pytest.mark.parametrize("runtime", [RELOCATABLE_ENTRYPOINT, ["/opt/funker/tini", "--", "ld.so"]])
+def test_a_rebuild_keeps_the_whole_command_of_an_earlier_release_in_cmd(runtime):
+    rebuilt = commands_of(Entrypoint=runtime, Cmd=["/init", "serve"], **OURS)
+    assert rebuilt == [RELOCATABLE_ENTRYPOINT, ["/init", "serve"]]
 
 
 def test_an_unprivileged_user_takes_the_place_of_root() -> None:

@@ -15,7 +15,8 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import Service, container_of, isolation_of
 from funker.backends.swarm.services.service_spec import NANOSECONDS, NO_HEALTH_CHECK
-from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, RELOCATABLE_ENTRYPOINT
+from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY
+from funker.images.web_image import has_relocatable_runtime
 from funker.protocol.messages import Pong
 
 #: Time from a container's start to its first health check, which blocks until the handler loads.
@@ -46,7 +47,7 @@ def has_health_check(service: Service) -> bool:
 def _without_shell(engine: Engine, desired_spec: dict[str, Any]) -> list[str]:
     """Return a check that needs no shell if the image's runtime bundles Python, or else `[]`."""
     image = image_config(engine, desired_spec)
-    return ["CMD", *AWAIT_READY] if image.get("Entrypoint") == RELOCATABLE_ENTRYPOINT else []
+    return ["CMD", *AWAIT_READY] if has_relocatable_runtime(image) else []
 
 
 def _spec(test: list[str], *, interval_s: int) -> dict[str, Any]:

@@ -7,6 +7,7 @@ suit functions. Those created by `funker deploy` have findings only for the user
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -14,6 +15,8 @@ from typing import Any
 from funker.backends import traefik_labels
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_reader import (
+    container_of,
+    desired_replicas,
     grace_period_of,
     has_key,
     is_routed,
@@ -30,18 +33,25 @@ from funker.backends.swarm.services.service_spec import (
     specs_equal,
 )
 from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
-from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY, RELOCATABLE_ENTRYPOINT
+from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY
 from funker.images.plan import has_runtime
+from funker.images.web_image import has_health_check, has_relocatable_runtime
 from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.spec.function import STOP_GRACE_S
-from funker.spec.labels import PORT_LABEL, read_port
+from funker.spec.labels import PORT_LABEL, read_policies, read_port
 from funker.spec.reserved_variables import PORT_VARIABLE
+from funker.spec.settings_table import SETTINGS
 
 #: Docker's default for `restart_policy.delay`.
 _DEFAULT_RESTART_DELAY_S = 5.0
 
 #: Docker's default for `update_config.monitor`: how long an update watches each new task.
 _DEFAULT_MONITOR_S = 5.0
+
+_MAX_LABEL = SETTINGS["max"].label
+
+_names_runtime = re.compile(r"funker_runtime|funker-replica").search
+_names_python = re.compile(r"\bpython[\d.]*(\s|$)").search
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +72,8 @@ def advise(spec: Mapping[str, Any]) -> list[Advice]:
         *_restart(template.get("RestartPolicy") or {}),
         *_endpoint(spec.get("EndpointSpec") or {}),
         *_update(spec),
+        *_entrypoint(spec),
+        *_default_maximum(spec),
         *_container(template.get("ContainerSpec") or {}),
         *_health(template.get("ContainerSpec") or {}, isolation_of(spec)),
         *_names(spec),
@@ -103,10 +115,9 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
             f'environment:\n  {PORT_VARIABLE}: "{port}"\n  FUNKER_ISOLATION: none',
             serious=True,
         )
-    container = spec["TaskTemplate"]["ContainerSpec"]
-    if ((container.get("Healthcheck") or {}).get("Test") or ["NONE"]) == ["NONE"]:
+    if not has_health_check(spec["TaskTemplate"]["ContainerSpec"]):
         test = "until grep -q @funker-ready /proc/net/unix; do sleep 0.2; done"
-        if image.get("Entrypoint") == RELOCATABLE_ENTRYPOINT:  # the image may lack a shell
+        if has_relocatable_runtime(image):  # the image may lack a shell
             test = json.dumps(["CMD", *AWAIT_READY])
         yield Advice(
             "an update doesn't wait until the new server is ready",
@@ -197,7 +208,15 @@ def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
     lines = "deploy:\n  update_config:\n    order: start-first\n    failure_action: "
     # The exit of a long-lived replica means that its version has failed. `funker deploy` runs a
     # preflight instead, and needs no automatic rollback.
-    if _is_in_stack(spec) and isolation_of(spec) != "container":
+    if _is_in_stack(spec) and _may_lock_data(spec):
+        if order != "stop-first":
+            yield Advice(
+                f"an update runs two versions on the data in {', '.join(_writable_mounts(spec))}, "
+                "which an app that locks its files doesn't survive",
+                f"deploy:\n  labels:\n    {SETTINGS['update_order'].label}: stop-first\n"
+                "  update_config:\n    order: stop-first",
+            )
+    elif _is_in_stack(spec) and isolation_of(spec) != "container":
         monitor = (update.get("Monitor") or 0) / NANOSECONDS or _DEFAULT_MONITOR_S
         delay = (update.get("Delay") or 0) / NANOSECONDS
         if (order, action) != ("start-first", "rollback") or min(
@@ -215,6 +234,54 @@ def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
             "without replicas, and a replica that ends after a call counts as a failure",
             f"{lines}continue",
         )
+
+
+def _entrypoint(spec: Mapping[str, Any]) -> Iterator[Advice]:
+    container = container_of({"Spec": spec})
+    if not container.get("Command"):  # the API's name for `entrypoint:`
+        return
+    command = " ".join([*container["Command"], *(container.get("Args") or [])])
+    is_server = read_port(spec.get("Labels") or {}) is not None
+    # A Python program may start the runtime with `funker.handle`.
+    if _names_runtime(command) or (not is_server and _names_python(command)):
+        return
+    yield Advice(
+        "`entrypoint:` replaces the runtime, and a replica without the runtime gets no calls",
+        "# Remove `entrypoint:`. Use `command:`, which the runtime starts",
+        serious=is_server,  # other functions may have a runtime of their own
+    )
+
+
+def _default_maximum(spec: Mapping[str, Any]) -> Iterator[Advice]:
+    labels = spec.get("Labels") or {}
+    if _MAX_LABEL in labels or not (mounts := _writable_mounts(spec)):
+        return
+    scale = read_policies(labels).scale
+    if scale is not None and scale.min <= 1 < scale.max:
+        yield Advice(
+            f"without the label {_MAX_LABEL}, up to {scale.max} replicas write to "
+            f"{', '.join(mounts)}, which can corrupt a database",
+            f'deploy:\n  labels:\n    {_MAX_LABEL}: "1"  # or more, if replicas can share the data',
+            serious=True,
+        )
+
+
+def _may_lock_data(spec: Mapping[str, Any]) -> bool:
+    """Whether a web server has data that, by its settings, replicas aren't known to share."""
+    labels = spec.get("Labels") or {}
+    if read_port(labels) is None or not _writable_mounts(spec):
+        return False
+    if (scale := read_policies(labels).scale) is None:
+        return desired_replicas(spec) in (0, 1)
+    return (scale.max if _MAX_LABEL in labels else scale.min) <= 1
+
+
+def _writable_mounts(spec: Mapping[str, Any]) -> list[str]:
+    """Return the targets of the writable mounts that replicas share. A tmpfs has no source."""
+    mounts = container_of({"Spec": spec}).get("Mounts") or []
+    return [
+        mount["Target"] for mount in mounts if mount.get("Source") and not mount.get("ReadOnly")
+    ]
 
 
 def _container(container: Mapping[str, Any]) -> Iterator[Advice]:

@@ -12,6 +12,7 @@ from funker.backends.swarm.services.service_reader import aliases_of, is_routed
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
+from funker.images.dockerfiles.runtime_dockerfile import RELOCATABLE_ENTRYPOINT
 from funker.images.plan import LABEL_RUNTIME
 from funker.spec import FunctionSpec, Secret
 
@@ -232,3 +233,79 @@ def test_a_web_server_in_a_stack_file_needs_its_port_in_image_and_label(
     advice = [each.lines for each in advise_server(spec, image)]
     assert [found[: len(line)] for found, line in zip(advice, lines, strict=True)] == lines
     assert [*advise_server(spec | {"Labels": labels}, image)] == [], "a deploy has made it"
+
+
+WEB = {"funker.port": "80"}
+
+
+def stack_service(labels, *, replicas=1, order="start-first", **container):
+    spec = service(labels=STACK | labels)
+    spec["TaskTemplate"]["ContainerSpec"] |= container
+    return spec | {"Mode": {"Replicated": {"Replicas": replicas}}, "UpdateConfig": {"Order": order}}
+
+
+@pytest.mark.parametrize("original", [[], ["/init"]])
+def test_the_health_check_for_a_web_image_needs_no_shell(original):
+    image = SERVER | {"Entrypoint": [*RELOCATABLE_ENTRYPOINT, *original]}
+    (advice,) = advise_server(stack_service(WEB), image)
+    assert "await_ready.py" in advice.lines
+
+
+@pytest.mark.parametrize(
+    ("labels", "container", "serious"),
+    [
+        (WEB, {"Args": ["serve"]}, []),
+        (WEB, {"Command": ["/init"]}, [True]),
+        (WEB, {"Command": [""], "Args": ["serve"]}, [True]),
+        (WEB, {"Command": ["python3", "app.py"]}, [True]),
+        (WEB, {"Command": [*RELOCATABLE_ENTRYPOINT, "/init"]}, []),
+        (WEB, {"Command": ["/init"], "Args": ["funker-replica", "serve"]}, []),
+        ({}, {"Command": ["/init"]}, [False]),
+        ({}, {"Command": ["sh", "-c", "setup && exec /usr/bin/funker-replica"]}, []),
+        ({}, {"Command": ["/usr/bin/tini", "--", "python3", "calls_handle.py"]}, []),
+    ],
+)
+def test_an_entrypoint_that_replaces_the_runtime_is_reported(labels, container, serious):
+    advice = advise(stack_service(labels, **container))
+    assert [item.serious for item in advice if "entrypoint" in item.problem] == serious
+
+
+VOLUME = {"Type": "volume", "Source": "data", "Target": "/data"}
+SLEEPS = {"funker.scale.min": "0"}
+
+
+@pytest.mark.parametrize(
+    ("labels", "mount", "is_reported"),
+    [
+        (SLEEPS, VOLUME, True),
+        (SLEEPS, {"Type": "bind", "Source": "/srv", "Target": "/data"}, True),
+        (SLEEPS, VOLUME | {"ReadOnly": True}, False),
+        (SLEEPS, {"Type": "volume", "Target": "/data"}, False),
+        (SLEEPS, {"Type": "tmpfs", "Target": "/data"}, False),
+        (SLEEPS | {"funker.scale.max": "20"}, VOLUME, False),
+        ({"funker.scale.min": "2"}, VOLUME, False),
+        ({}, VOLUME, False),
+    ],
+)
+def test_the_default_maximum_is_reported_if_replicas_share_data(labels, mount, is_reported):
+    advice = advise(stack_service(labels, Mounts=[mount]))
+    found = [item.serious for item in advice if "20 replicas write to /data" in item.problem]
+    assert found == ([True] if is_reported else [])
+
+
+@pytest.mark.parametrize(
+    ("labels", "replicas", "order", "advised"),
+    [
+        (WEB, 1, "start-first", ["stop-first"]),
+        (WEB, 1, "stop-first", []),
+        (WEB, 2, "stop-first", ["start-first"]),
+        (WEB | SLEEPS, 3, "start-first", ["stop-first"]),
+        (WEB | {"funker.scale.max": "1"}, 1, "stop-first", []),
+        (WEB | {"funker.scale.max": "5"}, 1, "stop-first", ["start-first"]),
+        ({}, 1, "stop-first", ["start-first"]),
+    ],
+)
+def test_a_single_web_server_with_data_should_stop_first(labels, replicas, order, advised):
+    advice = advise(stack_service(labels, replicas=replicas, order=order, Mounts=[VOLUME]))
+    lines = [item.lines.partition("update_config:\n    order: ")[2] for item in advice]
+    assert [line.split()[0] for line in lines if line] == advised
