@@ -56,6 +56,11 @@ class DeployedFunction:
     needs_router: bool = False
     #: Identifies the version of a stack's function, for `Fleet.restore_version`. Otherwise empty.
     version: str = ""
+    #: A hash of a stack function's task template, which also has its resources, placement and
+    #: networks. Otherwise empty.
+    template: str = ""
+    #: Whether the latest change of a stack's function was made while it was pinned.
+    was_pinned: bool = False
     #: Whether a rolling update is in progress, so that replicas of two versions are running.
     updating: bool = False
     #: Problems with the function's settings.

@@ -44,13 +44,13 @@ from funker.backends.swarm.services.tasks import (
     missing_replicas_reason,
     stopping_tasks,
 )
-from funker.backends.swarm.stack_versions import StackVersions, version_of
+from funker.backends.swarm.stack_versions import StackVersions, template_of, version_of
 from funker.backends.swarm.storage.monitor import IMAGE_EVENTS, StorageMonitor
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import Key
 from funker.protocol.status import HealthReport
 from funker.spec.access import Grant
-from funker.spec.labels import stops_first
+from funker.spec.labels import read_policies, stops_first
 
 #: How long replicas may be missing before `observe` fetches their tasks to find the reason. A
 #: one-shot replica is briefly missing after each call.
@@ -242,7 +242,14 @@ class SwarmFleet:
         version = versions.observe(service)
         with self._engine.errors():
             limits = versions.access_limits(service, lambda: self._services.tasks(service))
-        return replace(function, version=version, access_limits=limits)
+        previous_labels = (service.get("PreviousSpec") or {}).get("Labels") or {}
+        return replace(
+            function,
+            version=version,
+            template=template_of(service["Spec"]),
+            was_pinned=read_policies(previous_labels).pinned,
+            access_limits=limits,
+        )
 
     def _read_nodes(self) -> None:
         if time.monotonic() >= self._next_node_refresh_at:

@@ -17,8 +17,16 @@ _MAX_SPECS = 2
 
 def version_of(spec: Mapping[str, Any]) -> str:
     """Return a hash of what a service's replicas run."""
-    container = spec["TaskTemplate"].get("ContainerSpec")
-    return hashlib.sha256(json.dumps(container, sort_keys=True).encode()).hexdigest()
+    return _hash(spec["TaskTemplate"].get("ContainerSpec"))
+
+
+def template_of(spec: Mapping[str, Any]) -> str:
+    """Return a hash of a service's task template."""
+    return _hash(spec["TaskTemplate"])
+
+
+def _hash(value: object) -> str:
+    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()
 
 
 class StackVersions:

@@ -226,7 +226,7 @@ class _ScaleState:
         previous = self.function
         self.function = function
         was_scaled = previous.spec.scale is not None and not previous.pinned
-        if was_redeployed := _deploy_fingerprint(function) != _deploy_fingerprint(previous):
+        if _deploy_fingerprint(function) != _deploy_fingerprint(previous):
             self.history.since = self.served_at = now
             self.first_replica_deadline = now + FIRST_REPLICA_TIMEOUT_S
             self.history.reset_backoff()
@@ -237,11 +237,7 @@ class _ScaleState:
         if not (was_scaled and self.is_autoscaled):
             self.adopt(function, now)
             return []
-        assert function.spec.scale is not None
-        # A deploy starts at least one replica to test the handler. Scaling to the minimum through
-        # `funker.fleet` is deliberate too, and holds until the next call.
-        minimum = function.spec.scale.min
-        if was_redeployed or function.updating or function.wanted in (minimum, max(1, minimum)):
+        if _is_count_deliberate(function, previous):
             self.adopt(function, now)
             self.history.since = now
             return []
@@ -451,7 +447,22 @@ def churn_hint(stats: Stats) -> str:
     )
 
 
+def _is_count_deliberate(function: DeployedFunction, previous: DeployedFunction) -> bool:
+    """Whether to adopt a count that the autoscaler hasn't set, rather than to restore its own."""
+    assert function.spec.scale is not None
+    # Each `docker stack deploy` writes the file's count, or 1. Funker's own commands pin the
+    # function, though perhaps too briefly to be observed.
+    if function.stack and function.template == previous.template and not function.was_pinned:
+        return False
+    # A deploy starts at least one replica to test the handler.
+    if function.updating or _deploy_fingerprint(function) != _deploy_fingerprint(previous):
+        return True
+    # Scaling to the minimum through `funker.fleet` holds until the next call.
+    minimum = function.spec.scale.min
+    return function.wanted in (minimum, max(1, minimum))
+
+
 def _deploy_fingerprint(function: DeployedFunction) -> tuple[object, ...]:
     """Return the properties that only a deploy or a manual change modifies."""
-    version = version_number_of(function.labels)
-    return function.image, version, function.spec.scale, function.pinned, function.updating
+    version = (function.image, version_number_of(function.labels), function.template)
+    return version, function.spec.scale, function.pinned, function.updating

@@ -479,3 +479,48 @@ def test_a_replica_that_never_comes_is_given_up() -> None:
     swarm.figures["add"] = {"free": 0}
     swarm.passes(FIRST_REPLICA_TIMEOUT_S + 10)
     assert swarm.wanted() == 0
+
+
+SLEEPS = ScalePolicy(min=0, max=30, idle=600)
+
+
+def stack_with(replicas):
+    """Return a swarm with a stack's function that has settled at this count."""
+    swarm = Swarm(add(replicas, scale=SLEEPS, stack="shop", template="a"))
+    swarm.figures["add"] = {"inflight": replicas, "busy": replicas, "free": 0}
+    swarm.passes(20)
+    swarm.figures["add"] = {}
+    return swarm
+
+
+@pytest.mark.parametrize("replicas", [0, 4])
+@pytest.mark.parametrize("written", [0, 1, 2])
+@pytest.mark.parametrize("change", [{}, {"updating": True}, {"scale": ScalePolicy(min=0, max=29)}])
+def test_a_stack_deploy_with_the_same_template_keeps_the_count(replicas, written, change):
+    swarm = stack_with(replicas)
+    before = swarm.wanted()
+    assert before >= replicas
+    swarm.put(wanted=written, **change)
+    swarm.passes()
+    assert swarm.wanted() == before
+
+
+@pytest.mark.parametrize("written", [1, 3])
+def test_a_stack_s_new_template_is_verified_however_long_it_loads(written):
+    swarm = Swarm(add(0, scale=ScalePolicy(min=0, idle=5), stack="shop", template="a"))
+    swarm.passes(20)
+    swarm.put(wanted=written, template="b")
+    swarm.figures["add"] = {"free": 0}
+    swarm.passes(30)
+    assert swarm.wanted() == written
+    swarm.figures["add"] = {}
+    swarm.passes(10)
+    assert swarm.wanted() == 0
+
+
+@pytest.mark.parametrize(("replicas", "scaled"), [(0, 1), (4, 0)])
+def test_a_stack_s_function_keeps_the_count_of_a_pin_that_was_never_observed(replicas, scaled):
+    swarm = stack_with(replicas)
+    swarm.put(wanted=scaled, was_pinned=True)
+    swarm.passes(5)
+    assert swarm.wanted() == scaled
