@@ -183,6 +183,19 @@ def test_stack_deploy_after_up_restarts_nothing_and_the_other_way_round(
     assert funker.ok("up").stdout == UNCHANGED
 
 
+def test_down_names_the_functions_that_it_leaves_asleep(engine, funker, base, names):
+    funker.ok("up")
+    asleep, pinned = names("asleep"), names("pinned")
+    for name, labels in ((asleep, {}), (pinned, {"funker.scale.pinned": "true"})):
+        engine.services.create(
+            base,
+            name=name,
+            labels={"funker.function": "true", "funker.scale.min": "0", **labels},
+            mode={"Replicated": {"Replicas": 0}},
+        )
+    assert f"nothing wakes {asleep} until `funker up`" in funker.ok("down", "-y").stdout
+
+
 @pytest.mark.release
 def test_up_changes_nothing_after_stack_deploy(engine: Engine, funker: Funker) -> None:
     funker.ok("up")

@@ -60,6 +60,7 @@ from funker.backends.swarm.services.service_reader import (
     constraints_of,
     desired_replicas,
     networks_of,
+    policies_of,
 )
 from funker.backends.swarm.services.tasks import state_of
 from funker.backends.swarm.storage import node_jobs
@@ -202,6 +203,11 @@ def down(engine: Engine) -> list[str]:
     with ThreadPoolExecutor() as pool:
         list(pool.map(services.remove, to_remove))
     lines = [f"removed the service {name}" for name in names]
+    if to_remove and (sleeping := _sleeping_functions(services)):
+        lines.append(
+            f"nothing wakes {_abbreviate(sleeping)} until `funker up`: "
+            "`docker service scale NAME=1` starts a replica"
+        )
     with engine.errors():
         pruning_job.remove(engine)
         node_jobs.remove(engine)
@@ -222,6 +228,15 @@ def down(engine: Engine) -> list[str]:
                 else lines
             )
         return [*lines, *secrets.remove(engine)]
+
+
+def _sleeping_functions(services: Services) -> list[str]:
+    """Return the names of the functions that the autoscaler has scaled to zero."""
+    return sorted(
+        service["Spec"]["Name"]
+        for service in services.functions()
+        if policies_of(service).active_scale and desired_replicas(service["Spec"]) == 0
+    )
 
 
 def client_key(engine: Engine) -> str:
