@@ -170,7 +170,9 @@ class ClientAddresses:
             self._warned_about.add(address.text)
             self._warn(
                 f"ignoring the X-Forwarded-* headers from {text}, so apps see this address. "
-                f"If it is your proxy, run: FUNKER_TRUSTED_PROXIES={text} funker up"
+                "If it is your proxy's container, the address changes with each restart: see "
+                "docs/guides/https.md#a-proxy-in-the-swarm. "
+                f"If it is your proxy's fixed address, run: FUNKER_TRUSTED_PROXIES={text} funker up"
             )
 
     def _is_secret(self, value: bytes) -> bool:
