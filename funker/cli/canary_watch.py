@@ -48,7 +48,7 @@ def watch_canaries(backend: Backend, canaries: Mapping[str, StartedCanary], weig
         with output.progress() as show:
             while last_lines:
                 try:
-                    endings = {name: _ending(backend, name, canaries[name]) for name in last_lines}
+                    endings = _endings(backend, {name: canaries[name] for name in last_lines})
                     statuses = router_status(backend).functions
                 except FunkerError:
                     if time.monotonic() > last_seen + _CONTROLLER_TIMEOUT_S:
@@ -88,22 +88,42 @@ def canaries_of(names: Sequence[str], functions: Sequence[DeployedFunction]) -> 
     ]
 
 
+def warn_if_reopened(names: Sequence[str], functions: Sequence[DeployedFunction]) -> None:
+    """Warn about each function that stays, and loses a canary with narrower access in `names`."""
+    from funker.spec.access import Access, effects_of
+
+    by_name = {function.name: function for function in functions}
+    for name in sorted(by_name.keys() - {*names}):
+        if canary_of(name) in names and canaries_of([name], functions):
+            limit = Access.of(by_name[canary_of(name)].spec)
+            if opened := Access.of(by_name[name].spec).beyond(limit):
+                output.warn(f"without its canary, {name} is open again: {effects_of(opened)}")
+
+
 class _Ending(NamedTuple):
     text: str
     is_promoted: bool = False
 
 
-def _ending(backend: Backend, name: str, canary: StartedCanary) -> _Ending | None:
-    """Return how a canary has ended, or None if it hasn't."""
+def _endings(backend: Backend, canaries: Mapping[str, StartedCanary]) -> dict[str, _Ending | None]:
     from funker.spec.rollout import canary_id
 
-    # Read before the record, which is stored before a canary is removed.
-    spec = backend.deployed().get(canary_of(name))
+    # Read before the records, because a decision is stored before its canary is removed.
+    running = {canary_id(spec.labels) for spec in backend.deployed().values()}
+    return {
+        name: _ending(backend, name, canary, is_running=canary.id in running)
+        for name, canary in canaries.items()
+    }
+
+
+def _ending(
+    backend: Backend, name: str, canary: StartedCanary, *, is_running: bool
+) -> _Ending | None:
+    """Return how a canary has ended, or None if it hasn't."""
     record = next((each for each in backend.rollouts(name) if each.id == canary.id), None)
-    is_running = spec is not None and canary_id(spec.labels) == canary.id
     if record is None:
         return None if is_running else _ending_without_record(backend, name, canary)
-    if record.outcome == "" or is_running:
+    if is_running or (record.has_step and not record.outcome):
         return None
     if record.outcome == "promoted":
         return _Ending(f"{_PROMOTED}; promoted: {record.reason}", is_promoted=True)

@@ -21,9 +21,16 @@ from funker.spec.versions import DeployInfo, Version
 def check(backend: Backend, target: Version) -> list[Grant]:
     """Return what a version allows beyond the function's access now. Raises `AddressTaken`."""
     assert target.spec is not None
+    name = target.spec.name
     require_free_address(target.spec, backend.functions())
-    state = backend.access(target.spec.name)
-    return Access.of(target.spec).beyond(state.current) if state else []
+    state = backend.access(name)
+    if state is None:
+        return []
+    current = state.current
+    # A canary limits the function's access, and the rollback removes it.
+    if (canary := backend.deployed().get(canary_of(name))) and canary_id(canary.labels):
+        current = current.limited_to(Access.of(canary))
+    return Access.of(target.spec).beyond(current)
 
 
 def roll_back(backend: Backend, target: Version, about: DeployInfo) -> Deployment:

@@ -349,3 +349,17 @@ def test_no_canary_starts_if_its_narrower_access_cannot_be_enforced(
     done = app.deploy(2, "narrow", *options)
     assert (done.code, f"{app.name} is still open: it is public" in done.stderr) == (125, True)
     assert canary_of(app.name) not in home.backend.deployed()
+
+
+@pytest.mark.release(on="swarm")
+@pytest.mark.parametrize("command", ["rollback {app} 1", "rm -y {app}--next"])
+def test_a_command_that_removes_a_private_canary_says_what_becomes_public(home, new_app, command):
+    app = new_app()
+    change = Change(home, app, "narrowed", barriers=())
+    change.start_with("wide", "wide")
+    with app.funker.started(*app.deploy_command(3, "narrow", "--canary", "10%")) as canary:
+        until(lambda: not app.request().is_wide, "narrower access")
+        done = app.funker.ok(*command.format(app=app.name).split())
+        assert canary.wait(PATIENCE) == 1
+    assert "again: it is public" in done.stderr
+    until(lambda: app.request().is_wide, "wider access")

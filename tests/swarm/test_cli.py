@@ -14,6 +14,7 @@ import docker.errors
 import pytest
 
 from funker.backends.swarm.relay.process import RELAY_LABEL
+from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from tests.command_line import FUNKER
 
 SLEEPER = """\
@@ -56,6 +57,14 @@ def test_the_first_ten_minutes(funker, name, tmp_path):
     gone = funker("call", name)
     assert (gone.code, gone.stdout) == (127, "")
     assert gone.stderr.startswith("error: function_not_found: ")
+
+
+def test_access_changes_at_once_without_a_controller(funker, engine, write_function, name):
+    source = write_function("def handle():\n    return 1\n", name=name)
+    for options, label in (((), None), (("--public",), "true"), ((), None)):
+        funker.ok("deploy", source, "--replicas", "1", *options)
+        labels = engine.services.get(name).attrs["Spec"]["Labels"]
+        assert (labels.get("funker.http.public"), labels.get(RESTRICTED_ACCESS)) == (label, None)
 
 
 def test_ctrl_c_cancels_the_call_and_leaves_no_relay(funker, engine, write_function, name):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, cast
 import typer
 
 from funker.cli import exit_codes, options, output
-from funker.cli.canary_watch import canaries_of
+from funker.cli.canary_watch import canaries_of, warn_if_reopened
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, milliseconds, render
 from funker.cli.parallel import parallel_map
@@ -193,6 +193,7 @@ def remove(
     stacks = {function.name: function.stack for function in functions}
     # Resolve all names before removing anything.
     full_names = list(dict.fromkeys(resolve_name(name, stacks) for name in names))
+    warn_if_reopened(full_names, functions)
     output.confirm(f"Remove {', '.join(full_names)}", yes=yes)
     contents = deployed_environment.contents_of(backend, environment_functions)
     for warning in (

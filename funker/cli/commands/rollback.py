@@ -9,6 +9,7 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.author import deploy_metadata
+from funker.cli.canary_watch import warn_if_reopened
 from funker.cli.deploy_all import describe_deployment, format_value
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
@@ -96,14 +97,14 @@ def rollback(
     backend = backend_of(ctx)
     from funker.deploy import rollback
     from funker.names.canaries import canary_of
-    from funker.spec.access import Access, effects_of
+    from funker.spec.access import effects_of
     from funker.spec.versions import rollback_target
 
     about = deploy_metadata(message)
     function = backend.find(name)
-    if version is None and (canary := rollback.abort_canary(backend, function.name, about)):
-        if opened := Access.of(function.spec).beyond(canary.access):
-            output.warn(f"without its canary, {name} is open again: {effects_of(opened)}")
+    functions = backend.functions()
+    if version is None and rollback.abort_canary(backend, function.name, about):
+        warn_if_reopened([canary_of(function.name)], functions)
         output.data(f"{name}\n")
         output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
         return
