@@ -192,9 +192,11 @@ class _AccessChange:
         )
         if state.is_pending:
             return state.withheld
-        while (withheld := lift(self._backend, self._name)) and time.monotonic() < deadline:
+        if withheld := lift(self._backend, self._name):
             report_progress(f"{self._name}: waiting for old replicas, before its access widens")
+        while withheld and time.monotonic() < deadline:
             time.sleep(_POLL_INTERVAL_S)
+            withheld = lift(self._backend, self._name)
         return withheld
 
 

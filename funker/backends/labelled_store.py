@@ -22,7 +22,7 @@ from funker.protocol.key_permissions import Key
 from funker.spec.content import Kind, StoredContent, find_or_next_revision, unused_contents
 from funker.spec.function import FunctionSpec
 from funker.spec.labels import KEY_LABEL
-from funker.spec.versions import MAX_VERSIONS, DeployInfo, Version, is_same, next_version
+from funker.spec.versions import DeployInfo, Version, expired_numbers, is_same, next_version
 
 #: Marks a config that holds a version. The value is the function's name.
 VERSION_LABEL = "funker.version-of"
@@ -103,14 +103,8 @@ class VersionStore:
 
         Does nothing if the version is already stored.
         """
-        stored = self._stored(function)
-        while not self._put(function, version):  # the number is taken
-            existing = next((v for v in self.history(function) if v.number == version.number), None)
-            if existing is not None and is_same(existing.spec, version.spec):
-                return
-            version = replace(version, number=version.number + 1)
-        for _, item in stored[MAX_VERSIONS - 1 :]:
-            self._store.remove(item)
+        self._append(function, version)
+        self._prune(function)
 
     def reject(self, spec: FunctionSpec, about: DeployInfo, *, at: float) -> None:
         """Record a version that was tried, followed by a rollback to the current version.
@@ -119,7 +113,7 @@ class VersionStore:
         """
         versions = self.history(spec.name)
         if not any(version.at == at for version in versions):
-            self.add(spec.name, replace(next_version(versions, spec, about), at=at))
+            self._append(spec.name, replace(next_version(versions, spec, about), at=at))
             versions = self.history(spec.name)
         if len(versions) < 2 or versions[0].at != at or versions[0].gives_up:
             return
@@ -136,6 +130,20 @@ class VersionStore:
     def remove_all(self, function: str) -> None:
         for item in self._store.items("config", VERSION_LABEL, function):
             self._store.remove(item)
+
+    def _append(self, function: str, version: Version) -> None:
+        while not self._put(function, version):  # the number is taken
+            existing = next((v for v in self.history(function) if v.number == version.number), None)
+            if existing is not None and is_same(existing.spec, version.spec):
+                return
+            version = replace(version, number=version.number + 1)
+
+    def _prune(self, function: str) -> None:
+        stored = self._stored(function)
+        expired = expired_numbers([version for version, _ in stored])
+        for version, item in reversed(stored):  # a canary goes before its abort
+            if version.number in expired:
+                self._store.remove(item)
 
     def _put(self, function: str, version: Version) -> str:
         name = item_name(function, f"-version-{version.number}")

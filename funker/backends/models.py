@@ -73,7 +73,8 @@ class DeployedFunction:
     records_by_default: bool = False
     #: The host names in this function's labels at which another function owns the address.
     lost_hosts: tuple[str, ...] = ()
-    #: What else limits the access in the labels: that of a canary, or of a stack's old replicas.
+    #: What else limits the access in the labels: that of the other version during a canary, or of a
+    #: stack's old replicas.
     access_limits: tuple[Access, ...] = ()
 
     @property

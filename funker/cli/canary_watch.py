@@ -91,13 +91,14 @@ def canaries_of(names: Sequence[str], functions: Sequence[DeployedFunction]) -> 
 def warn_if_reopened(names: Sequence[str], functions: Sequence[DeployedFunction]) -> None:
     """Warn about each function that stays, and loses a canary with narrower access in `names`."""
     from funker.spec.access import Access, effects_of
+    from funker.spec.canary import limited_by_canary
 
-    by_name = {function.name: function for function in functions}
-    for name in sorted(by_name.keys() - {*names}):
-        if canary_of(name) in names and canaries_of([name], functions):
-            limit = Access.of(by_name[canary_of(name)].spec)
-            if opened := Access.of(by_name[name].spec).beyond(limit):
-                output.warn(f"without its canary, {name} is open again: {effects_of(opened)}")
+    specs = {function.name: function.spec for function in functions}
+    for name in sorted(specs.keys() - {*names}):
+        own = Access.of(specs[name])
+        canary = specs.get(canary_of(name)) if canary_of(name) in names else None
+        if opened := own.beyond(limited_by_canary(own, canary)):
+            output.warn(f"without its canary, {name} is open again: {effects_of(opened)}")
 
 
 class _Ending(NamedTuple):

@@ -33,6 +33,7 @@ from funker.project.reader import DesiredFunction, Project
 from funker.protocol.errors import FunctionNotFound, FunkerError
 from funker.spec import Config, FunctionConfig, FunctionSpec, Secret, SpecError, previews
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
+from funker.spec.access import Access, effects_of
 from funker.spec.canary import as_canary, is_canary
 from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
@@ -393,6 +394,8 @@ class Deployer:
             return
         if version := find_rolled_back(self.backend.versions(spec.name), spec):
             reason = f"this is its version {version.number}, which was rolled back"
+            if still_open := Access.of(expected.spec).beyond(Access.of(spec)):
+                reason += f". It is still open: {effects_of(still_open)}"
             hint = f"Change it, or deploy it by name: `{command_by_name(spec)}`."
             raise TakenBack(f"{spec.name} was not changed: {reason}", hint=hint)
 

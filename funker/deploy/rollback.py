@@ -14,6 +14,7 @@ from funker.backends.route_conflicts import require_free_address
 from funker.deploy import rollout_steps
 from funker.names.canaries import canary_of
 from funker.spec.access import Access, Grant
+from funker.spec.canary import limited_by_canary
 from funker.spec.rollout import RolloutRecord, canary_id
 from funker.spec.versions import DeployInfo, Version
 
@@ -26,10 +27,7 @@ def check(backend: Backend, target: Version) -> list[Grant]:
     state = backend.access(name)
     if state is None:
         return []
-    current = state.current
-    # A canary limits the function's access, and the rollback removes it.
-    if (canary := backend.deployed().get(canary_of(name))) and canary_id(canary.labels):
-        current = current.limited_to(Access.of(canary))
+    current = limited_by_canary(state.current, backend.deployed().get(canary_of(name)))
     return Access.of(target.spec).beyond(current)
 
 

@@ -9,7 +9,7 @@ from funker.spec import FunctionSpec
 from funker.spec.access import FIELDS as ACCESS_FIELDS
 from funker.spec.access import Access
 from funker.spec.settings_table import SETTINGS
-from funker.spec.versions import NoVersion, Version, is_same, rollback_target, version_number_of
+from funker.spec.versions import NoVersion, Version, is_canary_abort, is_same, rollback_target
 
 #: The spec fields that can change without restarting replicas.
 _POLICY_FIELDS = frozenset(
@@ -26,9 +26,7 @@ def automatic_target(name: str, versions: Sequence[Version], now: float) -> Vers
     proven stable and the cause lies elsewhere, so there is no rollback.
     """
     current = versions[0].spec
-    # Undo a manual rollback. An aborted canary's record also sets `gives_up`, but was never
-    # deployed.
-    if versions[0].gives_up and current and version_number_of(current.labels) == versions[0].number:
+    if current and versions[0].gives_up and not is_canary_abort(versions[0]):  # undo a rollback
         return rollback_target(name, versions, versions[0].gives_up)
     while True:
         target = rollback_target(name, versions)

@@ -11,7 +11,7 @@ from funker.backends.route_conflicts import with_owners
 from funker.names.canaries import function_of_canary
 from funker.spec import environments
 from funker.spec.access import Access
-from funker.spec.canary import weight_of
+from funker.spec.canary import is_canary, weight_of
 from funker.spec.labels import read_http
 
 
@@ -55,15 +55,26 @@ class Listing:
 
 
 def _with_canary_limits(functions: Sequence[DeployedFunction]) -> list[DeployedFunction]:
-    """Limit each function's access to that of its canary, which gets some of its calls."""
+    """Limit a function and its canary to the access that both allow.
+
+    The function is limited because the canary gets some of its calls. The canary is limited because
+    it can be called by its own name, although it isn't verified yet.
+    """
     by_name = {function.name: function for function in functions}
     for canary in functions:
-        if weight_of(canary.labels) and (function := by_name.get(function_of_canary(canary.name))):
-            limit = Access.from_json(canary.http)
-            if Access.from_json(function.http).beyond(limit):
-                limits = (*function.access_limits, limit)
-                by_name[function.name] = replace(function, access_limits=limits)
+        if not is_canary(canary.labels):
+            continue
+        function = by_name.get(function_of_canary(canary.name))
+        by_name[canary.name] = _limited(canary, Access.from_json(function.http if function else {}))
+        if function and weight_of(canary.labels):
+            by_name[function.name] = _limited(function, Access.from_json(canary.http))
     return [*by_name.values()]
+
+
+def _limited(function: DeployedFunction, limit: Access) -> DeployedFunction:
+    if not Access.from_json(function.http).beyond(limit):
+        return function
+    return replace(function, access_limits=(*function.access_limits, limit))
 
 
 def _changed(
@@ -81,5 +92,5 @@ def _structure(function: DeployedFunction) -> tuple[object, ...]:
     """Return the properties that decide what a name or an address leads to, and for whom."""
     labels = function.labels
     environment = environments.read(labels), labels.get(environments.PROJECT_LABEL)
-    access = read_http(labels), function.access_limits, bool(weight_of(labels))
+    access = read_http(labels), function.access_limits, is_canary(labels), bool(weight_of(labels))
     return function.names, function.routed, function.created, access, environment

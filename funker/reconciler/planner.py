@@ -37,9 +37,9 @@ from funker.reconciler.listing import Listing
 from funker.reconciler.rollout.regression import Regression
 from funker.reconciler.rollout.tracker import RolloutTracker
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
-from funker.spec.access import AccessState, options_of
+from funker.spec.access import Access, AccessState, options_of
 from funker.spec.canary import LABEL as CANARY_LABEL
-from funker.spec.canary import weight_of
+from funker.spec.canary import is_canary, weight_of
 from funker.spec.environments import environments, with_environment_names
 from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import version_number_of
@@ -429,14 +429,18 @@ class _FunctionState:
     @property
     def access_hint(self) -> str:
         """Describe what the version allows but doesn't get yet, if anything."""
-        if RESTRICTED_ACCESS not in self.function.labels:
+        function = self.function
+        is_limited = bool(function.access_limits) and not is_canary(function.labels)
+        if not (is_limited or RESTRICTED_ACCESS in function.labels):
             return ""
-        access = AccessState.from_labels(self.function.labels)
-        if not access.withheld:
+        access = AccessState.from_labels(function.labels)
+        if not (withheld := access.own.beyond(Access.from_json(function.http))):
             return ""
-        options = options_of(access.withheld)
+        options = options_of(withheld)
         if access.is_pending:
             return f"a deploy has turned off {options}. If it was interrupted, deploy again"
+        if is_limited and not function.stack:
+            return f"its canary has turned off {options}"
         return f"it gets {options} once its new replicas have replaced the old ones"
 
     @property

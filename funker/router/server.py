@@ -460,6 +460,7 @@ class RouterServer:
                     "function": resolved,
                     "caller": self._core.access.caller(peer, query.credential),
                     HIDE_ERRORS: bool(http.get(HIDE_ERRORS)),
+                    "is_private": self._core.access.is_private(resolved),
                 }
             case "grants":
                 return self._core.access.grants(peer, query.id)

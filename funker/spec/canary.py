@@ -13,7 +13,8 @@ from dataclasses import asdict
 from typing import NamedTuple
 
 from funker.names.canaries import canary_of
-from funker.spec.function import FunctionSpec
+from funker.spec.access import Access
+from funker.spec.function import FunctionSettings, FunctionSpec
 from funker.spec.parse.values import MAX_NAME_CHARS, SpecError
 from funker.spec.policies.triggers import Triggers
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
@@ -97,6 +98,11 @@ def weight_of(labels: Mapping[str, str]) -> float:
         return float(json.loads(labels[LABEL])["share"]) if LABEL in labels else 0.0
     except (ValueError, KeyError, TypeError):  # edited by hand
         return 0.0
+
+
+def limited_by_canary(access: Access, canary: FunctionSettings | None) -> Access:
+    """Return what applies of a function's access. `canary` is what has its canary's name."""
+    return access.limited_to(Access.of(canary)) if canary and weight_of(canary.labels) else access
 
 
 def read_canary(labels: Mapping[str, str]) -> Canary | None:

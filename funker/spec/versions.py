@@ -23,7 +23,7 @@ from funker.spec.function import FunctionSpec
 from funker.spec.labels import is_internal_label
 from funker.spec.parse.values import SpecError
 
-#: Number of versions to retain per function.
+#: Number of versions to retain per function. The records of aborted canaries count separately.
 MAX_VERSIONS = 10
 #: Format version of the stored JSON. Increment it for changes that earlier releases would misread.
 FORMAT = 1
@@ -235,6 +235,34 @@ def next_version(
         repeats=back_to,
         gives_up=newest if back_to else 0,
     )
+
+
+def is_canary_abort(version: Version) -> bool:
+    """Whether a version only records that the canary in `gives_up` was aborted.
+
+    It was never deployed, so its spec has the number of the version that kept running.
+    """
+    if version.spec is None or not version.gives_up:
+        return False
+    return version_number_of(version.spec.labels) != version.number
+
+
+def expired_numbers(versions: Sequence[Version]) -> set[int]:
+    """Return the numbers of the versions that are no longer retained.
+
+    Aborted canaries never displace a version that has run. A canary expires together with its
+    abort, or it would look like a version to roll back to.
+    """
+    aborts = [version for version in versions if is_canary_abort(version)]
+    of_canaries = [(abort.number, abort.gives_up) for abort in aborts]
+    not_deployed = {number for pair in of_canaries for number in pair}
+    deployed = [version.number for version in versions if version.number not in not_deployed]
+    expired = {*deployed[MAX_VERSIONS:]}
+    for index, pair in enumerate(of_canaries):
+        if index >= MAX_VERSIONS // 2 or pair[0] < max(deployed[MAX_VERSIONS:], default=0):
+            expired.update(pair)
+    # A rollback with `docker service rollback` looks like an abort.
+    return expired - {version.number for version in versions[:MAX_VERSIONS]}
 
 
 def rolled_back_numbers(versions: Sequence[Version]) -> set[int]:

@@ -70,13 +70,13 @@ class App:
     def deploy(self, version, access, *options, **variables):
         return self.funker(*self.deploy_command(version, access, *options, **variables))
 
-    def request(self, *, with_token=False):
+    def request(self, *, with_token=False, name=""):
         headers = {"Origin": ORIGIN, "X-Forwarded-Email": "ann@site.example", "X-Timeout": "60"}
         if with_token:
             headers["Funker-Authorization"] = f"Bearer {self._token}"
         connection = http.client.HTTPConnection(self.address, timeout=PATIENCE)
         try:
-            connection.request("GET", f"/function/{self.name}/hook", headers=headers)
+            connection.request("GET", f"/function/{name or self.name}/hook", headers=headers)
             response = connection.getresponse()
             page = json.loads(response.read())
         except (OSError, http.client.HTTPException):

@@ -331,6 +331,8 @@ def test_a_deploy_that_is_interrupted_after_it_has_narrowed_the_access(
         hint = "a deploy has turned off `--public`. If it was interrupted, deploy again"
         until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
         app.until_settled(1, is_wide=False)
+        planned = app.deploy(1, "narrow", "--keep", "--dry-run")
+        assert (planned.code, "and `--keep` keeps that" in planned.stderr) == (3, True), planned
         assert app.deploy(1, "wide").code == 0
     app.until_settled(1, is_wide=True)
     assert [version.number for version in home.backend.versions(app.name)] == [1]
@@ -363,3 +365,58 @@ def test_a_command_that_removes_a_private_canary_says_what_becomes_public(home, 
         assert canary.wait(PATIENCE) == 1
     assert "again: it is public" in done.stderr
     until(lambda: app.request().is_wide, "wider access")
+
+
+@pytest.mark.release(on="swarm")
+def test_a_canary_s_own_name_has_only_the_access_of_the_function(home, new_app):
+    apps = [new_app(setting) for setting in SETTINGS]
+
+    def check(app):
+        name = canary_of(app.name)
+        assert app.deploy(1, "narrow").code == 0
+        with app.funker.started(*app.deploy_command(2, "wide", "--canary", "10%")) as command:
+            until(lambda: app.request(with_token=True, name=name).version == 2, "the canary")
+            response = app.request(name=name)
+            app.funker.ok("rollback", app.name)
+            assert command.wait(PATIENCE) == 1
+        return response.status, response.is_wide
+
+    with ThreadPoolExecutor(len(apps)) as threads:
+        responses = list(threads.map(check, apps))
+    assert responses == [(401, False), (401, False), (200, False), (200, False)]
+
+
+@pytest.mark.release(on="swarm")
+def test_keep_does_not_open_what_a_canary_has_closed(home, new_app):
+    app = new_app()
+    assert app.deploy(1, "wide").code == 0
+    with app.requested():
+        with app.funker.started(*app.deploy_command(2, "narrow", "--canary", "10%")) as canary:
+            until(lambda: not app.request().is_wide, "narrower access")
+            hint = "its canary has turned off `--public`"
+            until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
+            done = app.deploy(3, "narrow", "--keep")
+            assert canary.wait(PATIENCE) == 1
+        assert (done.code, "--public. A canary or an unfinished" in done.stderr) == (0, True), done
+        app.until_settled(3, is_wide=False)
+
+
+@pytest.mark.release(on="swarm")
+def test_a_project_deploy_that_skips_a_private_version_says_that_the_app_is_open(new_app, tmp_path):
+    app = new_app()
+
+    def deploy(version, access):
+        function = {"source": str(APP), **app.fields(version, access)}
+        (tmp_path / "funker.yaml").write_text(json.dumps({"functions": {app.name: function}}))
+        return app.funker.ok("deploy", cwd=tmp_path)
+
+    deploy(1, "wide")
+    deploy(2, "narrow")
+    app.funker.ok("rollback", app.name)
+    assert "was rolled back. It is still open: it is public" in deploy(2, "narrow").stderr
+
+
+@pytest.mark.release(on="swarm")
+def test_a_deploy_names_the_public_paths(new_app):
+    done = new_app("path").deploy(1, "wide")
+    assert "for anyone at /hook, /other, and with a token elsewhere" in done.stderr

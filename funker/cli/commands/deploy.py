@@ -341,12 +341,23 @@ def _origin(
 
 
 def _last_settings(backend: Backend, name: str) -> dict[str, Any]:
-    """Return the settings of the function's last deploy: none if it isn't deployed."""
+    """Return what `--keep` keeps of the function's last deploy: nothing if it isn't deployed.
+
+    Access that a canary or an unfinished deploy has turned off stays off.
+    """
+    from funker.deploy.rollback_target import with_access_limit
+    from funker.names.canaries import canary_of
     from funker.project import last_applied
+    from funker.spec.canary import limited_by_canary
 
     backend.require_ready()
-    deployed = backend.deployed().get(name)
-    return last_applied.read(deployed.labels, deployed.env) if deployed else {}
+    deployed = backend.deployed()
+    spec, state = deployed.get(name), backend.access(name)
+    if spec is None or state is None:
+        return {}
+    access = state.current if state.is_pending else state.own
+    spec = with_access_limit(spec, limited_by_canary(access, deployed.get(canary_of(name))))
+    return last_applied.read(spec.labels, spec.env)
 
 
 def _warn_of_lost_options(deployer: Deployer, desired: DesiredFunction, *, keep: bool) -> None:
@@ -354,10 +365,15 @@ def _warn_of_lost_options(deployer: Deployer, desired: DesiredFunction, *, keep:
 
     deployed = deployer.before.get(desired.name)
     last_settings = last_applied.read(deployed.labels, deployed.env) if deployed else {}
-    if lost := last_applied.dropped_options(last_settings, desired.settings):
-        hint = "This deploy's options exclude them" if keep else "`--keep` keeps them"
-        flags = ", ".join(lost)
-        output.warn(f"{desired.name} loses options of its last deploy: {flags}. {hint}")
+    if not (lost := last_applied.dropped_options(last_settings, desired.settings)):
+        return
+    if not keep:
+        hint = "`--keep` keeps them"
+    elif _last_settings(deployer.backend, desired.name) == last_settings:
+        hint = "This deploy's options exclude them"
+    else:
+        hint = "A canary or an unfinished deploy has narrowed its access, and `--keep` keeps that"
+    output.warn(f"{desired.name} loses options of its last deploy: {', '.join(lost)}. {hint}")
 
 
 def _print_environment_summary(project: Project, urls: Sequence[str]) -> None:
@@ -376,6 +392,8 @@ def _print_summary(
     deployment: Deployment, config: FunctionConfig, source: Source | None, backend: Backend
 ) -> None:
     """Print the result of the deploy and example calls on stderr."""
+    from funker.spec.access import Access
+
     if config.port is not None:
         output.note(f"{describe_deployment(deployment, config)}. Open it:")
         output.note(f"  {describe_url(config, backend)}")
@@ -385,5 +403,5 @@ def _print_summary(
     output.note(f"  {example_call.command}")
     context = f"on the network {deployment.network}" if deployment.network else "on this machine"
     output.note(f"  {example_call.python}   # in Python, {context}")
-    if config.public:
+    if config.public or Access.of(config).paths:
         output.note(f"  {describe_url(config, backend)}")

@@ -30,8 +30,8 @@ def versions(
 ) -> None:
     """List a function's versions, newest first.
 
-    Each deploy that changes a function creates a version, and the last ten are kept. Scaling
-    doesn't create one.
+    Each deploy that changes a function creates a version, and the last ten are kept, beside the
+    last five aborted canaries. Scaling doesn't create one.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     history = backend_of(ctx).versions(name)

@@ -10,7 +10,7 @@ REGISTRY_CONFIGS = (".npmrc", ".yarnrc.yml")
 
 #: Matches the names of files that usually hold secrets.
 _SECRET_NAME = re.compile(
-    r"\.env.*|.*\.(?:env|key|p12|pfx|jks|keystore)|\.git-credentials|\.pgpass|\.htpasswd"
+    r"\.env.*|.*\.(?:env|flaskenv|key|p12|pfx|jks|keystore)|\.git-credentials|\.pgpass|\.htpasswd"
 )
 #: Matches the names of templates, type declarations and encrypted files, which are meant to be
 #: shared.
@@ -34,6 +34,12 @@ _PRIVATE_KEY = re.compile(
 )
 #: Matches the separator and the start of a value that is neither empty nor a variable.
 _LITERAL = r"""[ \t]*[=:][ \t]*["']?[^\s"'$]"""
+#: Matches a line of an env file that sets a secret, or a URL with a password.
+_SECRET_VARIABLE = re.compile(
+    r"""^(?:export )?\w*(?:PASSWORD|PASSWD|SECRET|TOKEN|_KEY)=["']?[^\s"'$<{%@]"""
+    r"""|^(?:export )?\w+=["']?[a-z][\w+]*://[^\s:/@]*:[^\s@/$<{]+@""",
+    re.MULTILINE,
+)
 #: By name, configuration files and a pattern that matches credentials in them.
 _CREDENTIALS = {
     ".npmrc": rf"_(?:authToken|auth|password){_LITERAL}",
@@ -54,5 +60,7 @@ def may_hold_secrets(path: str, text: str) -> bool:
         return False
     if name in _CREDENTIALS:
         return re.search(_CREDENTIALS[name], text, re.IGNORECASE) is not None
+    if not name.endswith(_CODE_SUFFIXES) and _SECRET_VARIABLE.search(text):
+        return True
     is_harmless = not text.strip() or text.startswith("-----BEGIN PUBLIC KEY-----")
     return _SECRET_NAME.fullmatch(name) is not None and not is_harmless

@@ -18,7 +18,8 @@ from funker.protocol.messages import Error
 async def must_hide(router: LoopTransport, function: str, caller: str) -> bool:
     """Whether the function's errors are hidden from this caller.
 
-    They are if the setting is unknown, because the function was removed or no router replies.
+    They are if the function is no longer public, or if the setting is unknown, because the function
+    was removed or no router replies.
     """
     if caller != ANONYMOUS_OWNER:
         return False
@@ -26,7 +27,7 @@ async def must_hide(router: LoopTransport, function: str, caller: str) -> bool:
         reply = await router.query("function", function=function)
     except CallError:
         return True
-    return "function" not in reply or bool(reply.get(HIDE_ERRORS))
+    return "function" not in reply or bool(reply.get(HIDE_ERRORS) or reply.get("is_private"))
 
 
 def hide_in_job(job: Job) -> Job:

@@ -301,6 +301,14 @@ def test_the_jobs_of_a_removed_function_stay_hidden(site):
     assert_hidden(site.request(job))
 
 
+def test_the_jobs_of_a_function_that_became_private_stay_hidden(site):
+    site.deploy("closed", "--public", "--hide-errors", "--isolation=none")
+    job = site.submit("closed?way=raise")
+    assert_hidden(site.request(f"{job}/result?wait=60s"))
+    site.deploy("closed", "--isolation=none")
+    assert_hidden(site.request(job))
+
+
 def test_tool_calls_need_a_valid_token(site):
     params = {"name": "shop", "arguments": {"way": "raise"}}
     body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})

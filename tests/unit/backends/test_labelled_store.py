@@ -15,7 +15,13 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
-from funker.spec.versions import MAX_VERSIONS, DeployInfo, next_version
+from funker.spec.versions import (
+    MAX_VERSIONS,
+    DeployInfo,
+    next_version,
+    rollback_target,
+    with_version_labels,
+)
 from tests.unit.cli.fake_backend import MemoryStore
 
 
@@ -46,6 +52,25 @@ def test_the_last_versions_are_kept(store: LabelledStore) -> None:
     assert f"sha256:{MAX_VERSIONS}" in versions.all_text()
     versions.remove_all("add")
     assert (versions.history("add"), len(versions.history("add-more"))) == ([], 1)
+
+
+@pytest.mark.parametrize("aborts_in_a_row", [1, 5, 12])
+def test_aborted_canaries_displace_no_version_that_has_run(store, aborts_in_a_row):
+    versions, deployed = VersionStore(store), []
+    for number in range(1, MAX_VERSIONS + 3):
+        history = versions.history("add")
+        labelled = with_version_labels(spec(number), history, DeployInfo())
+        versions.add("add", next_version(history, labelled, DeployInfo()))
+        deployed.insert(0, labelled.image)
+        for abort in range(aborts_in_a_row):
+            versions.reject(spec(1000 + abort), DeployInfo(), at=number * 100 + abort)
+        history = versions.history("add")
+        rejected = {version.gives_up for version in history}
+        has_run = [each for each in history if not (each.gives_up or each.number in rejected)]
+        assert [version.spec.image for version in has_run] == deployed[:MAX_VERSIONS]
+        assert len(history) <= 2 * MAX_VERSIONS
+        if number > 1:
+            assert rollback_target("add", history).spec.image == deployed[1]
 
 
 def test_deploys_at_the_same_time_get_different_numbers(store: LabelledStore) -> None:

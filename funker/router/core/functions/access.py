@@ -62,6 +62,8 @@ class Access:
         #: Whether the previous router's replicas have had time to join and register their tokens.
         self.has_all_tokens = True
         self._static_keys = {fingerprint(key.public): key for key in static_keys or ()}
+        #: The functions that are public, or have public paths.
+        self._open_functions: set[str] = set()
         self._keys = dict(self._static_keys)
         self._tokens: dict[str, Key] = {}
         #: Token hashes that key owners have registered, by key fingerprint.
@@ -92,6 +94,7 @@ class Access:
             self._tokens.setdefault(credential, self._keys[owner])
         self._tokens[PUBLIC_PATH_CREDENTIAL] = Key("", "", call=tuple(partly_public))
         self._anonymous = Key("", "", call=(*public, ASYNC, SIGN_IN))
+        self._open_functions = {*public, *partly_public}
         self._names = {ANONYMOUS_OWNER: [self._anonymous]}
         for key in keys:
             self._names.setdefault(key.name, []).append(key)
@@ -108,6 +111,10 @@ class Access:
 
     def is_same_owner(self, peer: bytes, other: bytes) -> bool:
         return self.is_open or peer[:FINGERPRINT_BYTES] == other[:FINGERPRINT_BYTES]
+
+    def is_private(self, function: str) -> bool:
+        """Return whether every call of the function needs a key or a token."""
+        return function not in self._open_functions
 
     def may_connect(self, public: str) -> bool | None:
         """Return whether a Z85-encoded public key may connect, or None if not known yet."""

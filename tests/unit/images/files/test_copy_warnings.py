@@ -45,6 +45,10 @@ def app(tmp_path):
         ("backup.txt", "# created: today\nAGE-SECRET-KEY-1MADEUP\n"),
         (".pypirc", "[pypi]\npassword = made-up\n"),
         (".netrc", "machine a.test login me password made-up\n"),
+        ("prod.vars", "DEBUG=0\nDB_PASSWORD=made-up\n"),
+        ("settings", "export STRIPE_API_KEY='made-up'\n"),
+        ("db.conf", "DATABASE_URL=postgres://me:made-up@db/shop\n"),
+        (".flaskenv", "A=b\n"),
         (".aws/credentials", "[default]\naws_secret_access_key = made-up\n"),
     ],
 )
@@ -69,6 +73,8 @@ def test_a_secret_is_named_and_still_copied(app, path, text, encoding):
         ("vendor/library/test.key", PEM),
         (".npmrc", "registry=https://a.test\n//a.test/:_authToken=${NPM_TOKEN}\n"),
         (".yarnrc.yml", 'npmAuthToken: "${NPM_TOKEN}"\n'),
+        ("prod.vars", "DB_PASSWORD=\nTOKEN=${TOKEN}\nDB_PASSWORD_FILE=/run/secrets/db\n"),
+        ("prod.vars", "URL=https://a.test:8443/@me\nDB=postgres://me:${PASSWORD}@db/shop\n"),
         (".pypirc", "[pypi]\npassword =\nusername = me\n"),
     ],
 )
