@@ -371,11 +371,16 @@ def test_a_command_that_removes_a_private_canary_says_what_becomes_public(home, 
 def test_a_canary_s_own_name_has_only_the_access_of_the_function(home, new_app):
     apps = [new_app(setting) for setting in SETTINGS]
 
+    def has_canary(app):
+        """Whether the canary has its weight. Before that, its deploy would undo an abort."""
+        return any(record.is_canary for record in home.backend.rollouts(app.name))
+
     def check(app):
         name = canary_of(app.name)
         assert app.deploy(1, "narrow").code == 0
         with app.funker.started(*app.deploy_command(2, "wide", "--canary", "10%")) as command:
-            until(lambda: app.request(with_token=True, name=name).version == 2, "the canary")
+            until(lambda: has_canary(app), "the canary")
+            assert app.request(with_token=True, name=name).version == 2
             response = app.request(name=name)
             app.funker.ok("rollback", app.name)
             assert command.wait(PATIENCE) == 1
