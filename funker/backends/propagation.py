@@ -9,14 +9,13 @@ from collections.abc import Callable
 from funker.backends.base import AccessManager
 from funker.backends.errors import BackendError
 from funker.names.canaries import canary_of
+from funker.protocol.defaults import CATALOGUE_OVERDUE_S
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
 from funker.spec.versions import version_number_of
 
-#: A working reconciler reports at least this often, and passes a change on in a fraction of it.
-_REPORT_TIMEOUT_S = 5.0
 _POLL_INTERVAL_S = 0.05
 #: Delay before connecting again to a router that didn't respond.
 _RETRY_DELAY_S = 0.5
@@ -62,7 +61,7 @@ def require_reconciler(backend: AccessManager, *, timeout_s: float) -> None:
     """Raise like `wait_for_router`, unless the reconciler has reported recently."""
     wait_for_router(
         backend,
-        lambda status: _report_age_s(status) < _REPORT_TIMEOUT_S,
+        lambda status: status.report_age_s < CATALOGUE_OVERDUE_S,
         timeout_s=timeout_s,
         needs_router=True,
     )
@@ -80,7 +79,7 @@ def wait_for_version(backend: AccessManager, spec: FunctionSpec) -> list[str]:
         return not is_restricted or canary_of(spec.name) in status.functions
 
     try:
-        wait_for_router(backend, has_version, timeout_s=_REPORT_TIMEOUT_S)
+        wait_for_router(backend, has_version, timeout_s=CATALOGUE_OVERDUE_S)
     except ReconcilerDown as error:
         settings = f"the old settings of {spec.name}, including who may call it,"
         return [f"{error.message}, so {settings} still apply. `funker up` restarts it"]
@@ -96,7 +95,7 @@ def wait_for_removal(backend: AccessManager, name: str) -> None:
         return name not in status.functions or status.functions[name].http is None
 
     with contextlib.suppress(FunkerError):
-        wait_for_router(backend, is_gone, timeout_s=_REPORT_TIMEOUT_S)
+        wait_for_router(backend, is_gone, timeout_s=CATALOGUE_OVERDUE_S)
 
 
 def _poll(
@@ -109,12 +108,8 @@ def _poll(
     with backend.controller() as controller:
         while not is_done(status := RouterStatus.from_json(controller.query("status"))):
             is_late = time.monotonic() >= deadline
-            if _report_age_s(status) > (_REPORT_TIMEOUT_S if is_late else max_report_age_s):
+            if status.report_age_s > (CATALOGUE_OVERDUE_S if is_late else max_report_age_s):
                 raise ReconcilerDown
             if is_late:
                 raise BackendError("the router hasn't received the change in time")
             time.sleep(_POLL_INTERVAL_S)
-
-
-def _report_age_s(status: RouterStatus) -> float:
-    return status.uptime_s if status.snapshot_age_s is None else status.snapshot_age_s

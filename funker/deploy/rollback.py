@@ -23,12 +23,13 @@ def check(backend: Backend, target: Version) -> list[Grant]:
     """Return what a version allows beyond the function's access now. Raises `AddressTaken`."""
     assert target.spec is not None
     name = target.spec.name
-    require_free_address(target.spec, backend.functions())
+    functions = backend.functions()
+    require_free_address(target.spec, functions)
     state = backend.access(name)
     if state is None:
         return []
-    current = limited_by_canary(state.current, backend.deployed().get(canary_of(name)))
-    return Access.of(target.spec).beyond(current)
+    canary = next((each.spec for each in functions if each.name == canary_of(name)), None)
+    return Access.of(target.spec).beyond(limited_by_canary(state.current, canary))
 
 
 def roll_back(backend: Backend, target: Version, about: DeployInfo) -> Deployment:

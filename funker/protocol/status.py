@@ -299,6 +299,11 @@ class RouterStatus:
     changed: Sequence[str] | None = None
 
     @property
+    def report_age_s(self) -> float:
+        """Seconds without a report from the reconciler. Before the first, since the start."""
+        return self.uptime_s if self.snapshot_age_s is None else self.snapshot_age_s
+
+    @property
     def has_catalogue(self) -> bool:
         """Whether the router has a function catalogue. A new router may still be waiting for it."""
         if self.snapshot_age_s is not None:

@@ -102,12 +102,13 @@ def rollback(
 
     about = deploy_metadata(message)
     function = backend.find(name)
-    functions = backend.functions()
-    if version is None and rollback.abort_canary(backend, function.name, about):
-        warn_if_reopened([canary_of(function.name)], functions)
-        output.data(f"{name}\n")
-        output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
-        return
+    if version is None:
+        functions = backend.functions()  # while the canary still exists
+        if rollback.abort_canary(backend, function.name, about):
+            warn_if_reopened([canary_of(function.name)], functions)
+            output.data(f"{name}\n")
+            output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
+            return
     target = rollback_target(name, backend.versions(name), version)
     assert target.spec is not None
     if opened := rollback.check(backend, target):

@@ -104,10 +104,9 @@ class FunctionCacheRefresher:
             while self._reported_at < after and not self._is_settled(name):
                 asked_at = time.monotonic()
                 status = RouterStatus.from_json(await self._router.query("controller"))
-                age_s = status.snapshot_age_s
-                if (status.uptime_s if age_s is None else age_s) >= CATALOGUE_OVERDUE_S:
+                if status.report_age_s >= CATALOGUE_OVERDUE_S:
                     return
-                if age_s is not None:
+                if (age_s := status.snapshot_age_s) is not None:
                     self._reported_at = asked_at - age_s - _AGE_ROUNDING_S
                 if self._reported_at < after:
                     await asyncio.sleep(MIN_REFRESH_INTERVAL_S)
