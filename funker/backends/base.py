@@ -140,6 +140,9 @@ class FunctionManager(Protocol):
     def functions(self) -> list[DeployedFunction]:
         """Return all functions, including those from stack files, sorted by name."""
 
+    def adopted(self) -> list[DeployedFunction]:
+        """Return the adopted services, sorted by name. Only a swarm has any."""
+
     def find(self, name: str) -> DeployedFunction:
         """Return the function with this full name, or with this unambiguous short name.
 

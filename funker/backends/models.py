@@ -9,9 +9,47 @@ from typing import Any, Literal
 
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
+from funker.spec.adoption.settings import Adoption
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import host_settings, read_http
 from funker.spec.route import Address
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdoptedTask:
+    """A task of an adopted service that runs, may yet run, or is stopping."""
+
+    id: str
+    #: `NAME.SLOT.ID`, which is also its container's name.
+    name: str
+    slot: int
+    #: The node's host name. Empty until the task is scheduled.
+    node: str = ""
+    #: Its IP address on the network that the gateway uses. Empty if it has none.
+    address: str = ""
+    image: str = ""
+    #: The swarm's state. With a health check, a task is `starting` until that passes.
+    state: str = "running"
+    #: False once the swarm has decided to stop it, which is 2 s before it gets a signal.
+    is_wanted: bool = True
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdoptedService:
+    """The settings and state that only a service with the label `funker.enable` has."""
+
+    settings: Adoption
+    #: The subnets of the networks that it shares with the gateway.
+    subnets: tuple[str, ...] = ()
+    tasks: tuple[AdoptedTask, ...] = ()
+    #: Whether an unfinished update forbids changing its replica count.
+    is_locked: bool = False
+    #: Whether it has no replicas, or had none before its last change.
+    has_slept: bool = False
+    #: Whether Funker has put it to sleep, and its labels no longer allow that.
+    must_wake: bool = False
+    #: Whether Traefik is to drop Funker's copy of its routes, because it is no longer adopted.
+    is_withdrawn: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +114,8 @@ class DeployedFunction:
     #: What else limits the access in the labels: that of the other version during a canary, or of a
     #: stack's old replicas.
     access_limits: tuple[Access, ...] = ()
+    #: Set if this isn't a function, but an adopted service. `spec` then has only its policies.
+    adopted: AdoptedService | None = None
 
     @property
     def name(self) -> str:

@@ -27,3 +27,5 @@ MAX_SLOTS = 1024
 DEFAULT_SHARED_SLOTS = 100
 #: The reconciler's next catalogue is overdue this long after the previous one, in seconds.
 CATALOGUE_OVERDUE_S = 5.0
+#: The gateway's port for adopted services, which reverse proxies in the swarm connect to.
+PROXY_PORT = 8081

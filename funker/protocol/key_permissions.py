@@ -33,6 +33,8 @@ DASHBOARD_FUNCTION = f"{RESERVED_PREFIX}page"
 SIGN_IN = f"{RESERVED_PREFIX}sign-in"
 #: Delivers job results to webhook URLs. Only the job service may call it.
 CALLBACK = f"{RESERVED_PREFIX}callback"
+#: Not a function, only a grant: may read the routes of adopted services, with their middlewares.
+TRAEFIK = f"{RESERVED_PREFIX}traefik"
 #: The built-in functions that the job service provides.
 JOB_SERVICE_FUNCTIONS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, CALLBACK)
 #: The owner of jobs that were submitted over HTTP without a token.

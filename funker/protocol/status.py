@@ -193,6 +193,9 @@ class FunctionStatus:
     http: Mapping[str, Any] | None = _reported({})
     #: The function's schedule and event labels: the fields of `Triggers`, if set.
     triggers: Mapping[str, Any] | None = _reported({})
+    #: Empty unless this is an adopted service. Then it has `kind` (`web`, `worker`, `companion` or
+    #: `other`), `hosts`, and the companions that it `needs`. Only `web` has replicas at the router.
+    adopted: Mapping[str, Any] | None = _reported({})
     #: The function's short names. None until reported.
     names: Sequence[str] | None = None
     #: Identifies the function and its HTTP settings, apart from its address. None until reported.
@@ -291,6 +294,9 @@ class RouterStatus:
     refused: int = 0
     #: Whether the controller enforces `--hide-errors`. Earlier releases ignore its label.
     can_hide_errors: bool = False
+    #: The adopted services that a Traefik currently routes to the gateway. None while a new router
+    #: can't know that yet.
+    provided: Sequence[str] | None = None
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)

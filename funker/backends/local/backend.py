@@ -215,6 +215,9 @@ class Local(StoreBackend, RolloutStore):
     def functions(self) -> list[DeployedFunction]:
         return with_owners(deployed_functions(self._state, self._status()))
 
+    def adopted(self) -> list[DeployedFunction]:
+        return []
+
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._record(name), self._status())
 

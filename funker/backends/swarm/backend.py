@@ -30,6 +30,7 @@ from funker.backends.models import (
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
+from funker.backends.swarm.adopted.listing import list_adopted
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, version_update
@@ -207,6 +208,9 @@ class Swarm(StoreBackend, RolloutStore):
     def functions(self) -> list[DeployedFunction]:
         functions = (deployed_function(service) for service in self._services.functions())
         return with_owners(sorted(functions, key=lambda function: function.name))
+
+    def adopted(self) -> list[DeployedFunction]:
+        return list_adopted(self._engine)
 
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._services.function(name))

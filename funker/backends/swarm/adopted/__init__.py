@@ -1,0 +1,7 @@
+"""Adopted services on a swarm. Funker reads them, and writes nothing but their replica count.
+
+reader    turns the Docker API's services and tasks into Funker's models
+listing   fetches them from the engine
+releases  follows services whose label was removed, until they run without Funker
+fleet     observes and scales them, for the reconciler
+"""

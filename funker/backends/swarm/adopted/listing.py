@@ -1,0 +1,58 @@
+"""Lists the adopted services of a swarm, and their tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from funker.backends.models import DeployedFunction
+from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.placement import is_down
+from funker.backends.swarm.services.service_reader import Service
+from funker.backends.swarm.services.tasks import Task, mark_orphaned
+from funker.spec.adoption.settings import is_adopted, read_adoptions
+
+
+class SwarmListing(NamedTuple):
+    """All services of a swarm by name, whether or not they are adopted."""
+
+    services: dict[str, Service]
+    layout: SwarmLayout
+
+
+def list_swarm(engine: Engine) -> SwarmListing:
+    with engine.errors():
+        services = {service["Spec"]["Name"]: service for service in engine.api.services()}
+        networks = engine.api.networks(filters={"scope": "swarm"})
+        return SwarmListing(services, SwarmLayout(engine.api.nodes(), networks))
+
+
+def list_tasks(
+    engine: Engine, services: Collection[Service], layout: SwarmLayout
+) -> dict[str, list[Task]]:
+    """Return the tasks of these services by service ID, with one request."""
+    by_service: dict[str, list[Task]] = {service["ID"]: [] for service in services}
+    if not services:
+        return by_service
+    # Unlike a filter by service, this one doesn't fail if a service has just been removed.
+    prefixes = [f"{service['Spec']['Name']}." for service in services]
+    with engine.errors():
+        tasks = engine.api.tasks(filters={"name": prefixes})
+    for task in mark_orphaned(tasks, {node["ID"] for node in layout.nodes if is_down(node)}):
+        by_service.get(task["ServiceID"], []).append(task)
+    return by_service
+
+
+def list_adopted(engine: Engine) -> list[DeployedFunction]:
+    """Return the adopted services, sorted by name."""
+    services, layout = list_swarm(engine)
+    descriptions = [describe(service, layout) for service in services.values()]
+    if not any(map(is_adopted, descriptions)):
+        return []
+    adoptions = read_adoptions(descriptions, layout.gateway_networks(services.values()))
+    tasks = list_tasks(engine, [services[name] for name in adoptions], layout)
+    return [
+        adopted_function(services[name], adoption, tasks[services[name]["ID"]], layout)
+        for name, adoption in sorted(adoptions.items())
+    ]

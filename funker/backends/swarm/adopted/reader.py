@@ -1,0 +1,211 @@
+"""Reads adopted services from the Docker API's objects. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
+from funker.backends.swarm.services import placement
+from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.network import NETWORK, Network
+from funker.backends.swarm.services.placement import Node
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    container_of,
+    desired_replicas,
+    image_of,
+    is_function,
+    is_updating,
+    labels_of,
+    network_aliases,
+    networks_of,
+    stack_of,
+    unix_time,
+    variables_of,
+)
+from funker.backends.swarm.services.tasks import (
+    TERMINAL_STATES,
+    Task,
+    crash_loop_reason,
+    is_wanted,
+    missing_replicas_reason,
+    state_of,
+)
+from funker.backends.swarm.stack_versions import template_of
+from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.labels import ENABLE
+from funker.spec.adoption.service import DataMount, ServiceDescription
+from funker.spec.adoption.settings import Adoption
+from funker.spec.function import FunctionSettings
+from funker.spec.labels import PORT_LABEL
+from funker.spec.policies.call_policy import CallPolicy
+
+_PAUSED_UPDATE = Finding(
+    "its update is paused, and scaling would resume it",
+    "Deploy a working version, or run `docker service rollback`",
+)
+
+
+class SwarmLayout:
+    """The nodes and networks of a swarm, to which its services refer."""
+
+    def __init__(self, nodes: Sequence[Node], networks: Iterable[Network]) -> None:
+        self.nodes = nodes
+        self.networks = {str(network["Id"]): network for network in networks}
+
+    def network_names(self, service: Service) -> tuple[str, ...]:
+        """Return the names of the service's networks, with `funker` last."""
+        names = (
+            str(self.networks[id]["Name"])
+            for id in networks_of(service["Spec"])
+            if id in self.networks and self.networks[id].get("Driver") == "overlay"
+        )
+        return tuple(sorted(names, key=lambda name: (name == NETWORK, name)))
+
+    def gateway_networks(self, services: Iterable[Service]) -> set[str]:
+        gateways = (service for service in services if component_of(service) == "gateway")
+        return {name for gateway in gateways for name in self.network_names(gateway)}
+
+    def subnets(self, names: Sequence[str]) -> tuple[str, ...]:
+        return tuple(
+            str(config["Subnet"])
+            for network in self.networks.values()
+            if network["Name"] in names and network.get("Driver") == "overlay"
+            for config in (network.get("IPAM") or {}).get("Config") or []
+            if config.get("Subnet")
+        )
+
+    def hostname(self, node_id: str) -> str:
+        return next((placement.hostname(node) for node in self.nodes if node["ID"] == node_id), "")
+
+
+def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
+    """Describe any service. Functions and the controller's components can't be adopted."""
+    spec = service["Spec"]
+    container = container_of(service)
+    ports = (spec.get("EndpointSpec") or {}).get("Ports") or []
+    description = ServiceDescription(
+        name=spec["Name"],
+        stack=stack_of(service),
+        labels=labels_of(service),
+        container_labels=container.get("Labels") or {},
+        environment=variables_of(spec),
+        arguments=(*(container.get("Command") or ()), *(container.get("Args") or ())),
+        is_replicated=desired_replicas(spec) is not None,
+        has_several_replicas=(desired_replicas(spec) or 0) > 1,
+        mounts=tuple(_data_mounts(container)),
+        published_ports=tuple(int(port.get("TargetPort") or 0) for port in ports),
+        networks=layout.network_names(service),
+        aliases=tuple(sorted(network_aliases(spec))),
+        node_count=len(placement.matching_nodes(spec["TaskTemplate"], layout.nodes)),
+    )
+    if not (is_function(service) or component_of(service)):
+        return description
+    labels = {name: value for name, value in description.labels.items() if name != ENABLE}
+    return replace(description, labels=labels, container_labels={})
+
+
+def _data_mounts(container: Mapping[str, Any]) -> Iterator[DataMount]:
+    for mount in container.get("Mounts") or []:
+        if (kind := mount.get("Type", "volume")) == "tmpfs":
+            continue
+        driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
+        is_shared = placement.is_shared(driver.get("Name", ""), driver.get("Options") or {})
+        yield DataMount(
+            target=mount.get("Target", ""),
+            source=mount.get("Source", ""),
+            is_bind=kind == "bind",
+            is_read_only=bool(mount.get("ReadOnly")),
+            is_shared=is_shared or kind == "cluster",
+        )
+
+
+def is_locked(service: Service) -> bool:
+    """Whether a write would disturb an update.
+
+    The swarm rolls back to the spec before the last write, and any write resumes a paused update.
+    """
+    is_unfinished = is_updating(service) or _is_paused(service)
+    return is_unfinished and bool(desired_replicas(service["Spec"]))
+
+
+def _is_paused(service: Service) -> bool:
+    return (service.get("UpdateStatus") or {}).get("State") in ("paused", "rollback_paused")
+
+
+def adopted_function(
+    service: Service, adoption: Adoption, tasks: Sequence[Task], layout: SwarmLayout
+) -> DeployedFunction:
+    """Return an adopted service as the reconciler and the commands see it."""
+    spec = service["Spec"]
+    web = adoption.web
+    live = sorted(
+        (
+            _adopted_task(task, spec["Name"], web.networks[0] if web else "", layout)
+            for task in tasks
+            if state_of(task) not in TERMINAL_STATES
+        ),
+        key=lambda task: (task.slot, task.id),
+    )
+    running = sum(task.is_wanted and task.state == "running" for task in live)
+    replicas = desired_replicas(spec)
+    wanted = sum(task.is_wanted for task in live) if replicas is None else replicas
+    is_paused = adoption.scale is not None and is_locked(service) and _is_paused(service)
+    findings = (*adoption.obstacles, *adoption.warnings, *[_PAUSED_UPDATE] * is_paused)
+    warnings = tuple(map(str, findings))
+    has_missing = running < wanted and any(map(is_wanted, tasks))
+    return DeployedFunction(
+        spec=FunctionSettings(
+            name=spec["Name"],
+            scale=adoption.scale,
+            isolation="none",
+            calls=CallPolicy(max_inflight=web.max_inflight if web else None),
+        ),
+        stack=stack_of(service),
+        image=image_of(service),
+        digest=str(container_of(service).get("Image") or ""),
+        # Its own labels would make it reachable on the gateway's public port.
+        labels={PORT_LABEL: str(web.port)} if web else {},
+        created=unix_time(service["CreatedAt"]),
+        updated=unix_time(service["UpdatedAt"]),
+        wanted=wanted,
+        running=running,
+        pinned=adoption.is_pinned,
+        cores=placement.cores(spec["TaskTemplate"], layout.nodes),
+        template=template_of(spec),
+        updating=is_updating(service),
+        warnings=warnings,
+        problem=(missing_replicas_reason(spec, tasks) if has_missing else "")
+        or "; ".join(warnings),
+        failing=crash_loop_reason(tasks) if has_missing else "",
+        adopted=AdoptedService(
+            settings=adoption,
+            subnets=layout.subnets(web.networks) if web else (),
+            tasks=tuple(live),
+            is_locked=is_locked(service),
+            has_slept=0 in (replicas, desired_replicas(service.get("PreviousSpec") or spec)),
+        ),
+    )
+
+
+def _adopted_task(task: Task, service: str, network: str, layout: SwarmLayout) -> AdoptedTask:
+    addresses = (
+        str(address).partition("/")[0]
+        for attachment in task.get("NetworksAttachments") or []
+        if attachment["Network"]["Spec"]["Name"] == network
+        for address in attachment.get("Addresses") or []
+    )
+    slot = int(task.get("Slot") or 0)
+    node_id = str(task.get("NodeID") or "")
+    return AdoptedTask(
+        id=task["ID"],
+        name=f"{service}.{slot or node_id}.{task['ID']}",
+        slot=slot,
+        node=layout.hostname(node_id),
+        address=next(addresses, ""),
+        image=str((task["Spec"].get("ContainerSpec") or {}).get("Image") or ""),
+        state=state_of(task),
+        is_wanted=is_wanted(task),
+    )

@@ -1,0 +1,123 @@
+"""Finds which services need each other, by their labels, and which call each other by name. Pure.
+
+A connection to a service's DNS name bypasses the gateway: it neither wakes the service nor keeps it
+awake. So a service may sleep only if each of its callers is adopted, and has it in `funker.needs`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+
+from funker.names.lookup import short
+from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.labels import ENABLE, NEEDS, read_needs
+from funker.spec.adoption.service import ServiceDescription
+
+_NAME = r"(?:tasks\.)?([a-z0-9][\w.-]*)"
+#: Finds the host in `scheme://[user@]host` and in `host:port`.
+_hosts_in_text = re.compile(
+    rf"(?:://(?:[^/@\s]*@)?{_NAME})|(?:(?<![\w.:/-]){_NAME}:\d{{2,5}}(?![\w.:@-]))", re.IGNORECASE
+).findall
+#: Matches variables whose whole value is a host name.
+_is_host_variable = re.compile(r"HOST|SERVER|ADDR|ENDPOINT|UPSTREAM", re.IGNORECASE).search
+#: Longer values, such as certificates, aren't searched.
+_MAX_VALUE_CHARS = 2048
+
+
+class Dependencies:
+    """The relations among all services of a swarm or a stack file, by full name."""
+
+    def __init__(self, services: Sequence[ServiceDescription], adopted: Collection[str]) -> None:
+        self._services = {service.name: service for service in services}
+        self._adopted = adopted
+        self._by_alias = {
+            (service.stack, alias): service.name
+            for service in services
+            for alias in service.aliases
+            if service.stack
+        }
+        self._needs = {
+            service.name: [
+                *filter(None, (self._resolve(name, service) for name in read_needs(service.labels)))
+            ]
+            for service in services
+        }
+        self._dependents: defaultdict[str, list[str]] = defaultdict(list)
+        self._callers: defaultdict[str, dict[str, str]] = defaultdict(dict)
+        for service in services:
+            for needed in self._needs[service.name]:
+                self._dependents[needed].append(service.name)
+            for callee, place in self.callees(service.name).items():
+                self._callers[callee][service.name] = place
+
+    def callees(self, name: str) -> dict[str, str]:
+        """Return the services that this one seems to connect to, each with where it says so."""
+        caller = self._services[name]
+        callees = {}
+        for host, place in _mentioned_hosts(caller):
+            callee = self._services.get(self._resolve(host, caller))
+            if callee and callee is not caller and {*callee.networks} & {*caller.networks}:
+                callees[callee.name] = place
+        return callees
+
+    def companions(self, name: str) -> tuple[str, ...]:
+        """Return the adopted services that have to wake before this one. Never forms a cycle."""
+        return tuple(
+            needed
+            for needed in self._needs[name]
+            if needed in self._adopted and name not in self._all_needs(needed)
+        )
+
+    def is_needed(self, name: str) -> bool:
+        return bool(self._dependents.get(name))
+
+    def unknown_needs(self, name: str) -> Iterator[Finding]:
+        service = self._services[name]
+        for needed in read_needs(service.labels):
+            if not self._resolve(needed, service):
+                problem = f"label {NEEDS}: there is no service {needed}"
+                yield Finding(problem, "Name a service of its stack, or give the full name")
+
+    def sleep_obstacles(self, name: str) -> Iterator[Finding]:
+        """Yield the reasons why another service may use this one while it is asleep."""
+        if name in self._all_needs(name):
+            yield Finding(f"it needs itself, through {NEEDS}", "Remove one of these labels")
+        for dependent in self._dependents.get(name, ()):
+            if dependent not in self._adopted:
+                yield Finding(f"{dependent} needs it, and lacks {ENABLE}")
+        for caller, place in self._callers.get(name, {}).items():
+            if name not in self._all_needs(caller):
+                needed = short(name, self._services[caller].stack) or name
+                yield Finding(
+                    f"{caller} connects to it directly ({place}), which wouldn't wake it",
+                    f"Give {caller} the labels {ENABLE}=true and {NEEDS}={needed}",
+                )
+
+    def _resolve(self, name: str, user: ServiceDescription) -> str:
+        """Return the full name of the service that `user` means, or "" if there is none."""
+        in_stack = self._by_alias.get((user.stack, name), f"{user.stack}_{name}")
+        return next((each for each in (in_stack, name) if each in self._services), "")
+
+    def _all_needs(self, name: str) -> set[str]:
+        """Return the services that this one needs, directly or through others."""
+        reached: set[str] = set()
+        pending = [*self._needs[name]]
+        while pending:
+            if (needed := pending.pop()) not in reached:
+                reached.add(needed)
+                pending += self._needs[needed]
+        return reached
+
+
+def _mentioned_hosts(service: ServiceDescription) -> Iterator[tuple[str, str]]:
+    """Yield the host names in a service's variables and command, each with its place."""
+    texts = [*service.environment.items(), *(("its command", each) for each in service.arguments)]
+    for place, text in texts:
+        if len(text) > _MAX_VALUE_CHARS:
+            continue
+        if _is_host_variable(place):
+            yield text.strip().removeprefix("tasks."), place
+        for in_url, with_port in _hosts_in_text(text):
+            yield in_url or with_port, place

@@ -1,0 +1,189 @@
+"""Parses the labels of an adopted service. Pure.
+
+funker.enable           `true` adopts the service. Alone, it only records the requests
+funker.scale.min        the minimum number of replicas. With 0, the service sleeps when idle
+funker.scale.max        the maximum. Default: 1 with a mount and for a companion, otherwise 20
+funker.scale.idle       the time without requests after which it sleeps (5m)
+funker.scale.headroom   as for functions
+funker.scale.pinned     `true` leaves the number of replicas to you
+funker.scale.query      a Prometheus query whose value is the load of all replicas
+funker.scale.target     the value of that query that one replica can handle
+funker.needs            the services that must be awake while this one is
+funker.port             the server's port. Default: the one in the Traefik labels
+funker.http.host        the host names for which a proxy other than Traefik sends to the gateway
+funker.http.sticky      `true` ties each client to one replica with a cookie
+funker.health-path      a path that returns a status below 400 once the server is ready
+funker.slots            the limit of concurrent requests per replica. Default: no limit, and a
+                        replica is added for every 100
+funker.max-inflight     the limit of concurrent requests for all replicas
+funker.timeout          how long a response may stall, and a replica may drain. Default: no limit
+                        for responses, and 5m for draining
+funker.shared-volumes   `true` if its local volumes have the same data on all nodes
+"""
+
+from __future__ import annotations
+
+import difflib
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TypeVar
+
+from funker.spec.adoption.finding import Finding
+from funker.spec.function import FunctionSettings
+from funker.spec.parse.values import SpecError, parse_port
+from funker.spec.policies.call_policy import CallPolicy
+from funker.spec.policies.scale_policy import ScalePolicy
+from funker.spec.route import parse_hosts, split_list
+
+ENABLE = "funker.enable"
+MIN = "funker.scale.min"
+MAX = "funker.scale.max"
+PINNED = "funker.scale.pinned"
+QUERY = "funker.scale.query"
+TARGET = "funker.scale.target"
+NEEDS = "funker.needs"
+PORT = "funker.port"
+HOST = "funker.http.host"
+HEALTH_PATH = "funker.health-path"
+SHARED_VOLUMES = "funker.shared-volumes"
+_STICKY = "funker.http.sticky"
+_SLOTS = "funker.slots"
+_MAX_INFLIGHT = "funker.max-inflight"
+_TIMEOUT = "funker.timeout"
+_SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields}
+_KNOWN = (
+    *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS, SHARED_VOLUMES),
+    *(PORT, HOST, _STICKY, HEALTH_PATH, _SLOTS, _MAX_INFLIGHT, _TIMEOUT),
+)
+_TRUE = ("true", "1", "yes", "on")
+_FALSE = ("false", "0", "no", "off", "")
+#: Queries are sent every few seconds, and stored in every catalogue.
+MAX_QUERY_CHARS = 4096
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Metric:
+    query: str
+    #: The query's value per replica.
+    target: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdoptionLabels:
+    """The values of the labels. An invalid one is in `errors`, and has its default."""
+
+    #: The fields of a `ScalePolicy` that are set.
+    scale: Mapping[str, float]
+    is_pinned: bool
+    metric: Metric | None
+    port: int | None
+    hosts: tuple[str, ...]
+    is_sticky: bool
+    health_path: str
+    slots: int | None
+    max_inflight: int | None
+    timeout_s: float | None
+    has_shared_volumes: bool
+    errors: tuple[Finding, ...]
+    #: The labels that have no effect.
+    ignored: tuple[Finding, ...]
+
+
+def has_enable_label(labels: Mapping[str, str]) -> bool:
+    """Whether `funker.enable` is set to anything but false. It may be invalid."""
+    return labels.get(ENABLE, "").strip().lower() not in _FALSE
+
+
+def is_enabled(labels: Mapping[str, str]) -> bool:
+    return labels.get(ENABLE, "").strip().lower() in _TRUE
+
+
+def read_needs(labels: Mapping[str, str]) -> list[str]:
+    """Return the names in `funker.needs`, which any service may have."""
+    return split_list(labels.get(NEEDS, "").replace(" ", ","))
+
+
+def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
+    errors: list[Finding] = []
+
+    def read(label: str, parse: Callable[[str], T]) -> T | None:
+        if not (text := labels.get(label, "").strip()):
+            return None
+        try:
+            return parse(text)
+        except SpecError as error:
+            errors.append(Finding(f"label {label}: {error.problem}", error.hint.rstrip(".")))
+            return None
+
+    read(ENABLE, _parse_switch)
+    scale = {field: read(label, _scale_parser(field)) for label, field in _SCALE_FIELDS.items()}
+    query = read(QUERY, _parse_query)
+    target = read(TARGET, _parse_target)
+    if (QUERY in labels) != (TARGET in labels):
+        errors.append(Finding(f"it has only one of {QUERY} and {TARGET}", "Set both"))
+    calls = read(_MAX_INFLIGHT, lambda text: CallPolicy.model_validate({"max_inflight": text}))
+    slots = read(_SLOTS, lambda text: _function_settings(slots=text).slots)
+    return AdoptionLabels(
+        scale={field: value for field, value in scale.items() if value is not None},
+        is_pinned=bool(read(PINNED, _parse_switch)),
+        metric=Metric(query, target) if query and target else None,
+        port=read(PORT, lambda text: parse_port(text, field=PORT)),
+        hosts=tuple(split_list(read(HOST, lambda text: parse_hosts(text.lower())) or "")),
+        is_sticky=bool(read(_STICKY, _parse_switch)),
+        health_path=read(HEALTH_PATH, lambda text: _function_settings(health_path=text).health_path)
+        or "",
+        slots=slots,
+        max_inflight=calls.max_inflight if calls else None,
+        timeout_s=read(_TIMEOUT, lambda text: _function_settings(timeout=text).timeout),
+        has_shared_volumes=bool(read(SHARED_VOLUMES, _parse_switch)),
+        errors=tuple(errors),
+        ignored=tuple(
+            _ignored(label)
+            for label in sorted(labels)
+            if label.lower().startswith("funker.") and label not in _KNOWN
+        ),
+    )
+
+
+def _function_settings(**fields: str) -> FunctionSettings:
+    """Validate values as those of a web app's options. Raises `SpecError`."""
+    return FunctionSettings.model_validate({"isolation": "none", **fields})
+
+
+def _scale_parser(field: str) -> Callable[[str], float]:
+    # The range is checked later, because the default of each bound depends on the service.
+    widest = {"min": 0, "max": 10_000}
+    return lambda text: getattr(ScalePolicy.model_validate({**widest, field: text}), field)
+
+
+def _parse_switch(text: str) -> bool:
+    if text.lower() not in (*_TRUE, *_FALSE):
+        raise SpecError("", f'"{text}" is neither true nor false', hint="Write true or false.")
+    return text.lower() in _TRUE
+
+
+def _parse_query(text: str) -> str:
+    if len(text) > MAX_QUERY_CHARS:
+        problem = f"it has more than {MAX_QUERY_CHARS} characters"
+        raise SpecError(QUERY, problem, hint="Use a recording rule.")
+    return text
+
+
+def _parse_target(text: str) -> float:
+    try:
+        target = float(text)
+    except ValueError:
+        target = math.nan
+    if not 0 < target < math.inf:
+        raise SpecError(TARGET, f'"{text}" isn\'t a positive number', hint="Write it like 0.5.")
+    return target
+
+
+def _ignored(label: str) -> Finding:
+    problem = f"label {label} doesn't apply to an adopted service"
+    if close := difflib.get_close_matches(label.lower(), _KNOWN, n=1, cutoff=0.9):
+        return Finding(problem, f"Write it as {close[0]}")
+    return Finding(problem, "Remove it, or run the service with `funker deploy`")

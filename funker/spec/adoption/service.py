@@ -1,0 +1,44 @@
+"""The properties of a swarm service that matter for adopting it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+
+class DataMount(NamedTuple):
+    """A volume or a bind mount."""
+
+    target: str
+    #: The volume's name or the host's path. Empty for an anonymous volume.
+    source: str = ""
+    is_bind: bool = False
+    is_read_only: bool = False
+    #: Whether a volume's driver gives all nodes the same data, as with NFS.
+    is_shared: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceDescription:
+    #: The full name, like `shop_web`.
+    name: str
+    stack: str = ""
+    #: The labels of the service, which a stack file has under `deploy:`.
+    labels: Mapping[str, str] = field(default_factory=dict)
+    container_labels: Mapping[str, str] = field(default_factory=dict)
+    environment: Mapping[str, str] = field(default_factory=dict)
+    #: The entrypoint and the command.
+    arguments: tuple[str, ...] = ()
+    #: False for global services and jobs.
+    is_replicated: bool = True
+    has_several_replicas: bool = False
+    mounts: tuple[DataMount, ...] = ()
+    #: The target ports that are published on the nodes.
+    published_ports: tuple[int, ...] = ()
+    #: The full names of its networks.
+    networks: tuple[str, ...] = ()
+    #: Its other DNS names, including the short name in its stack.
+    aliases: tuple[str, ...] = ()
+    #: The number of nodes that satisfy its placement constraints.
+    node_count: int = 1

@@ -1,0 +1,299 @@
+"""Decides what Funker may do with each adopted service. Pure.
+
+The labels say what the user wants, and `Adoption.scale` what is safe:
+
+- A service whose load Funker can't see keeps its replica count.
+- A service that nothing would wake, or that could wake without its data, keeps at least one.
+
+Each such limit comes with a finding. Whether Traefik has loaded a service's routes changes over
+time, so the reconciler checks that.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+from funker.spec.adoption import labels as label
+from funker.spec.adoption.dependencies import Dependencies
+from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.labels import AdoptionLabels, Metric, read_labels
+from funker.spec.adoption.service import ServiceDescription
+from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
+from funker.spec.policies.scale_policy import ScalePolicy
+
+#: How long a companion stays awake after the last service that needs it has stopped.
+COMPANION_IDLE_S = 2.0
+
+#: What determines a service's load: requests, a query, the services that need it, or nothing.
+Kind = Literal["web", "worker", "companion", "other"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WebSettings:
+    """How the gateway proxies requests to an adopted service."""
+
+    port: int
+    #: The networks that it shares with the gateway. Requests go through the first.
+    networks: tuple[str, ...]
+    #: Its host names. They select it only if `is_routed_by_host`.
+    hosts: tuple[str, ...] = ()
+    is_routed_by_host: bool = False
+    #: Its routers and middlewares for Traefik's HTTP provider. None if it doesn't need that.
+    routes: Mapping[str, Any] | None = None
+    #: The labels by which a Traefik can select the services that it routes to.
+    selectors: Mapping[str, str] = field(default_factory=dict)
+    health_path: str = ""
+    is_sticky: bool = False
+    slots: int | None = None
+    max_inflight: int | None = None
+    timeout_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Adoption:
+    kind: Kind = "other"
+    #: The policy that is safe to apply. None if the replica count is left alone.
+    scale: ScalePolicy | None = None
+    is_pinned: bool = False
+    #: None if the gateway can't proxy to it.
+    web: WebSettings | None = None
+    metric: Metric | None = None
+    #: The adopted services that wake before it, by full name.
+    companions: tuple[str, ...] = ()
+    #: Whether it may wake only after its last task has exited.
+    has_data: bool = False
+    #: Why `scale` or `web` is less than the labels ask for.
+    obstacles: tuple[Finding, ...] = ()
+    warnings: tuple[Finding, ...] = ()
+
+    @property
+    def may_sleep(self) -> bool:
+        return self.scale is not None and not self.scale.min and not self.is_pinned
+
+
+def is_adopted(service: ServiceDescription) -> bool:
+    """Whether the user has tried to adopt the service, even if the label has no effect."""
+    return any(map(label.has_enable_label, (service.labels, service.container_labels)))
+
+
+def read_adoptions(
+    services: Sequence[ServiceDescription], gateway_networks: Collection[str]
+) -> dict[str, Adoption]:
+    """Return the settings of the adopted ones among all services of a swarm, by name."""
+    enabled = {service.name: service for service in services if label.is_enabled(service.labels)}
+    labels = {name: read_labels(service.labels) for name, service in enabled.items()}
+    traefik = TraefikLabels({service.name: service.labels for service in services})
+    routings = {name: traefik.routing(name) for name in enabled}
+    dependencies = Dependencies(services, enabled)
+    claimants: defaultdict[str, list[ServiceDescription]] = defaultdict(list)
+    for name, service in enabled.items():
+        for host in _claimed_hosts(labels[name], routings[name]):
+            claimants[host].append(service)
+    adoptions = {}
+    for service in filter(is_adopted, services):
+        name = service.name
+        if name in enabled:
+            reader = _Reader(service, labels[name], routings[name], dependencies)
+            adoptions[name] = reader.adoption(gateway_networks, claimants)
+        else:
+            adoptions[name] = Adoption(obstacles=tuple(_why_not_enabled(service)))
+    return adoptions
+
+
+def _why_not_enabled(service: ServiceDescription) -> Iterator[Finding]:
+    yield from read_labels(service.labels).errors
+    if not label.has_enable_label(service.labels):
+        problem = f"{label.ENABLE} is a label of its containers, and not of the service"
+        yield Finding(problem, "Move Funker's labels under `deploy:`")
+
+
+def _claimed_hosts(labels: AdoptionLabels, routing: Routing) -> tuple[str, ...]:
+    """Return the host names that select the service on the gateway's proxy port."""
+    return tuple(dict.fromkeys((*labels.hosts, *(routing.hosts * routing.leads_to_gateway))))
+
+
+@dataclass(frozen=True, slots=True)
+class _Reader:
+    service: ServiceDescription
+    labels: AdoptionLabels
+    routing: Routing
+    dependencies: Dependencies
+
+    def adoption(
+        self,
+        gateway_networks: Collection[str],
+        claimants: Mapping[str, Sequence[ServiceDescription]],
+    ) -> Adoption:
+        labels = self.labels
+        shared_networks = [name for name in self.service.networks if name in gateway_networks]
+        proxy_obstacles = [*self._proxy_obstacles(shared_networks, claimants)]
+        requested, policy_errors = self._requested_policy()
+        errors = [*labels.errors, *policy_errors]
+        scale, scale_obstacles = self._safe_policy(
+            None if errors else requested, is_proxied=not proxy_obstacles
+        )
+        is_proxied = self._kind == "web" and not proxy_obstacles
+        needs_proxy = labels.metric is None or (requested is not None and not requested.min)
+        return Adoption(
+            kind=self._kind,
+            scale=scale,
+            is_pinned=labels.is_pinned,
+            web=self._web_settings(shared_networks) if is_proxied else None,
+            metric=labels.metric,
+            companions=self.dependencies.companions(self.service.name),
+            has_data=bool(self.service.mounts),
+            obstacles=(*errors, *(proxy_obstacles if needs_proxy else ()), *scale_obstacles),
+            warnings=(*labels.ignored, *self._warnings(scale)),
+        )
+
+    @property
+    def _kind(self) -> Kind:
+        if self.routing.is_routed or self.labels.hosts:
+            return "web"
+        if self.labels.metric:
+            return "worker"
+        return "companion" if self.dependencies.is_needed(self.service.name) else "other"
+
+    def _proxy_obstacles(
+        self,
+        shared_networks: Sequence[str],
+        claimants: Mapping[str, Sequence[ServiceDescription]],
+    ) -> Iterator[Finding]:
+        """Yield the reasons why a web service's requests can't go through the gateway."""
+        if self._kind != "web":
+            return
+        yield from self.routing.obstacles
+        if not (self.labels.port or self.routing.port or self.routing.obstacles):
+            yield Finding("its port is unknown", f"Add the label {label.PORT}")
+        networks = self.service.networks
+        if not networks:
+            yield Finding("it is on no overlay network", "Attach it to the proxy's network")
+        elif not shared_networks:
+            suggestion = self._traefik_network or (networks[0] if len(networks) == 1 else "NETWORK")
+            yield Finding(
+                "the gateway is on none of its networks",
+                f"Run `funker up --proxy-network {suggestion}`",
+            )
+        for host in _claimed_hosts(self.labels, self.routing):
+            # If either got the host, it would also get requests without its own middlewares.
+            for rival in claimants[host]:
+                if rival is not self.service and {*rival.networks} & {*shared_networks}:
+                    yield Finding(
+                        f"{rival.name} has the host name {host}, too",
+                        "Give each its own host name, or use Traefik's HTTP provider",
+                    )
+
+    @property
+    def _traefik_network(self) -> str:
+        named = self.routing.network
+        names = (named, f"{self.service.stack}_{named}")
+        return next((name for name in names if name in self.service.networks), "")
+
+    def _web_settings(self, shared_networks: Sequence[str]) -> WebSettings:
+        labels = self.labels
+        routing = self.routing
+        port = labels.port or routing.port
+        assert port is not None
+        claimed_hosts = _claimed_hosts(labels, routing)
+        return WebSettings(
+            port=port,
+            networks=tuple(sorted(shared_networks, key=lambda name: name != self._traefik_network)),
+            hosts=claimed_hosts or routing.hosts,
+            is_routed_by_host=bool(claimed_hosts),
+            routes=routing.routes,
+            selectors={
+                name: value
+                for name, value in self.service.labels.items()
+                if not name.lower().startswith(("traefik.http.", "funker."))
+            },
+            health_path=labels.health_path or routing.health_path,
+            is_sticky=labels.is_sticky or routing.is_sticky,
+            slots=labels.slots,
+            max_inflight=labels.max_inflight,
+            timeout_s=labels.timeout_s,
+        )
+
+    def _requested_policy(self) -> tuple[ScalePolicy | None, list[Finding]]:
+        """Return the policy in the labels, with the defaults for this kind of service."""
+        given = self.labels.scale
+        is_companion = self._kind == "companion"
+        if not (given or self.labels.metric or is_companion):
+            return None, []
+        fields: dict[str, float] = {"min": 0, "idle": COMPANION_IDLE_S} if is_companion else {}
+        default_max = 1 if is_companion or self.service.mounts else ScalePolicy().max
+        fields |= {"max": max(default_max, given.get("min", 1)), **given}
+        if fields.get("min", 1) > fields["max"]:
+            return None, [Finding(f"label {label.MIN} is above {label.MAX}", "Correct one")]
+        return ScalePolicy.model_validate(fields), []
+
+    def _safe_policy(
+        self, requested: ScalePolicy | None, *, is_proxied: bool
+    ) -> tuple[ScalePolicy | None, list[Finding]]:
+        """Return the part of the policy that is safe, and the reasons for leaving out the rest."""
+        if requested is None:
+            return None, []
+        if obstacles := [*self._scale_obstacles()]:
+            return None, obstacles
+        if not (is_proxied or self.labels.metric):
+            return None, []
+        obstacles = [] if requested.min else [*self._sleep_obstacles()]
+        if obstacles or not is_proxied:
+            return requested.model_copy(update={"min": max(1, requested.min)}), obstacles
+        return requested, []
+
+    def _scale_obstacles(self) -> Iterator[Finding]:
+        """Yield the reasons why the service must keep its replica count."""
+        service = self.service
+        has_count = "max" in self.labels.scale or self.labels.scale.get("min", 0) > 1
+        if not service.is_replicated:
+            yield Finding("its mode isn't `replicated`, so it has no replica count")
+        elif service.published_ports and not self.labels.metric:
+            yield self._published_port()
+        elif self._kind == "other":
+            yield Finding(
+                "nothing tells Funker its load: it has no Traefik router, and no service needs it",
+                f"Add the label {label.HOST} or {label.QUERY}, or name it in {label.NEEDS}",
+            )
+        elif self._kind == "companion" and service.has_several_replicas and not has_count:
+            problem = "it has several replicas, and would wake with one"
+            yield Finding(problem, f"Set the label {label.MAX} to their number")
+
+    def _sleep_obstacles(self) -> Iterator[Finding]:
+        """Yield the reasons why the service must keep at least one replica."""
+        service = self.service
+        if service.published_ports:
+            yield self._published_port()
+        yield from self.routing.sleep_obstacles
+        yield from self.dependencies.sleep_obstacles(service.name)
+        for mount in service.mounts:
+            if mount.is_bind or mount.is_read_only:
+                continue
+            if not mount.source:
+                problem = f"its anonymous volume at {mount.target} would be empty after each sleep"
+                yield Finding(problem, "Give the volume a name")
+            elif service.node_count > 1 and not (mount.is_shared or self.labels.has_shared_volumes):
+                yield Finding(
+                    f"it could wake on another node, where the volume {mount.source} is empty",
+                    "Add a placement constraint for the node with the data, or the label "
+                    f"{label.SHARED_VOLUMES}=true if all nodes have it",
+                )
+
+    def _published_port(self) -> Finding:
+        return Finding(
+            f"connections to its published port {self.service.published_ports[0]} bypass Funker",
+            "Remove `ports:`, and reach it through the proxy",
+        )
+
+    def _warnings(self, scale: ScalePolicy | None) -> Iterator[Finding]:
+        yield from self.dependencies.unknown_needs(self.service.name)
+        binds = [mount for mount in self.service.mounts if mount.is_bind and not mount.is_read_only]
+        may_move = scale is not None and not scale.min and self.service.node_count > 1
+        if binds and may_move and not self.labels.has_shared_volumes:
+            yield Finding(
+                f"it may wake on any node that has {binds[0].source}",
+                f"Add a placement constraint, or the label {label.SHARED_VOLUMES}=true if all "
+                "nodes have the same data there",
+            )
