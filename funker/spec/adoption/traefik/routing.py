@@ -4,9 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from functools import cached_property
+from typing import Any, NamedTuple
 
 from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.traefik.decoding import CopyError
+from funker.spec.adoption.traefik.index import LabelIndex
+from funker.spec.adoption.traefik.obstacles import route_obstacles, sleep_obstacles
+from funker.spec.adoption.traefik.priorities import Priorities
+from funker.spec.adoption.traefik.route_copy import RouteCopier
+from funker.spec.adoption.traefik.schema import Version
+from funker.spec.adoption.traefik.service_labels import ServiceLabels
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,11 +42,75 @@ class Routing:
     sleep_obstacles: tuple[Finding, ...] = ()
 
 
-class TraefikLabels:
-    """The Traefik labels of all services, which can refer to each other."""
+class _Draft(NamedTuple):
+    """A service's copy or its obstacles, before its priorities are compared with others."""
 
-    def __init__(self, labels_by_service: Mapping[str, Mapping[str, str]]) -> None:
-        self._labels = labels_by_service
+    routes: Mapping[str, Any] | None
+    obstacles: tuple[Finding, ...]
+
+
+class TraefikLabels:
+    """The Traefik labels of all services, which can refer to each other.
+
+    With `traefik_version`, options that this version lacks are obstacles. Without it they are
+    copied, and an older Traefik then rejects the provider's whole document.
+    """
+
+    def __init__(
+        self,
+        labels_by_service: Mapping[str, Mapping[str, str]],
+        *,
+        traefik_version: Version | None = None,
+    ) -> None:
+        self._services = {
+            name: ServiceLabels(name, labels_by_service[name]) for name in sorted(labels_by_service)
+        }
+        self._index = LabelIndex(self._services.values())
+        self._priorities = Priorities(self._index.services)
+        self._copier = RouteCopier(self._index, traefik_version)
+        self._drafts: dict[str, _Draft] = {}
 
     def routing(self, service: str) -> Routing:
-        return Routing()
+        """Return a service's routing. One that isn't adopted is judged as if it were."""
+        labels = self._services.get(service)
+        if labels is None or not labels.is_routed:
+            return Routing()
+        routes, obstacles = self._draft(labels)
+        if routes is not None and service not in self._copied:
+            obstacles = tuple(self._priorities.conflicts(labels, self._copied))
+        balancers = labels.used_balancers
+        return Routing(
+            is_routed=True,
+            port=labels.ports[0] if len(labels.ports) == 1 else None,
+            hosts=labels.hosts,
+            network=labels.network,
+            health_path=next(filter(None, (balancer.health_path for balancer in balancers)), ""),
+            is_sticky=any(balancer.is_sticky for balancer in balancers),
+            leads_to_gateway=labels.leads_to_gateway,
+            routes=None if obstacles else routes,
+            obstacles=obstacles,
+            sleep_obstacles=tuple(sleep_obstacles(labels, self._index, self._copied)),
+        )
+
+    @cached_property
+    def _copied(self) -> set[str]:
+        """The names of the adopted services whose routers are copied."""
+        return self._priorities.copyable(
+            service
+            for service in self._index.services
+            if service.is_adopted and self._draft(service).routes is not None
+        )
+
+    def _draft(self, service: ServiceLabels) -> _Draft:
+        if service.name not in self._drafts:
+            self._drafts[service.name] = self._make_draft(service)
+        return self._drafts[service.name]
+
+    def _make_draft(self, service: ServiceLabels) -> _Draft:
+        obstacles = tuple(route_obstacles(service, self._index))
+        if obstacles or service.leads_to_gateway:
+            return _Draft(None, obstacles)
+        try:
+            return _Draft(self._copier.copy(service), ())
+        except CopyError as error:
+            return _Draft(None, (error.finding,))

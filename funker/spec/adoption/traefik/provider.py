@@ -1,0 +1,103 @@
+"""Builds the document that Traefik's HTTP provider polls. Pure.
+
+The names in it start with the swarm service and a dot. Neither the name of a swarm service nor a
+name in a label can contain a dot, so they never collide.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+#: Tells the gateway which service a request is for.
+SERVICE_HEADER = "Funker-Service"
+
+_GATEWAY = "funker-gateway"
+_HEALTH_INTERVAL = "2s"
+_HEALTH_TIMEOUT = "1900ms"  # some versions lengthen the interval unless it exceeds the timeout
+
+
+class ProvidedService(NamedTuple):
+    #: The swarm service.
+    name: str
+    port: int
+    #: `Routing.routes`.
+    routes: Mapping[str, Any]
+    #: The value of `SERVICE_HEADER`, signed by the gateway.
+    header_value: str
+
+
+def build_document(
+    services: Sequence[ProvidedService],
+    *,
+    gateway_url: str,
+    health_path: str,
+    tasks_host: str = "tasks.{name}",
+) -> dict[str, Any]:
+    """Return Traefik's dynamic configuration, which leads the services' routers to the gateway.
+
+    While the gateway fails its health check, they lead to `tasks_host` instead.
+    """
+    if not services:
+        return {}  # Traefik rejects empty sections
+    health_check = {"path": health_path, "interval": _HEALTH_INTERVAL, "timeout": _HEALTH_TIMEOUT}
+    gateway = {"loadBalancer": {"servers": [{"url": gateway_url}], "healthCheck": health_check}}
+    http: dict[str, Any] = {"routers": {}, "middlewares": {}, "services": {_GATEWAY: gateway}}
+    for service in sorted(services, key=lambda service: service.name):
+        http["routers"] |= _routers(service)
+        http["middlewares"] |= _middlewares(service)
+        http["services"] |= _load_balancers(service, tasks_host)
+    return {"http": http}
+
+
+def _routers(service: ProvidedService) -> dict[str, Any]:
+    routers = {}
+    for name, router in sorted(service.routes["routers"].items()):
+        middlewares = [_qualify(service, reference) for reference in router["middlewares"]]
+        if "service" in router:  # leads elsewhere, so the signed header stays out of it
+            target = _qualify(service, router["service"])
+        else:
+            target = _generated(service, "failover")
+            middlewares.append(_generated(service, "header"))
+        routers[_qualify(service, name)] = router | {"middlewares": middlewares, "service": target}
+    return routers
+
+
+def _middlewares(service: ProvidedService) -> dict[str, Any]:
+    middlewares = {}
+    for name, middleware in sorted(service.routes["middlewares"].items()):
+        copy = dict(middleware)
+        if chain := copy.get("chain"):
+            members = [_qualify(service, member) for member in chain["middlewares"]]
+            copy["chain"] = {"middlewares": members}
+        if (errors := copy.get("errors")) and "service" in errors:
+            copy["errors"] = errors | {"service": _qualify(service, errors["service"])}
+        middlewares[_qualify(service, name)] = copy
+    headers = {"customRequestHeaders": {SERVICE_HEADER: service.header_value}}
+    return middlewares | {_generated(service, "header"): {"headers": headers}}
+
+
+def _load_balancers(service: ProvidedService, tasks_host: str) -> dict[str, Any]:
+    def to_tasks(name: str, port: int, *, passes_host: bool = True) -> dict[str, Any]:
+        url = f"http://{tasks_host.format(name=name)}:{port}"
+        return {"loadBalancer": {"servers": [{"url": url}], "passHostHeader": passes_host}}
+
+    fallback = _generated(service, "tasks")
+    balancers = {
+        _generated(service, "failover"): {"failover": {"service": _GATEWAY, "fallback": fallback}},
+        fallback: to_tasks(service.name, service.port),
+    }
+    for name, other in sorted(service.routes["services"].items()):
+        balancer = to_tasks(other["name"], other["port"], passes_host=other["passHostHeader"])
+        balancers[_qualify(service, name)] = balancer
+    return balancers
+
+
+def _qualify(service: ProvidedService, reference: str) -> str:
+    """Return the document's name for a name in the labels."""
+    return reference if "@" in reference else f"{service.name}.{reference}"
+
+
+def _generated(service: ProvidedService, role: str) -> str:
+    """Return the document's name for something that the labels don't have."""
+    return f"{service.name}.funker.{role}"
