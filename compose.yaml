@@ -139,6 +139,8 @@ services:
       FUNKER_BACKUP_PLACEMENT: ${FUNKER_BACKUP_PLACEMENT:-}
       # 1: make no backups, and send no notifications and no heartbeats.
       FUNKER_PAUSED: ${FUNKER_PAUSED:-}
+      # The Prometheus server that evaluates the scaling queries of adopted services.
+      FUNKER_PROMETHEUS: ${FUNKER_PROMETHEUS:-}
     networks: [funker]
     # The reconciler authenticates with the router's key.
     secrets: [funker-router-key]
@@ -212,6 +214,9 @@ services:
     environment:
       <<: *log
       FUNKER_KEY_FILE: /run/secrets/funker-gateway-key
+      # The port on which reverse proxies reach adopted services. Never publish it: it needs no
+      # token, and would bypass the proxy's authentication.
+      FUNKER_PROXY_HTTP: "8081"
       FUNKER_GATEWAY_PROCESSES: ${FUNKER_GATEWAY_PROCESSES:-}
       FUNKER_MAX_BODY: ${FUNKER_MAX_BODY:-}
       FUNKER_HTTP_TIMEOUT: ${FUNKER_HTTP_TIMEOUT:-}

@@ -32,6 +32,7 @@ from funker.protocol.messages import Call, Error, Pong, Result
 from funker.protocol.status import HealthReport
 from funker.spec import FunctionSpec
 from funker.spec.access import AccessState, Grant
+from funker.spec.adoption.service import ServiceDescription
 from funker.spec.content import Kind
 from funker.spec.rollout import RolloutRecord
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version
@@ -142,6 +143,9 @@ class FunctionManager(Protocol):
 
     def adopted(self) -> list[DeployedFunction]:
         """Return the adopted services, sorted by name. Only a swarm has any."""
+
+    def describe_services(self) -> list[ServiceDescription]:
+        """Describe all services of a swarm, whether or not they are adopted."""
 
     def find(self, name: str) -> DeployedFunction:
         """Return the function with this full name, or with this unambiguous short name.

@@ -18,6 +18,7 @@ Group = Literal[
     "HTTP and HTTPS",
     "Images and registry",
     "Network and access",
+    "Adopted services",
     "High availability and recovery",
     "Notifications",
     "Backups",
@@ -58,6 +59,8 @@ class ControllerSetting(NamedTuple):
         """Format the setting as it is typed on a command line."""
         if self.read_by in ("up", "both"):
             return f"{self.variable}={value}"
+        if self.unit == "list":
+            return " ".join(f"{self.flag} {item}" for item in value.split())
         if self.unit == "switch" and value == "0":
             return f"--no-{self.flag[2:]}"
         return self.flag if self.unit in ("switch", "flag") else f"{self.flag} {value}"
@@ -130,6 +133,14 @@ _ROWS = (
     ControllerSetting("FUNKER_REMOTE_DEPLOY", "remote_deploy", "switch",
         "Allow callers of funker.fleet to deploy and remove functions, and to store secrets.",
         group="Network and access", default="0", read_by="option"),
+    ControllerSetting("FUNKER_PROXY_NETWORK", "proxy_network", "list",
+        "Also attach the gateway to this overlay network of your reverse proxy. `off` detaches "
+        "it from those given earlier. Swarm only.",
+        group="Adopted services", metavar="NAME", only="swarm", read_by="option"),
+    ControllerSetting("FUNKER_PROMETHEUS", "prometheus", "text",
+        "The Prometheus server that evaluates the scaling queries of adopted services. `off` "
+        "disables this. Swarm only.",
+        group="Adopted services", metavar="URL", default="off", only="swarm", read_by="option"),
     ControllerSetting("FUNKER_JOBS_ON", "jobs_on", "text",
         "If several nodes have a job database, use the one on this node. Swarm only.",
         group="High availability and recovery", metavar="NODE", only="swarm", read_by="nobody",

@@ -58,6 +58,7 @@ from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
 from funker.spec.access import AccessState
+from funker.spec.adoption.service import ServiceDescription
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
@@ -216,6 +217,9 @@ class Local(StoreBackend, RolloutStore):
         return with_owners(deployed_functions(self._state, self._status()))
 
     def adopted(self) -> list[DeployedFunction]:
+        return []
+
+    def describe_services(self) -> list[ServiceDescription]:
         return []
 
     def find(self, name: str) -> DeployedFunction:

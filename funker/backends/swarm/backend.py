@@ -30,7 +30,8 @@ from funker.backends.models import (
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
-from funker.backends.swarm.adopted.listing import list_adopted
+from funker.backends.swarm.adopted.listing import list_adopted, list_swarm
+from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, version_update
@@ -49,6 +50,7 @@ from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import old_replicas
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import AccessState
+from funker.spec.adoption.service import ServiceDescription
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
 if TYPE_CHECKING:
@@ -211,6 +213,10 @@ class Swarm(StoreBackend, RolloutStore):
 
     def adopted(self) -> list[DeployedFunction]:
         return list_adopted(self._engine)
+
+    def describe_services(self) -> list[ServiceDescription]:
+        services, layout = list_swarm(self._engine)
+        return [describe(service, layout) for _, service in sorted(services.items())]
 
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._services.function(name))

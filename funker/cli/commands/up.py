@@ -27,6 +27,10 @@ _VALUE_PATTERNS = {
     "FUNKER_ACME": (r"https?://[^\s{}]+", "https://ca.example.com/acme/directory"),
     "FUNKER_PAGE_HOST": (r"(?ai)(?!.*\.localhost$)[\w.-]+", "funker.example.com"),
     "FUNKER_PREVIEW_HOST": (r"[a-z0-9-]+(\.[a-z0-9-]+)*", "preview.example.com"),
+    "FUNKER_PROMETHEUS": (
+        r"off|https?://([\w.-]+|\[[\da-fA-F:]+\])(:\d{1,5})?(/[^\s?#]*)?",
+        "http://prometheus:9090",
+    ),
 }
 #: Matches the email addresses that Let's Encrypt rejects.
 _is_rejected_email = re.compile(r".+@example\.(com|net|org)").fullmatch
@@ -129,6 +133,10 @@ def up(
     )
     if not changes and (address := backend.gateway()):
         output.note(f"Functions have URLs: http://{address}/function/NAME")
+    if networks := set(variables.get("FUNKER_PROXY_NETWORK", "").split()) - {"off"}:
+        from funker.backends import proxy_setup
+
+        output.note("\n".join(proxy_setup.instructions(backend.describe_services(), networks)))
 
 
 def _check(variables: Mapping[str, str]) -> None:
@@ -142,6 +150,11 @@ def _check(variables: Mapping[str, str]) -> None:
             raise UsageError(
                 "--with-registry and --registry exclude each other", hint="Choose one registry."
             )
+    if "@" in variables.get("FUNKER_PROMETHEUS", ""):
+        raise UsageError(
+            "--prometheus: the URL can't have credentials, because it is stored in plain text",
+            hint="Use an address that needs none, such as one on the network `funker`.",
+        )
     for variable, (pattern, example) in _VALUE_PATTERNS.items():
         value = variables.get(variable) or os.environ.get(variable)
         if value and not re.fullmatch(pattern, value):

@@ -10,6 +10,7 @@ component_update   updates one service, one replica at a time
 update_progress    derives the progress of that update from tasks
 node_hold          pins a service to its nodes during its update
 readiness          readiness checks of the controller's components
+proxy_networks     attaches the gateway to the networks of reverse proxies
 builtin_registry   an image registry for swarms that have none
 optional_secret    a secret that an option adds, replaces or removes
 certificate        the operator's own TLS certificate

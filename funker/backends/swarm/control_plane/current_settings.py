@@ -14,6 +14,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
+from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL
+from funker.backends.swarm.control_plane import proxy_networks
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
 from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published_port
 from funker.backends.swarm.services.service_reader import (
@@ -74,17 +76,26 @@ def with_operator_changes(
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
     template = desired_spec["TaskTemplate"]
     desired_networks = {network["Target"]: network for network in template["Networks"]}
+    left = set(proxy_networks.ids_in(current)) - desired_networks.keys()
     # Keep the current order, because reordering networks would restart the gateway.
     networks = {
-        network["Target"]: desired_networks.get(network["Target"], network)
+        network["Target"]: network
         for network in current["TaskTemplate"].get("Networks") or ()
+        if network["Target"] not in left
+    }
+    for target, network in desired_networks.items():
+        networks[target] = {**networks.get(target, {}), **network}
+    labels = {
+        name: value
+        for name, value in (current.get("Labels") or {}).items()
+        if name not in (proxy_networks.LABEL, RELEASE_ALL_LABEL)
     }
     replicas = ((current.get("Mode") or {}).get("Replicated") or {}).get("Replicas")
     is_scaled = replicas and str(replicas) != (current.get("Labels") or {}).get(GATEWAYS_LABEL, "1")
     return {
         **desired_spec,
-        "Labels": {**(current.get("Labels") or {}), **desired_spec["Labels"]},
-        "TaskTemplate": {**template, "Networks": [*{**networks, **desired_networks}.values()]},
+        "Labels": {**labels, **desired_spec["Labels"]},
+        "TaskTemplate": {**template, "Networks": [*networks.values()]},
         "Mode": current["Mode"] if is_scaled else desired_spec["Mode"],
     }
 

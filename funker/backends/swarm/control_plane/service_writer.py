@@ -11,7 +11,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
-from funker.backends.swarm.services.service_reader import Service, stack_of
+from funker.backends.swarm.services.service_reader import Service, networks_of, stack_of
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
@@ -79,6 +79,8 @@ def _difference(desired_spec: Mapping[str, Any], current: Mapping[str, Any]) -> 
         desired_spec["TaskTemplate"].get("Placement"), current["TaskTemplate"].get("Placement")
     ):
         changed.append("placement")
+    if networks_of(desired_spec) != networks_of(current):
+        changed.append("networks")
     return ", ".join(changed) or "settings"
 
 

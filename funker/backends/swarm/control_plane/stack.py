@@ -33,6 +33,7 @@ from funker.backends.swarm.control_plane import (
     jobs_node,
     node_hold,
     notification_urls,
+    proxy_networks,
     readiness,
     registry_auth,
     rolling_update,
@@ -103,6 +104,12 @@ def up(
     rows = [row for name, row in CONTROLLER_SETTINGS.items() if name in inherited]
     if options := [row.as_typed(settings[row.variable]) for row in rows]:
         report_progress(f"as before: {' '.join(options)}")
+    proxy_network_ids = proxy_networks.resolve(
+        engine,
+        settings,
+        saved=previous.get(proxy_networks.SETTING, ""),
+        given=overrides.get(proxy_networks.SETTING, ""),
+    )
     # These settings apply to this run only, and aren't saved.
     auth_hosts = settings.pop("FUNKER_REGISTRY_AUTH", "")
     pem = settings.pop("FUNKER_TLS_CERT", "")
@@ -153,7 +160,9 @@ def up(
         ):
             subnet = overrides.get("FUNKER_SUBNET", "")
             secret_ids = {**store, **auth.ids, **tls.ids, **url_secrets.ids, **backups.secret_ids}
-            lines += _apply_stack(engine, stack, subnet, secret_ids, update, port_conflicts)
+            lines += _apply_stack(
+                engine, stack, subnet, secret_ids, proxy_network_ids, update, port_conflicts
+            )
             if not any(components.component_of(service) in specs for service in before):
                 _save_settings(engine, settings)  # so that a retry can resume a failed first `up`
             are_jobs_blocked = jobs_node.problem(engine) is not None
@@ -252,6 +261,7 @@ def _apply_stack(
     stack: Mapping[str, Any],
     subnet: str,
     extra_secrets: Mapping[str, str],
+    proxy_network_ids: Sequence[str],
     update: RollingUpdate,
     port_conflicts: Mapping[str, Collection[str]],
 ) -> list[str]:
@@ -269,9 +279,11 @@ def _apply_stack(
         resource_ids = compose.ResourceIds(
             networks={NETWORK: network}, secrets={**secrets.secret_ids(engine), **extra_secrets}
         )
-        lines.extend(
-            update.apply(compose.service_specs(stack, STACK, resource_ids), port_conflicts)
-        )
+        specs = [
+            proxy_networks.attached(spec, proxy_network_ids)
+            for spec in compose.service_specs(stack, STACK, resource_ids)
+        ]
+        lines.extend(update.apply(specs, port_conflicts))
 
     retry_without_removed_networks(attempt)
     return lines

@@ -1,0 +1,82 @@
+"""Attaches the gateway to the networks of reverse proxies: `funker up --proxy-network`.
+
+The option adds to the saved networks. If it replaced them, joining a second proxy's network would
+cut off the services behind the first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, MutableMapping, Sequence
+from typing import Any
+
+from funker.backends.errors import MissingResource, NetworkUnusable
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.network import NETWORK, Network, find_network
+from funker.progress_log import report_warning
+
+#: The setting with the networks' names, separated by white space.
+SETTING = "FUNKER_PROXY_NETWORK"
+#: The gateway's label with the IDs of these networks. Its other networks belong to the operator.
+LABEL = "funker.proxy-networks"
+_OFF = "off"
+
+
+def resolve(
+    engine: Engine, settings: MutableMapping[str, str], *, saved: str, given: str
+) -> list[str]:
+    """Return the IDs of the networks to join, and put their names into `settings`.
+
+    Raises `MissingResource` or `NetworkUnusable` for a network in `given`, but only warns about a
+    saved one. That stays saved, so that the gateway joins it again once it is back.
+    """
+    given_names = [name for name in given.split() if name != _OFF]
+    saved_names = [] if _OFF in given.split() else saved.split()
+    settings.pop(SETTING, None)
+    if not (given_names or saved_names):
+        return []
+    with engine.errors():
+        existing = engine.api.networks()
+    networks = [_overlay(existing, name) for name in given_names]
+    names = sorted({*saved_names, *(network["Name"] for network in networks)})
+    for name in saved_names:
+        try:
+            networks.append(_overlay(existing, name))
+        except (MissingResource, NetworkUnusable):
+            report_warning(
+                f"the gateway can't join the proxy network {name}, which has been removed. Create "
+                f"it and repeat `funker up`, or discard all with `--proxy-network {_OFF}`"
+            )
+    settings[SETTING] = " ".join(names)
+    return sorted({network["Id"] for network in networks if network["Name"] != NETWORK})
+
+
+def _overlay(networks: Sequence[Network], name: str) -> Network:
+    network = find_network(networks, name)
+    hint = "Name the overlay network of your proxy: see `docker network ls -f driver=overlay`."
+    if network is None:
+        raise MissingResource(f"there is no network {name}", hint=hint)
+    if network.get("Driver") != "overlay":
+        raise NetworkUnusable(f"the network {name} isn't an overlay network", hint=hint)
+    if network.get("Ingress"):
+        raise NetworkUnusable(f"the network {name} is only for published ports", hint=hint)
+    return network
+
+
+def attached(spec: dict[str, Any], network_ids: Sequence[str]) -> dict[str, Any]:
+    """Return the spec with these networks if it is the gateway's, and unchanged otherwise."""
+    if not network_ids or component_of({"Spec": spec}) != "gateway":
+        return spec
+    template = spec["TaskTemplate"]
+    # Without aliases: `gateway` may be the name of one of the user's services.
+    networks = [*template["Networks"], *({"Target": network_id} for network_id in network_ids)]
+    return {
+        **spec,
+        "Labels": {**spec["Labels"], LABEL: " ".join(network_ids)},
+        "TaskTemplate": {**template, "Networks": networks},
+    }
+
+
+def ids_in(spec: Mapping[str, Any]) -> list[str]:
+    """Return the IDs of the networks that `attached` has added to a spec."""
+    return str((spec.get("Labels") or {}).get(LABEL, "")).split()
