@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from funker.backends.errors import BackendError
 from funker.backends.models import (
+    AdoptedObservation,
     DeployedFunction,
     Deployment,
     ExpectedState,
@@ -477,6 +478,9 @@ class Fleet(Protocol):
 
     def observe(self) -> list[DeployedFunction]:
         """Return all functions, including those from stack files, sorted by name."""
+
+    def observe_adopted(self) -> AdoptedObservation:
+        """Return the adopted services, and those that are being released, sorted by name."""
 
     def lost_nodes(self) -> list[str]:
         """Return the names of the nodes that were down at the last `observe`."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
@@ -32,6 +33,11 @@ class AdoptedTask:
     state: str = "running"
     #: False once the swarm has decided to stop it, which is 2 s before it gets a signal.
     is_wanted: bool = True
+
+    @property
+    def is_up(self) -> bool:
+        """Whether its container may be running."""
+        return self.state in ("starting", "running")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -165,6 +171,12 @@ class DeployedFunction:
             "triggers": spec.triggers.model_dump(mode="json"),
             "isolation": spec.isolation,
         }
+
+
+class AdoptedObservation(NamedTuple):
+    services: Sequence[DeployedFunction] = ()
+    #: Seconds until they have to be observed again, even if the fleet reports no change.
+    valid_for_s: float = math.inf
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,12 +9,13 @@ import contextlib
 import json
 import os
 import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 
 from funker.gateway.http.connection import IncomingRequest
+from funker.gateway.http.parser import Head
 from funker.gateway.request.forwarded import ClientAddresses
-from funker.gateway.request.function_cache import FunctionCache
-from funker.gateway.request.routes import host_of
+from funker.gateway.request.routes import Target, host_of
 
 #: The status that is logged if the client disconnects before the response begins, as in nginx.
 CLIENT_CLOSED_REQUEST = 499
@@ -25,8 +26,10 @@ _STDOUT = 1
 
 
 class AccessLog:
-    def __init__(self, cache: FunctionCache, clients: ClientAddresses) -> None:
-        self._cache = cache
+    def __init__(
+        self, target_of: Callable[[Head], Target | None], clients: ClientAddresses
+    ) -> None:
+        self._target_of = target_of
         self._clients = clients
 
     def write(self, incoming: IncomingRequest) -> None:
@@ -37,7 +40,7 @@ class AccessLog:
     def line(self, incoming: IncomingRequest) -> bytes:
         head = incoming.head
         path = head.path.decode("latin-1")
-        target = self._cache.target(head.headers, path)
+        target = self._target_of(head)
         forwarded = dict(self._clients.forwarded(head.client, head.headers))
         call_id = dict(incoming.response_headers).get(b"x-call-id", b"")
         fields = {

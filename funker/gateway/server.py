@@ -1,6 +1,7 @@
 """The gateway's entry point: connects to the router, serves HTTP, and shuts down gracefully.
 
 FUNKER_HTTP             the listen address: `[HOST:]PORT` (8080), or `fd:N` for an open socket
+FUNKER_PROXY_HTTP       the listen address for reverse proxies' requests to adopted services
 FUNKER_HTTP_TIMEOUT     how long a request waits for its response (2m)
 FUNKER_HTTP_TRACEBACKS  `1`: error responses include the function's traceback
 FUNKER_ACCESS_LOG       `1`: write one line of JSON per request to standard output
@@ -30,13 +31,17 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 import uvloop
 
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import TAKEOVER_WAIT_S
 from funker.gateway.access_log import AccessLog
+from funker.gateway.adopted.directory import Signer
+from funker.gateway.adopted.prober import Prober
+from funker.gateway.adopted.proxy_port import ProxyPort
 from funker.gateway.api import on_demand_tls
 from funker.gateway.app import MAX_BUFFERED_BYTES, App
 from funker.gateway.http.listener import Listener
@@ -67,6 +72,8 @@ GC_THRESHOLD = 50_000
 GC_INTERVAL_S = 10.0
 #: Maximum share of the time spent in these collections, which take longer with many connections.
 MAX_GC_TIME_FRACTION = 0.001
+#: Finds the client's address for the proxy port's access log. Proxies have private addresses.
+_PRIVATE_PROXIES = ClientAddresses(trusted_proxies("10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"), b"")
 
 
 class FailoverTransport(LoopTransport):
@@ -84,16 +91,31 @@ async def _collect_garbage_periodically() -> None:
         duration_s = time.thread_time() - started_at
 
 
-async def serve(
-    environ: Mapping[str, str],
-    listener: socket.socket,
-    tls_check_socket: socket.socket | None,
-    workers: Workers,
-) -> None:
-    """Serve until SIGTERM or SIGINT. Raises `FunkerError`.
+def _first_done(tasks: Iterable[asyncio.Task[None]]) -> asyncio.Task[None] | None:
+    return next((task for task in tasks if task.done()), None)
 
-    `tls_check_socket` accepts Caddy's on-demand TLS checks.
-    """
+
+class Sockets(NamedTuple):
+    """The listening sockets, which all of the gateway's processes share."""
+
+    http: socket.socket
+    #: Accepts Caddy's on-demand TLS checks.
+    tls_checks: socket.socket | None = None
+    proxy_port: socket.socket | None = None
+
+    @classmethod
+    def open(cls, environ: Mapping[str, str]) -> Sockets:
+        """Raises `FunkerError`."""
+
+        def optional(name: str) -> socket.socket | None:
+            return open_listener(environ[name], name) if environ.get(name) else None
+
+        http = open_listener(environ.get("FUNKER_HTTP") or "8080")
+        return cls(http, optional("FUNKER_CADDY_QUESTIONS"), optional("FUNKER_PROXY_HTTP"))
+
+
+async def serve(environ: Mapping[str, str], sockets: Sockets, workers: Workers) -> None:
+    """Serve until SIGTERM or SIGINT. Raises `FunkerError`."""
     request_timeout_s = parse_duration(
         environ.get("FUNKER_HTTP_TIMEOUT") or DEFAULT_CALL_DEADLINE_S, field="FUNKER_HTTP_TIMEOUT"
     )
@@ -108,7 +130,7 @@ async def serve(
     sessions = Sessions(keys.secret if keys else b"")
     async with FailoverTransport() as router, contextlib.AsyncExitStack() as stack:
         refresher = FunctionCacheRefresher(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
-        await stack.enter_async_context(on_demand_tls.serving(tls_check_socket, refresher))
+        await stack.enter_async_context(on_demand_tls.serving(sockets.tls_checks, refresher))
         leases = Leases(router, timeout_s=request_timeout_s)
         app = App(
             router,
@@ -122,36 +144,53 @@ async def serve(
         )
         dispatcher = Dispatcher(app, leases, refresher, clients, sessions, tracer)
         has_access_log = environ.get("FUNKER_ACCESS_LOG") == "1"
-        http = Listener(
-            dispatcher.handler_for,
-            max_connections=max_connections(),
-            on_request_end=AccessLog(refresher.cache, clients).write if has_access_log else None,
+
+        def listener(handlers: Dispatcher | ProxyPort, clients: ClientAddresses) -> Listener:
+            write_log = AccessLog(handlers.target, clients).write if has_access_log else None
+            return Listener(
+                handlers.handler_for, max_connections=max_connections(), on_request_end=write_log
+            )
+
+        listeners = {listener(dispatcher, clients): sockets.http}
+        loops = [refresher.follow(), _collect_garbage_periodically()]
+        proxy_port = ProxyPort(
+            leases, refresher.cache, Signer(keys.secret if keys else b""), tracer
         )
+        if sockets.proxy_port is not None:
+            listeners[listener(proxy_port, _PRIVATE_PROXIES)] = sockets.proxy_port
+            loops.append(proxy_port.follow())
+            if workers.is_parent:
+                loops.append(Prober(router, lambda: proxy_port.directory.upstreams).run())
         should_exit = asyncio.Event()
         for signal_number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(signal_number, should_exit.set)
         workers.watch_parent(should_exit.set)
-        server = await http.listen(listener)
+        servers = {http: await http.listen(sock) for http, sock in listeners.items()}
         if workers.is_parent:
-            host, port = listener.getsockname()[:2]
+            host, port = sockets.http.getsockname()[:2]
             log.info("serving http://%s:%d", f"[{host}]" if ":" in host else host, port)
-        refresh_task = asyncio.create_task(refresher.follow())
-        gc_task = asyncio.create_task(_collect_garbage_periodically())
-        while not (should_exit.is_set() or refresh_task.done()) and workers.are_all_running():
+        tasks = [asyncio.create_task(loop) for loop in loops]
+        while not (should_exit.is_set() or _first_done(tasks)) and workers.are_all_running():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(should_exit.wait(), TICK_INTERVAL_S)
-            http.on_tick()
+            for http in servers:
+                http.on_tick()
+            proxy_port.on_tick(time.monotonic())
             leases.report()
-        if refresh_task.done():
-            cause = refresh_task.exception() or "the connection to the router is closed"
+        if ended := _first_done(tasks):
+            cause = ended.exception() or "the connection to the router is closed"
             workers.failure = f"the function cache can't be refreshed: {cause}"
         if workers.failure:
             log.error("%s, so the gateway exits", workers.failure)
         workers.stop_children()
-        await http.close(server, has_others=environ.get("FUNKER_GATEWAYS", "") not in ("", "1"))
-        refresh_task.cancel()
-        gc_task.cancel()
-        await asyncio.wait([refresh_task, gc_task])
+        proxy_port.is_closing = True
+        has_others = environ.get("FUNKER_GATEWAYS", "") not in ("", "1")
+        await asyncio.gather(
+            *(http.close(server, has_others=has_others) for http, server in servers.items())
+        )
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
         await leases.close()
     if tracer is not None:
         tracer.close()
@@ -163,16 +202,10 @@ def main() -> None:
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     try:
-        listener = open_listener(os.environ.get("FUNKER_HTTP") or "8080")
-        tls_check_address = os.environ.get("FUNKER_CADDY_QUESTIONS")
-        tls_check_socket = (
-            open_listener(tls_check_address, "FUNKER_CADDY_QUESTIONS")
-            if tls_check_address
-            else None
-        )
+        sockets = Sockets.open(os.environ)
         workers = Workers(worker_count(os.environ))
         malloc_trim.start_trimming()
-        uvloop.run(serve(os.environ, listener, tls_check_socket, workers))
+        uvloop.run(serve(os.environ, sockets, workers))
     except FunkerError as error:
         log.error(error)
         sys.exit(1)

@@ -387,6 +387,25 @@ class Served(Message, kind="SERVED"):
     body: bytes | None = None
 
 
+class Probed(Message, kind="PROBED"):
+    """A gateway's report on a task of an adopted service. It is ready unless there is a problem."""
+
+    task: str
+    problem: str = ""
+
+
+class Provided(Message, kind="PROVIDED"):
+    """A gateway's report that the Traefik at the address `proxy` has fetched routes.
+
+    The body has the name of each service with such routes on a line.
+    """
+
+    proxy: str
+    #: Traefik has also loaded these routes.
+    loaded: bool = False
+    body: bytes | None = None
+
+
 class Ready(Message, kind="READY"):
     """Registers a replica with a router. Repeated after each reconnect."""
 
@@ -523,6 +542,8 @@ class Query(Message, kind="QUERY"):
     - `metrics`: counters and histograms by function
     - `function`: what the name `function` resolves to for the sender, or for the service `id`
     - `key`: whether the router accepts the public key `id`
+
+    Gateways also query `upstreams` and `probes` (`funker.protocol.upstreams`).
 
     The job service also queries `receipts` (call records), `minutes` (rollups), `contents` (payload
     samples), `replicas` (changes of replica counts), and the `grants` of the key named `id`.

@@ -123,6 +123,8 @@ class FunctionStatus:
     busy: int = 0
     leaving: int = 0
     starting: int = 0
+    #: All draining replicas, including the `busy` ones.
+    draining: int = 0
     #: Concurrent calls per replica.
     slots: int = 1
     #: Whether the replicas support leases, so that gateways can proxy to their web servers.
@@ -141,6 +143,8 @@ class FunctionStatus:
     last_call_s: float | None = None
     #: Why the handler fails to load. None if no load failure is known.
     failing: str | None = None
+    #: Why a running task of an adopted service isn't ready. Empty if all are.
+    unready: str = ""
     #: Number of crashes that no call caused.
     crashes: int = 0
     #: The ongoing crash loop, if any.
@@ -294,9 +298,8 @@ class RouterStatus:
     refused: int = 0
     #: Whether the controller enforces `--hide-errors`. Earlier releases ignore its label.
     can_hide_errors: bool = False
-    #: The adopted services that a Traefik currently routes to the gateway. None while a new router
-    #: can't know that yet.
-    provided: Sequence[str] | None = None
+    #: The adopted services that a Traefik routes to the gateway, as far as this router has seen.
+    provided: Sequence[str] = ()
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)
@@ -331,6 +334,7 @@ class RouterStatus:
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         status = cls(**_known_fields(cls, fields))
         status.functions = functions_from_json(fields.get("functions") or {})
+        status.provided = tuple(status.provided)
         status.facts = [HealthReport.from_json(report) for report in fields.get("facts") or ()]
         return status
 

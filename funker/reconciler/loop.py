@@ -2,7 +2,8 @@
 
 Each pass observes the functions, sends a snapshot to the router, receives the router's metrics, and
 executes the resulting commands. A pass runs when the fleet changes, and periodically. When the
-router reports queued calls, the loop scales without observing first.
+router reports queued calls, the loop scales without observing first. The tasks of adopted services
+are observed more often, and start a pass only if they have changed.
 
 `planner` makes the decisions, and this module does the I/O and reads the clock. While the engine or
 the router is unreachable, the loop keeps retrying and logs the error once.
@@ -29,6 +30,7 @@ from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import HealthReport
 from funker.reconciler import backups, notifications
+from funker.reconciler.adopted.prometheus import Prometheus
 from funker.reconciler.api import fleet_function
 from funker.reconciler.commands import (
     Command,
@@ -86,7 +88,11 @@ class Reconciler:
         jobs_problem: JobsProblem = lambda: None,
         on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
         backup_reports: Callable[[], Sequence[HealthReport]] = lambda: (),
+        prometheus_url: str = "",
     ) -> None:
+        self._prometheus = Prometheus(prometheus_url)
+        self._adopted: Sequence[DeployedFunction] = ()
+        self._observe_adopted_at = math.inf
         self._backup_reports = backup_reports
         self._on_observed = on_observed
         self._fleet = fleet
@@ -169,12 +175,16 @@ class Reconciler:
                     delay = min(delay * 2, MAX_RETRY_DELAY_S)
                 sync_at = time.monotonic() + self._snapshot_interval()
                 self._observed.set()
+            elif now >= self._observe_adopted_at:
+                if await self._follow_adopted():
+                    sync_at = time.monotonic() + self._snapshot_interval()
             elif now >= sync_at:
                 await self._sync_with_router()
                 sync_at = time.monotonic() + self._snapshot_interval()
             else:
                 observe_at = earliest_observe_at if self._changed else retry_at
-                await self._sleep_until(min(max(observe_at, earliest_observe_at), sync_at))
+                observe_at = max(observe_at, earliest_observe_at)
+                await self._sleep_until(min(observe_at, self._observe_adopted_at, sync_at))
 
     def _snapshot_interval(self) -> float:
         """Return the seconds until the next snapshot, if nothing changes."""
@@ -201,9 +211,34 @@ class Reconciler:
         self._planner.keys = await self._run_in(self._fleet_thread, self._fleet.keys)
         self._planner.record_lost_nodes(self._fleet.lost_nodes(), time.monotonic())
         self._planner.fleet_reports = self._fleet.health_reports()
+        await self._observe_adopted()
         self._engine.record_success()
         self._on_observed(observed)
-        await self._sync_with_router(self._planner.observe(observed, time.monotonic()))
+        now = time.monotonic()
+        commands = self._planner.observe(observed, now)
+        await self._sync_with_router(commands + self._planner.observe_adopted(self._adopted, now))
+
+    async def _observe_adopted(self) -> None:
+        """Raises `BackendError`, after which only a complete observation tries again."""
+        self._observe_adopted_at = math.inf
+        self._adopted, valid_for_s = await self._run_in(
+            self._fleet_thread, self._fleet.observe_adopted
+        )
+        self._observe_adopted_at = time.monotonic() + valid_for_s
+        metrics = (service.adopted and service.adopted.settings.metric for service in self._adopted)
+        self._prometheus.watch({metric.query for metric in metrics if metric})
+
+    async def _follow_adopted(self) -> bool:
+        """Observe only the adopted services. If they have changed, act on that and return True."""
+        previous = self._adopted
+        try:
+            await self._observe_adopted()
+        except BackendError:  # the next observation logs the engine's error
+            return False
+        if self._adopted == previous:
+            return False
+        await self._sync_with_router(self._planner.observe_adopted(self._adopted, time.monotonic()))
+        return True
 
     async def _sync_with_router(self, commands: Sequence[Command] = ()) -> None:
         """Send the latest snapshot to the router, and execute the commands that follow."""
@@ -239,6 +274,8 @@ class Reconciler:
 
     async def _report(self) -> dict[str, Any]:
         self._planner.backup_reports = self._backup_reports()
+        self._planner.adopted.readings = self._prometheus.readings
+        self._planner.adopted.is_stale = self._engine.is_unreachable
         body = self._planner.snapshot(time.monotonic(), time.time(), self._pending_functions())
         status = await self._link.report(body)
         self._planner.on_snapshot_confirmed(status)
@@ -345,6 +382,7 @@ async def _serve() -> None:
             backend.jobs_problem,
             Expiry(backend).observe,
             backups.start(os.environ, backend),
+            os.environ.get("FUNKER_PROMETHEUS", ""),
         )
         server = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:

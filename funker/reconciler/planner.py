@@ -3,6 +3,7 @@
 - `autoscaler` chooses the replica count of functions that have a scaling policy.
 - A repair starts missing replicas and stops surplus ones where the engine has failed to do so.
   Repairs that don't help are retried with exponential backoff.
+- `adopted.supervisor` adds the rules for adopted services, which get no repairs and no rollouts.
 - `rollout.tracker` follows new versions and canaries.
 - Each change and each problem is logged once. A flapping problem is logged again only after it has
   been absent for `RESOLVED_AFTER_S` seconds.
@@ -30,10 +31,11 @@ from funker.protocol.status import (
     RouterStatus,
     functions_from_json,
 )
+from funker.reconciler.adopted.supervisor import Supervisor
 from funker.reconciler.autoscaling.autoscaler import Autoscaler
-from funker.reconciler.commands import Command, LogMessage, RepairReplicas
+from funker.reconciler.commands import Command, LogMessage, RepairReplicas, SetReplicas
 from funker.reconciler.key_grace_period import KeyGracePeriod
-from funker.reconciler.listing import Listing
+from funker.reconciler.listing import Differences, Listing
 from funker.reconciler.rollout.regression import Regression
 from funker.reconciler.rollout.tracker import RolloutTracker
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
@@ -65,6 +67,7 @@ _MAX_LOGGED_NAMES = 8
 class Planner:
     def __init__(self) -> None:
         self._listing = Listing()
+        self._adopted_listing = Listing()
         self._functions: dict[str, _FunctionState] = {}
         self._active: dict[str, _FunctionState] = {}
         #: The version of the router's catalogue. None unless it confirmed the last snapshot.
@@ -75,6 +78,7 @@ class Planner:
         self._sent_keys: Sequence[Key] = ()
         self._key_expiry = math.inf
         self._autoscaler = Autoscaler()
+        self.adopted = Supervisor(self._autoscaler)
         self.rollouts = RolloutTracker()
         self._started = False
         self._epoch = ""
@@ -90,22 +94,39 @@ class Planner:
 
     @property
     def is_urgent(self) -> bool:
-        """Whether calls are queued or a canary is being evaluated, which needs frequent metrics."""
+        """Whether calls are queued, a canary is being evaluated, or a scale-down is draining."""
         has_canary = any(map(self.rollouts.has_canary_under_test, self._active))
-        return self._autoscaler.has_queued_calls or has_canary
+        return self._autoscaler.has_queued_calls or has_canary or self.adopted.is_urgent
 
     def observe(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
         """Process an observation of all functions. `now` is monotonic time."""
-        commands: list[Command] = []
         self.rollouts.end_observation()
         differences = self._listing.update(observed)
         functions = self._listing.functions
+        found = [] if self._started else [LogMessage(f"found {_describe_names(sorted(functions))}")]
+        commands = [*found, *self._apply(differences, functions, now)]
+        self._started = True
+        return commands
+
+    def observe_adopted(self, observed: Sequence[DeployedFunction], now: float) -> list[Command]:
+        """Process an observation of all adopted services."""
+        differences = self._adopted_listing.update(observed)
+        functions = self._adopted_listing.functions
+        if differences.changed or differences.removed:
+            self.adopted.observe(functions)
+        return self._apply(differences, functions, now)
+
+    def _apply(
+        self, differences: Differences, functions: Mapping[str, DeployedFunction], now: float
+    ) -> list[Command]:
+        """Update the states of either the functions or the adopted services."""
+        commands: list[Command] = []
         states = self._functions
         if differences.is_structural:
             self._resync_at = 0.0
-        if not self._started:
-            commands.append(LogMessage(f"found {_describe_names(sorted(functions))}"))
         for name in differences.removed:
+            if name in self._listing.functions or name in self._adopted_listing.functions:
+                continue  # its labels have made it the other kind
             del states[name]
             self._active.pop(name, None)
             self._autoscaler.forget(name)
@@ -119,7 +140,8 @@ class Planner:
             self._activate(name)
             self._activate(function_of_canary(name))  # a canary is compared with its function
         for name, state in self._active.items():
-            function = functions[name]
+            if (function := functions.get(name)) is None:
+                continue
             expected_before = self._autoscaler.expected_replicas(function.name)
             commands += self._autoscaler.observe(function, now)
             expected_after = self._autoscaler.expected_replicas(function.name)
@@ -129,9 +151,8 @@ class Planner:
                 function.wanted,
             )
             commands += state.observe(function, skip_replicas=silently)
-            if state.repair.is_due(function, now):
+            if not function.adopted and state.repair.is_due(function, now):
                 commands.append(RepairReplicas(function.name))
-        self._started = True
         return commands
 
     def on_status(
@@ -146,20 +167,34 @@ class Planner:
         for name, function_status in router.functions.items():
             if not function_status.is_asleep:
                 self._activate(name)
+        for name in self.adopted.on_status(router, now) if status else ():
+            self._activate(name)
         for name, state in self._active.items():
             function_status = router.functions.get(name, FunctionStatus())
-            commands += state.log_problems(function_status, self._autoscaler.problem(name), now)
-            if status:
+            scaling_problem = self._autoscaler.problem(name) or self.adopted.problem(name)
+            commands += state.log_problems(function_status, scaling_problem, now)
+            if status and name not in self.adopted:
                 state.track_errors(function_status)
         if not status:
             return commands
-        commands += self.rollouts.plan(self._active, self._listing.functions, router, now, unix)
+        functions = self._listing.functions
+        active_functions = [name for name in self._active if name in functions]
+        commands += self.rollouts.plan(active_functions, functions, router, now, unix)
         statuses = {name: each for name, each in router.functions.items() if name in self._active}
-        commands += self._autoscaler.on_status(statuses, now)
+        commands += self._scale(statuses, now, is_fresh=True)
         for name, state in self._active.items():
             is_asleep = name in statuses and statuses[name].is_asleep and self._is_asleep(name)
             state.asleep_since = min(state.asleep_since, now) if is_asleep else math.inf
         return commands
+
+    def _scale(
+        self, statuses: Mapping[str, FunctionStatus], now: float, *, is_fresh: bool
+    ) -> list[Command]:
+        commands = self._autoscaler.on_status(statuses, now, self.adopted.floors(now))
+        for command in commands:
+            if isinstance(command, SetReplicas):  # a floor may wake an inactive service
+                self._activate(command.name)
+        return self.adopted.filter(commands, now, is_fresh=is_fresh)
 
     def _activate(self, name: str) -> None:
         if (state := self._functions.get(name)) is not None:
@@ -181,7 +216,7 @@ class Planner:
         """Process the metrics of functions whose calls are queued for lack of replicas."""
         for name in functions:
             self._activate(name)
-        return self._autoscaler.on_status(functions_from_json(functions), now)
+        return self._scale(functions_from_json(functions), now, is_fresh=False)
 
     def on_scaled(self, name: str, replicas: int, now: float) -> None:
         self._autoscaler.on_scaled(name, replicas, now)
@@ -246,14 +281,21 @@ class Planner:
             name: {
                 **_snapshot_entry(state.function, gets_share=self._gets_share(name)),
                 "wanted": self._autoscaler.desired_replicas(name),
-                "problem": state.problem or self._autoscaler.problem(name),
-                "warned": state.has_only_warnings,
+                **self._problem_fields(name, state),
                 "hint": state.access_hint or state.regression_hint or self._autoscaler.hint(name),
                 **_rollout_entry(self.rollouts.records(name)),
                 "scaling": self._autoscaler.report(name, now, unix),
+                **self.adopted.snapshot_fields(name),
             }
             for name, state in self._active.items()
         }
+
+    def _problem_fields(self, name: str, state: _FunctionState) -> dict[str, Any]:
+        problem = state.problem or self._autoscaler.problem(name)
+        is_warning = state.has_only_warnings or not problem
+        if is_warning and (warning := self.adopted.problem(name)):
+            return {"problem": "; ".join(filter(None, (warning, problem))), "warned": True}
+        return {"problem": problem, "warned": state.has_only_warnings}
 
     def _gets_share(self, name: str) -> bool:
         return not self.rollouts.has_rejected_canary(function_of_canary(name))

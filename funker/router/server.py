@@ -43,6 +43,7 @@ from funker.protocol.messages import (
     encode,
 )
 from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.protocol.upstreams import PROBES_QUERY, UPSTREAMS_QUERY
 from funker.router.auth import CONTROL_DOMAIN, PUBLIC_DOMAIN, Authenticator
 from funker.router.core import takeover
 from funker.router.core.events import (
@@ -94,6 +95,7 @@ LINGER_MS = 500
 #: Net allocations between garbage collections. High, because calls create no reference cycles, and
 #: collections get slower the more calls are queued.
 GC_THRESHOLD = 100_000
+_GATEWAY_QUERIES = (UPSTREAMS_QUERY, PROBES_QUERY)
 
 
 class RouterServer:
@@ -292,7 +294,8 @@ class RouterServer:
                 fingerprint(key.public) for key in catalogue.keys if key.for_others
             )
             if gateways != self._gateways:  # a gateway without a valid key has seen no function
-                self._core.long_polls.changed("status", "")
+                for topic in ("status", *_GATEWAY_QUERIES):
+                    self._core.long_polls.changed(topic, "")
             self._gateways = gateways
         self._log.update(self._reports.functions, None if is_complete else catalogue.changed)
         self._log.record_replica_counts(
@@ -421,6 +424,7 @@ class RouterServer:
                     function_status.circle = tuple(
                         name for name in function_status.circle if may_see(name)
                     )
+                status.provided = [*filter(may_see, status.provided)]
                 # Reports without a function are visible only to keys that may call all functions.
                 status.facts = [report for report in status.facts if may_see(report.function)]
                 return status.to_json()
@@ -462,6 +466,8 @@ class RouterServer:
                     HIDE_ERRORS: bool(http.get(HIDE_ERRORS)),
                     "is_private": self._core.access.is_private(resolved),
                 }
+            case what if what in _GATEWAY_QUERIES:
+                return self._gateway_reply(peer, what)
             case "grants":
                 return self._core.access.grants(peer, query.id)
             case "key":
@@ -470,6 +476,14 @@ class RouterServer:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
                 supported = ", ".join(sorted({*names, "status", *self._log.outboxes}))
                 raise ProtocolError(f"QUERY: what is {what!r}, not one of {supported}")
+
+    def _gateway_reply(self, peer: bytes, what: str) -> object:
+        """Return what a gateway needs for adopted services. None if it can't have that yet."""
+        if not (self._reports.has_catalogue and self._core.access.acts_as_gateway(peer)):
+            return None
+        if what == PROBES_QUERY:
+            return [target._asdict() for target in self._core.probe_targets(time.monotonic())]
+        return {name: upstream._asdict() for name, upstream in self._core.upstreams().items()}
 
     def _outbox_reply(self, query: Query) -> Reply:
         body, last = self._log.outboxes[query.what].next_batch(at_once=not query.wait_ms)
@@ -509,6 +523,7 @@ class RouterServer:
             ],
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
             can_hide_errors=True,
+            provided=self._core.providers.provided(now),
             functions=functions,
         )
 

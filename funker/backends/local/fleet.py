@@ -15,7 +15,7 @@ from funker.backends.local import agent_api
 from funker.backends.local.controller_keys import read_public_key
 from funker.backends.local.state import NotUnderstood, Record, StateDirectory
 from funker.backends.local.store import FileStore
-from funker.backends.models import DeployedFunction, OldReplicas
+from funker.backends.models import AdoptedObservation, DeployedFunction, OldReplicas
 from funker.protocol.errors import FunkerError, Unauthorized
 from funker.protocol.key_permissions import Key, function_key
 from funker.protocol.status import HealthReport
@@ -83,6 +83,9 @@ class LocalFleet:
                     function_key(name, public_key, record.spec.may_call)
                     for public_key in valid_keys
                 ]
+
+    def observe_adopted(self) -> AdoptedObservation:
+        return AdoptedObservation()
 
     def lost_nodes(self) -> list[str]:
         return []

@@ -19,8 +19,9 @@ import docker.errors
 
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import KeyStore
-from funker.backends.models import DeployedFunction
+from funker.backends.models import AdoptedObservation, DeployedFunction
 from funker.backends.swarm import pruning_job
+from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
@@ -76,7 +77,8 @@ class SwarmFleet:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._services = Services(engine)
-        self._events = EventWatcher(engine, {"type": ["service", "config"]})
+        self._events = EventWatcher(engine, {"type": ["service", "config", "node"]})
+        self._adopted = AdoptedFleet(engine, lambda: self._events.count)
         self._storage = StorageMonitor(engine)
         #: Created with the storage monitor's thread.
         self._image_events: EventWatcher | None = None
@@ -120,6 +122,9 @@ class SwarmFleet:
         }
         return [observation.function for observation in self._observations.values()]
 
+    def observe_adopted(self) -> AdoptedObservation:
+        return self._adopted.observe()
+
     def lost_nodes(self) -> list[str]:
         return sorted(
             placement.hostname(node)
@@ -150,6 +155,9 @@ class SwarmFleet:
         errors: dict[str, FunkerError] = {}
         for name, replicas in replica_counts.items():
             try:
+                if name in self._adopted:
+                    self._adopted.scale(name, replicas)
+                    continue
                 with self._engine.errors():
                     service = self._observed_services.get(name) or self._services.existing(name)
                     self._require_stopped(service)
@@ -304,6 +312,8 @@ class EventWatcher:
     def __init__(self, engine: Engine, filters: Mapping[str, list[str]]) -> None:
         self._filters = dict(filters)
         self._engine = engine
+        #: Increases with each event, and whenever events may have been missed.
+        self.count = 0
         self._changed = threading.Event()
         self._closing = threading.Event()
         self._lock = threading.Lock()  # guards _stream and _closing
@@ -334,6 +344,10 @@ class EventWatcher:
                 self._read()
             self._closing.wait(_RECONNECT_DELAY_S)
 
+    def _notify(self) -> None:
+        self.count += 1
+        self._changed.set()
+
     def _read(self) -> None:
         with self._engine.errors():
             stream = self._engine.api.events(decode=True, filters=self._filters)
@@ -342,9 +356,9 @@ class EventWatcher:
                     if self._closing.is_set():
                         return
                     self._stream = stream
-                self._changed.set()  # events before this stream was opened were missed
+                self._notify()  # events before this stream was opened were missed
                 for _ in stream:
-                    self._changed.set()
+                    self._notify()
             except ValueError as error:
                 if not self._closing.is_set():  # otherwise `close` has truncated a line
                     raise docker.errors.DockerException(f"events: {error}") from error

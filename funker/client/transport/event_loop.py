@@ -44,7 +44,18 @@ from funker.client.transport.threaded import SessionConnection
 from funker.client.transport.upload import split_chunks
 from funker.protocol.errors import CallError, FunkerError, RouterUnavailable
 from funker.protocol.key_files import Keys, client_keys
-from funker.protocol.messages import Call, Cancel, Error, Query, Reply, Result, Served, Withdraw
+from funker.protocol.messages import (
+    Call,
+    Cancel,
+    Error,
+    Probed,
+    Provided,
+    Query,
+    Reply,
+    Result,
+    Served,
+    Withdraw,
+)
 from funker.protocol.status import HealthReport, RouterStatus
 
 #: Minimum interval between two statuses from `statuses`.
@@ -157,8 +168,8 @@ class LoopTransport:
     def cancel(self, id: str) -> None:
         self._on(CancelRequested(id))
 
-    def report(self, served: Served | Cancel | Withdraw) -> None:
-        """Send a lease's request stats, or cancel another process's call. See `Reported`."""
+    def report(self, served: Served | Probed | Provided | Cancel | Withdraw) -> None:
+        """Send a gateway's report, or cancel another process's call. See `Reported`."""
         self._on(Reported(served))
 
     def settle(self, id: str) -> None:

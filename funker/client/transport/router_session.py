@@ -50,6 +50,8 @@ from funker.protocol.messages import (
     Part,
     Ping,
     Pong,
+    Probed,
+    Provided,
     Query,
     Reply,
     Result,
@@ -167,7 +169,7 @@ class Reported(NamedTuple):
     Best effort: the message isn't resent if the router fails.
     """
 
-    served: Served | Cancel | Withdraw
+    served: Served | Probed | Provided | Cancel | Withdraw
 
 
 class QuerySubmitted(NamedTuple):

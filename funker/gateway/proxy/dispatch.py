@@ -6,11 +6,13 @@ import time
 
 from funker.gateway.http.connection import IncomingRequest, RequestHandler
 from funker.gateway.http.cycle import Handle, RequestCycle
+from funker.gateway.http.parser import Head
 from funker.gateway.proxy.leases import Leases
 from funker.gateway.proxy.proxy_request import ProxyRequest
 from funker.gateway.request.cache_refresh import FunctionCacheRefresher
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_request import Request
+from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.gateway.request.tracing import RequestTrace, Tracer
 from funker.gateway.response.intercepts import intercept
@@ -36,6 +38,9 @@ class Dispatcher:
         self._refresher = refresher
         self._cache = refresher.cache
         self._clients = clients
+
+    def target(self, head: Head) -> Target | None:
+        return self._cache.target(head.headers, head.path.decode("latin-1"))
 
     def handler_for(self, incoming: IncomingRequest) -> RequestHandler:
         return self._proxy_handler(incoming, is_looked_up=False) or self._app_handler(incoming)

@@ -19,6 +19,7 @@ from typing import NamedTuple, Protocol
 from funker.client.call_encoding import request
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport, empty_until
+from funker.gateway.proxy.task_address import require_listed
 from funker.gateway.proxy.upstream import UpstreamAddress, UpstreamConnection, connect
 from funker.gateway.request.function_request import Request
 from funker.protocol.call_record import MAX_PATH_CHARS
@@ -32,7 +33,7 @@ from funker.protocol.errors import (
 )
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
-from funker.protocol.messages import Call, Error, Served
+from funker.protocol.messages import Call, Error, Probed, Served
 from funker.telemetry.proxy_stats import ProxyStats, RequestRecord
 
 #: How long an idle lease is kept for the next request.
@@ -118,6 +119,9 @@ class Lease:
         self.read_timeout_s = 0.0
         #: The name of the key that authorizes the requests. Empty for anonymous clients.
         self.caller = b""
+        # The task's ID if the upstream is an adopted service, and whether it may be gone by now.
+        self._task_id = ""
+        self._is_stale = False
         #: The open connection to the upstream, if any.
         self.connection: UpstreamConnection | None = None
         #: When the lease was granted.
@@ -167,11 +171,25 @@ class Lease:
         **extra_fields: object,
     ) -> None:
         self.caller = str(extra_fields.get("caller") or "").encode()
+        self._task_id = str(extra_fields.get("task") or "")
+        self._is_stale = bool(extra_fields.get("is_stale"))
         self.address = UpstreamAddress(host, port, key.encode())
         self.response_timeout_s = timeout
         self.read_timeout_s = max_stream
         self.granted_at = time.monotonic()
         self._pool.on_granted(self)
+
+    async def open_connection(self) -> None:
+        """Set `connection`, or cancel the lease if the upstream can't be reached."""
+        try:
+            if self._is_stale:
+                await require_listed(self.call.function, self.address.host)
+            self.connection = await connect(self.address)
+        except (OSError, TimeoutError):
+            if self._task_id:  # nothing in its container could tell the router
+                problem = f"the gateway can't connect to its port {self.address.port}"
+                self._pool.leases.router.report(Probed(task=self._task_id, problem=problem))
+            self.cancel()
 
     def _on_recall(self) -> None:
         asyncio.get_running_loop().call_soon(self._pool.end_if_idle, self)

@@ -26,7 +26,7 @@ from funker.gateway.proxy import connection_auth, sticky
 from funker.gateway.proxy.cold_start_page import COLD_START_PAGE_DELAY_S, ColdStartPage
 from funker.gateway.proxy.connection_auth import PinnedConnection
 from funker.gateway.proxy.leases import Lease, Leases
-from funker.gateway.proxy.upstream import UpstreamConnection, connect
+from funker.gateway.proxy.upstream import UpstreamConnection
 from funker.gateway.request import user_agents
 from funker.gateway.request.headers import hop_by_hop
 from funker.gateway.response import service_worker
@@ -183,10 +183,7 @@ class ProxyRequest(RequestHandler):
         return True
 
     async def _connect(self, lease: Lease) -> None:
-        try:
-            lease.connection = await connect(lease.address)
-        except (OSError, TimeoutError):
-            lease.cancel()
+        await lease.open_connection()
         self._connect_task = None
         if self._is_finished:
             self._release_lease()

@@ -46,6 +46,7 @@ class CachedFunction(NamedTuple):
     is_listed: bool = False
     #: Identifies these settings, so that the router can tell when they are outdated.
     access_tag: str = ""
+    is_adopted: bool = False
 
     def is_public_at(self, path: str) -> bool:
         """Whether `path`, as the function sees it, is below one of `open_paths`."""
@@ -54,6 +55,8 @@ class CachedFunction(NamedTuple):
 
 #: The defaults for a name that matches no function, or more than one.
 UNKNOWN = CachedFunction()
+#: What all adopted services have in common. The reverse proxy has already checked the client.
+_ADOPTED = CachedFunction(is_public=True, is_proxied=True, is_app=True, is_adopted=True)
 
 
 class FunctionIndex:
@@ -111,6 +114,15 @@ class FunctionCache:
         self.update({})
 
     def update(self, functions: Mapping[str, FunctionStatus]) -> None:
+        self._adopted = {
+            name: _ADOPTED._replace(
+                status=status, is_sticky=bool((status.http or {}).get("sticky"))
+            )
+            for name, status in functions.items()
+            if status.adopted
+        }
+        if self._adopted:
+            functions = {name: status for name, status in functions.items() if not status.adopted}
         self.hosts = HostNames(functions, self.dashboard_host)
         self._index = FunctionIndex(functions)
 
@@ -124,6 +136,8 @@ class FunctionCache:
         return self._index.find(name)
 
     def function_for(self, target: Target) -> CachedFunction:
+        if target.is_adopted:
+            return self._adopted.get(target.function, _ADOPTED)
         if target.function == ASYNC:  # the path begins with the job's function
             return CachedFunction(
                 origins=self._index.find(target_of(target.path[1:]).function).origins

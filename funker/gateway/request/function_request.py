@@ -84,13 +84,7 @@ class Request:
         is_anonymous = function.is_public_at(self.function_path)
         is_public = function.is_public or is_anonymous
         #: Whether an uptime monitor checks an app that may scale to zero (see `Call.probe`).
-        self.is_probe = (
-            is_public
-            and bool(function.status.sleeps)
-            and function.is_app
-            and head.method in ("GET", "HEAD")
-            and user_agents.is_monitor(self.client_headers)
-        )
+        self.is_probe = is_public and self._is_from_monitor()
         headers = head.headers
         session = ""
         if b"cookie" in self.client_headers:
@@ -120,6 +114,14 @@ class Request:
         request_id = self._header(b"x-call-id")
         #: The client's `X-Call-Id`. If it is empty, the gateway assigns an id later.
         self.request_id = request_id if request_id and _is_request_id(request_id) else ""
+
+    def _is_from_monitor(self) -> bool:
+        return (
+            bool(self.function.status.sleeps)
+            and self.function.is_app
+            and self.method in ("GET", "HEAD")
+            and user_agents.is_monitor(self.client_headers)
+        )
 
     def _header(self, name: bytes) -> str:
         return self.client_headers.get(name, b"").decode("latin-1")

@@ -39,6 +39,8 @@ class Target(NamedTuple):
     is_certain: bool = True
     #: The path prefixes of all functions at the same host name.
     neighbours: tuple[str, ...] = (_FUNCTION[:-1], _ASYNC[:-1])
+    #: Whether `function` is an adopted service. Only the proxy port has such targets.
+    is_adopted: bool = False
 
 
 def target_of(path: str) -> Target:

@@ -33,6 +33,11 @@ _HINTS = {
     "deadline_exceeded": "`funker ls` shows whether its replicas are busy or failing.",
     "function_timeout": "`funker deploy --timeout` sets a longer timeout.",
 }
+#: Replace the hints that name options of `funker deploy`.
+_ADOPTED_HINTS = {
+    "deadline_exceeded": "Try again in a moment. `funker ls` shows why the service isn't ready.",
+    "function_timeout": "The label funker.timeout sets a longer timeout.",
+}
 _INVALID_ARGUMENTS_HINT = "Correct the arguments. The function didn't run."
 _NO_TOKEN_HINT = (
     "Send `Authorization: Bearer TOKEN` (see `funker keys create`), or deploy with `--public`."  # noqa: S105
@@ -108,6 +113,8 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
     status = 400 if error.invalid_arguments else STATUS.get(error.code, 500)
     name = request.target.function
     hint = hint_for(error, name)
+    if request.function.is_adopted:
+        hint = _ADOPTED_HINTS.get(error.code, hint)
     headers: list[Header] = []
     if error.code not in CODES or CODES[error.code].fault != "function":
         headers.append(_INTERNAL)

@@ -13,15 +13,19 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from funker.backends.models import DeployedFunction
+from funker.protocol.defaults import DEFAULT_SHARED_SLOTS
 from funker.protocol.status import FunctionStatus
 from funker.reconciler.autoscaling.recommender import (
+    NO_FLOOR,
     START_SATURATION_RATIO,
+    Floor,
     ScaleDecision,
     ScaleHistory,
     Stats,
     decide,
 )
 from funker.reconciler.commands import Command, LogMessage, SetReplicas
+from funker.spec.labels import PINNED_LABEL
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
 from funker.spec.versions import version_number_of
 
@@ -87,6 +91,11 @@ class Autoscaler:
         """Return the function's desired replica count, whether or not it is autoscaled."""
         return self._states[name].function.wanted
 
+    def wants_replicas(self, name: str) -> bool:
+        """Whether the function is to have replicas, now or after the next command."""
+        state = self._states[name]
+        return bool(state.function.wanted or (state.is_autoscaled and state.target_replicas))
+
     def forget(self, name: str) -> None:
         del self._states[name]
         self._active.pop(name, None)
@@ -96,8 +105,16 @@ class Autoscaler:
         for state in self._states.values():
             state.history.since = now
 
-    def on_status(self, functions: Mapping[str, FunctionStatus], now: float) -> list[Command]:
-        """Record the router's metrics for these functions, and return the resulting commands."""
+    def on_status(
+        self,
+        functions: Mapping[str, FunctionStatus],
+        now: float,
+        floors: Iterable[tuple[str, Floor]] = (),
+    ) -> list[Command]:
+        """Record the router's metrics for these functions, and return the resulting commands.
+
+        `floors` is consumed one at a time, after the decisions that the metrics lead to.
+        """
         names = sorted(name for name in functions if name in self._states)
         for name in names:
             self._active[name] = self._states[name]
@@ -107,7 +124,15 @@ class Autoscaler:
             state = self._states[name]
             if state.is_autoscaled:
                 state.decide(capacities[name], now)
-        self._divide_start_capacity(max(capacities.values(), default=0))
+        capacity = max(capacities.values(), default=0)
+        for name, floor in floors:
+            state = self._states[name]
+            if floor != state.floor:
+                state.floor = floor
+                self._active[name] = state
+                if state.is_autoscaled:
+                    state.decide(capacities.get(name, capacity), now)
+        self._divide_start_capacity(capacity)
         return [
             command
             for _, state in sorted(self._active.items())
@@ -175,6 +200,7 @@ class _ScaleState:
     #: The replica count to apply next.
     target_replicas: int = 0
     decision: ScaleDecision | None = None
+    floor: Floor = NO_FLOOR
     #: Why the replica count last changed.
     reason: str = ""
     changed_at: float = 0.0
@@ -247,12 +273,13 @@ class _ScaleState:
             return []
         name = function.name
         manual_count = function.wanted
+        pin = f"`funker scale {name}={manual_count}`"
+        if function.adopted:
+            pin = f"The label {PINNED_LABEL}=true"
         return [
             LogMessage(
                 f"{name}: its number of replicas was set to {manual_count}, but the autoscaler "
-                f"decides: back to {self.applied_replicas}. `funker "
-                f"scale {name}={manual_count}` pins a "
-                "number",
+                f"decides: back to {self.applied_replicas}. {pin} pins a number",
                 name,
             )
         ]
@@ -260,7 +287,7 @@ class _ScaleState:
     def on_status(self, status: FunctionStatus, now: float) -> None:
         # Calls also finish, with an error, while the handler fails to load. Those don't count.
         has_finished_calls = status.calls != self.status.calls and not status.failing
-        if is_serving := status.free or status.busy or status.inflight or has_finished_calls:
+        if is_serving := self._ready_replicas(status) or status.inflight or has_finished_calls:
             self.served_at = now
         if not is_serving:
             self.stopping_until = 0.0
@@ -271,13 +298,18 @@ class _ScaleState:
         self.status = status
         self.status_at = now
 
+    def _ready_replicas(self, status: FunctionStatus) -> int:
+        """Count the router's replicas. It doesn't get those of every adopted service."""
+        joined = status.free + status.busy
+        return max(joined, self.function.running) if self.function.adopted else joined
+
     def stats(self, capacity: int = 0) -> Stats:
         status = self.status
         function = self.function
         is_stalled = self.status_at - self.served_at >= FAILING_AFTER_S
         return Stats(
             wanted=self.applied_replicas if self.is_autoscaled else function.wanted,
-            ready=status.free + status.busy if function.routed else function.running,
+            ready=self._ready_replicas(status) if function.routed else function.running,
             waiting=status.queued,
             waiting_s=status.waiting_s,
             inflight=status.inflight,
@@ -286,17 +318,21 @@ class _ScaleState:
             service_s=status.service_s,
             recycle_s=status.recycle_s,
             last_call_s=status.last_call_s,
-            slots=status.slots,
+            slots=_planned_slots(function, status),
             one_shot=function.spec.isolation == "container",
             uses_leases=status.visits,
             calls=function.spec.calls,
             failing=is_stalled and bool(status.failing or function.failing),
-            exiting=is_stalled and bool(function.failing) and not status.failing,
+            # An adopted service's own restart policy has the delay between attempts.
+            exiting=is_stalled
+            and bool(function.failing)
+            and not (status.failing or function.adopted),
             updating=function.updating or self.status_at < self.first_replica_deadline,
             cores=max(1, function.cores),
             cores_per_call=status.recent.cores or 0.0,
             start_problem=self._start_problem(),
             start_capacity=capacity,
+            floor=self.floor,
         )
 
     def _start_problem(self) -> str:
@@ -447,12 +483,21 @@ def churn_hint(stats: Stats) -> str:
     )
 
 
+def _planned_slots(function: DeployedFunction, status: FunctionStatus) -> int:
+    """Return the concurrent calls to plan for in each replica, even if it accepts any number."""
+    if function.adopted is None:
+        return status.slots
+    web = function.adopted.settings.web
+    return (web and web.slots) or DEFAULT_SHARED_SLOTS
+
+
 def _is_count_deliberate(function: DeployedFunction, previous: DeployedFunction) -> bool:
     """Whether to adopt a count that the autoscaler hasn't set, rather than to restore its own."""
     assert function.spec.scale is not None
     # Each `docker stack deploy` writes the file's count, or 1. Funker's own commands pin the
     # function, though perhaps too briefly to be observed.
-    if function.stack and function.template == previous.template and not function.was_pinned:
+    is_declared = function.stack or function.adopted
+    if is_declared and function.template == previous.template and not function.was_pinned:
         return False
     # A deploy starts at least one replica to test the handler.
     if function.updating or _deploy_fingerprint(function) != _deploy_fingerprint(previous):

@@ -6,6 +6,7 @@
   and 60 s, like Knative's panic and stable windows).
 - Square-root staffing (Halfin & Whitt 1981): the load varies by about √a, so the function gets
   a + k·√a replicas, where k is the policy's `headroom`.
+- An adopted service may have a floor, which counts like a load of that many replicas.
 - The function gets at least one slot per in-flight or queued call, within [min, max]. Queued calls
   don't count if an existing replica will take them before a new one could start.
 - Scale-up is immediate, but concurrent starts are limited to what the engine can handle, about 4
@@ -22,7 +23,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from funker.spec import CallPolicy, ScalePolicy
 from funker.spec.policies.scale_policy import STARTS_PER_CORE
@@ -51,12 +52,22 @@ START_SATURATION_RATIO = 0.75
 CPU_SATURATION_RATIO = 0.8
 
 
-#: What determined the count: in-flight and queued calls; the offered load; the policy's minimum or
-#: maximum; a delayed scale-down; no calls; or failing replicas.
-Cause = Literal["calls", "load", "min", "max", "held", "idle", "failing"]
+#: What determined the count: in-flight and queued calls; the offered load; a floor; the policy's
+#: minimum or maximum; a delayed scale-down; no calls; or failing replicas.
+Cause = Literal["calls", "load", "floor", "min", "max", "held", "idle", "failing"]
 #: What keeps calls queued: the rate at which the engine starts replicas; the machine's resources;
 #: or the policy's maximum.
 Limit = Literal["", "engine", "machine", "max"]
+
+
+class Floor(NamedTuple):
+    """A number of replicas that is needed for another reason than calls."""
+
+    replicas: int
+    reason: str
+
+
+NO_FLOOR = Floor(0, "")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +114,7 @@ class Stats:
     start_problem: str = ""
     #: How many more replicas may start now, given the starts of all functions.
     start_capacity: int = 1
+    floor: Floor = NO_FLOOR
 
     @property
     def starting(self) -> int:
@@ -186,7 +198,8 @@ class ScaleHistory:
 
 def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float) -> ScaleDecision:
     """Return the replica count that the function should have. `now` must be monotonic."""
-    if stats.waiting or stats.inflight:
+    is_in_use = stats.waiting or stats.inflight or stats.floor.replicas
+    if is_in_use:
         history.used_at = now
     if stats.updating:  # the idle timer starts after the rollout
         history.since = now
@@ -206,7 +219,7 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         target = 0
         cause = "idle"
         reason = f"no calls for {policy.idle:g} s"
-    elif not (policy.min or stats.wanted or stats.waiting or stats.inflight):
+    elif not (policy.min or stats.wanted or is_in_use):
         # The function was scaled to zero manually. Earlier calls don't justify a replica.
         history.targets.clear()
         target = 0
@@ -268,6 +281,8 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     staffed = math.ceil(round((load + policy.headroom * math.sqrt(load)) / stats.slots, 6))
     needed = math.ceil(runnable / stats.slots)
     target = max(staffed, needed)
+    if stats.floor.replicas > max(target, policy.min):
+        return stats.floor.replicas, "floor", stats.floor.reason
     if target < policy.min:
         return policy.min, "min", f"its minimum is {policy.min}"
     if needed > staffed or (needed == staffed and stats.waiting):

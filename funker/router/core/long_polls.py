@@ -20,9 +20,10 @@ from collections import OrderedDict
 from typing import NamedTuple
 
 from funker.protocol.messages import Query
+from funker.protocol.upstreams import PROBES_QUERY, UPSTREAMS_QUERY
 
 #: `status` changes when replicas join or leave, and `calls` when calls finish.
-TOPICS = ("status", "calls")
+TOPICS = ("status", "calls", UPSTREAMS_QUERY, PROBES_QUERY)
 #: Minimum interval between replies on the same topic.
 MIN_REPLY_INTERVAL_S = 0.1
 #: Upper bound of a long poll's timeout.

@@ -7,7 +7,7 @@ themselves and keep across reconnects.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
 
 from funker.protocol.call_record import CallRecord
@@ -27,12 +27,25 @@ from funker.protocol.messages import (
     Output,
     Part,
     Ping,
+    Probed,
+    Provided,
     Ready,
     Result,
     Served,
     Withdraw,
+    decode,
+    encode,
 )
 from funker.protocol.status import FunctionStatus
+from funker.protocol.upstreams import (
+    PROBES_QUERY,
+    UPSTREAMS_QUERY,
+    ProbeTarget,
+    Upstream,
+    UpstreamReport,
+)
+from funker.router.core.adopted.providers import Providers
+from funker.router.core.adopted.stand_ins import StandIns
 from funker.router.core.call_state import CallStates
 from funker.router.core.events import (
     Action,
@@ -44,7 +57,7 @@ from funker.router.core.events import (
     Unreachable,
 )
 from funker.router.core.fast_codec import encode_pong, json_text
-from funker.router.core.functions.access import Access
+from funker.router.core.functions.access import STAND_IN_KEY, Access
 from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges, NameResolver
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, recall_leases
@@ -108,6 +121,9 @@ class Router:
             now=now,
         )
         self._leases = Leases(calls=self._open, replicas=self._replicas)
+        self._stand_ins = StandIns(self._replicas)
+        self.providers = Providers()
+        self._is_catalogue_cached = False
         self._calls = CallStates(
             calls=self._open,
             leases=self._leases,
@@ -152,9 +168,7 @@ class Router:
             self._sweep(now)
         if now >= self._deadlines.next_at:
             self._on_due(now)
-        while self._replicas.unblocked:
-            self._calls.dispatch(self._replicas.unblocked.pop(), now)
-        return self._take_actions()
+        return self._take_actions(now)
 
     def _on_due(self, now: float) -> None:
         for due in self._deadlines.pop_due(now):
@@ -171,12 +185,39 @@ class Router:
         for caller in list(self._callers.values()):
             self._send(caller.peer, Bye(replica="", session=self._epoch))
         self._calls.close(now)
-        return self._take_actions()
+        return self._take_actions(now)
 
-    def _take_actions(self) -> list[Action]:
+    def _take_actions(self, now: float) -> list[Action]:
+        while self._replicas.unblocked:
+            self._calls.dispatch(self._replicas.unblocked.pop(), now)
         actions = self._calls.actions
         self._calls.actions = []
+        if self._stand_ins.reports or self._stand_ins.outbox:
+            return self._exchange_with_stand_ins(actions, now)
         return actions
+
+    def _exchange_with_stand_ins(self, actions: list[Action], now: float) -> list[Action]:
+        """Deliver the messages to and from stand-ins, and return the actions that remain."""
+        stand_ins = self._stand_ins
+        remaining = []
+        while actions or stand_ins.outbox:
+            for action in actions:
+                if type(action) is Send and action.peer.startswith(STAND_IN_KEY):
+                    sent = action.message
+                    message = sent if isinstance(sent, Message) else decode(sent)
+                    stand_ins.on_message(action.peer, message, is_overdue=self._is_overdue(now))
+                else:
+                    remaining.append(action)
+            if stand_ins.outbox:
+                peer, message = stand_ins.outbox.popleft()
+                # READY and BYE aren't forwarded, and may list more calls than a header can hold.
+                frames = () if isinstance(message, Ready | Bye) else encode(message)
+                self._on_received(peer, message, frames, now)
+            while self._replicas.unblocked:
+                self._calls.dispatch(self._replicas.unblocked.pop(), now)
+            actions = self._calls.actions
+            self._calls.actions = []
+        return remaining
 
     def wakeup(self) -> float:
         """Return the latest time at which `on` must be called again."""
@@ -202,7 +243,19 @@ class Router:
                     status.replicas = [replica.status(now) for replica in pool.replicas.values()]
             elif name in desired:
                 functions[name] = FunctionStatus(starting=desired[name])
+        for name in self._stand_ins.reports.keys() & functions.keys():
+            functions[name].unready = self._stand_ins.problem(name)
         return functions
+
+    def upstreams(self) -> dict[str, Upstream]:
+        return {name: report.settings for name, report in self._stand_ins.reports.items()}
+
+    def probe_targets(self, now: float) -> list[ProbeTarget]:
+        return [*self._stand_ins.probe_targets(is_overdue=self._is_overdue(now))]
+
+    def _is_overdue(self, now: float) -> bool:
+        """Whether the reconciler hasn't confirmed the catalogue recently."""
+        return self._is_catalogue_cached or self._names.is_overdue(now)
 
     def resolve(
         self, name: str, peer: bytes, credential: str, now: float, *, service: str = ""
@@ -274,6 +327,15 @@ class Router:
             case Served(id=id, body=body):
                 served = ProxyStats.from_json(body or b"")
                 self._calls.actions += self._leases.on_served(peer, id, served, now)
+            case Probed(task=task, problem=problem) if self.access.acts_as_gateway(peer):
+                self._stand_ins.on_probed(task, problem)
+                self.long_polls.changed(PROBES_QUERY, "")
+            case Provided(proxy=proxy, body=body) if self.access.acts_as_gateway(peer):
+                services = (body or b"").decode(errors="replace").split()
+                if message.loaded:
+                    self.providers.on_loaded(proxy, services, now)
+                else:
+                    self.providers.on_fetched(proxy, services)
             case Output(id=id, text=text):
                 self._calls.actions.append(LogOutput(peer, id, text))
             case _:
@@ -393,6 +455,8 @@ class Router:
             caller.mark_unreachable(now)
 
     def _on_catalogue(self, catalogue: Catalogue | CatalogueChanges, now: float) -> None:
+        if self._is_overdue(now):
+            self.long_polls.changed(PROBES_QUERY, "")
         for function in catalogue.changed:
             self.long_polls.changed("status", function)
         for function in catalogue.redeployed:
@@ -406,11 +470,23 @@ class Router:
         else:
             self._names.confirm(now)
             self._replicas.update_some(catalogue.desired_replicas, catalogue.policies, now)
+        self._update_upstreams(catalogue.upstreams)
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._resolve_unknown(now)
         self._calls.fail_unserved(now)
 
+    def _update_upstreams(self, changes: Mapping[str, UpstreamReport | None]) -> None:
+        for name, report in changes.items():
+            previous = self._stand_ins.reports.get(name)
+            if (report and report.settings) != (previous and previous.settings):
+                self.long_polls.changed(UPSTREAMS_QUERY, "")
+            self.long_polls.changed(PROBES_QUERY, "")
+        self._stand_ins.update(changes)
+
     def _replace_catalogue(self, catalogue: Catalogue, now: float) -> None:
+        self.access.adopted = catalogue.adopted
+        self._is_catalogue_cached = catalogue.is_cached
+        self.long_polls.changed(UPSTREAMS_QUERY, "")  # the first catalogue may have none
         self._names.update(catalogue.functions, now, catalogue.environments)
         self.access.update(
             catalogue.keys, catalogue.public, catalogue.partly_public, is_cached=catalogue.is_cached
@@ -442,6 +518,7 @@ class Router:
                 peer.last_seen = now
                 peer.disconnected_at = peer.disconnected_at and now
         self._sweep_at = now + SWEEP_INTERVAL_S
+        self._stand_ins.on_sweep(now)
         if now >= self._settled_at:
             self.access.has_all_tokens = True
         for replica in self._replicas:

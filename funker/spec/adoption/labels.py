@@ -47,14 +47,14 @@ PORT = "funker.port"
 HOST = "funker.http.host"
 HEALTH_PATH = "funker.health-path"
 SHARED_VOLUMES = "funker.shared-volumes"
-_STICKY = "funker.http.sticky"
+STICKY = "funker.http.sticky"
 _SLOTS = "funker.slots"
 _MAX_INFLIGHT = "funker.max-inflight"
 _TIMEOUT = "funker.timeout"
 _SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields}
 _KNOWN = (
     *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS, SHARED_VOLUMES),
-    *(PORT, HOST, _STICKY, HEALTH_PATH, _SLOTS, _MAX_INFLIGHT, _TIMEOUT),
+    *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, _MAX_INFLIGHT, _TIMEOUT),
 )
 _TRUE = ("true", "1", "yes", "on")
 _FALSE = ("false", "0", "no", "off", "")
@@ -132,7 +132,7 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
         metric=Metric(query, target) if query and target else None,
         port=read(PORT, lambda text: parse_port(text, field=PORT)),
         hosts=tuple(split_list(read(HOST, lambda text: parse_hosts(text.lower())) or "")),
-        is_sticky=bool(read(_STICKY, _parse_switch)),
+        is_sticky=bool(read(STICKY, _parse_switch)),
         health_path=read(HEALTH_PATH, lambda text: _function_settings(health_path=text).health_path)
         or "",
         slots=slots,

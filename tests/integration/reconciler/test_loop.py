@@ -20,6 +20,7 @@ import zmq
 import zmq.asyncio
 
 from funker.backends.errors import BackendError, ControllerFailed, EngineUnavailable
+from funker.backends.models import AdoptedObservation
 from funker.client.transport.event_loop import LoopTransport
 from funker.protocol.key_files import Keys, enable_curve, make_keys, parse
 from funker.protocol.messages import Call, Ping, Query, decode, encode
@@ -151,6 +152,9 @@ class Fleet:
         if self.failure is not None:
             raise self.failure
         return [self.functions[name] for name in sorted(self.functions)]
+
+    def observe_adopted(self):
+        return AdoptedObservation()
 
     def health_reports(self):
         return []

@@ -9,7 +9,7 @@ from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.placement import is_down
-from funker.backends.swarm.services.service_reader import Service
+from funker.backends.swarm.services.service_reader import Service, networks_of
 from funker.backends.swarm.services.tasks import Task, mark_orphaned
 from funker.spec.adoption.settings import is_adopted, read_adoptions
 
@@ -21,11 +21,17 @@ class SwarmListing(NamedTuple):
     layout: SwarmLayout
 
 
-def list_swarm(engine: Engine) -> SwarmListing:
+def list_swarm(engine: Engine, previous: SwarmLayout | None = None) -> SwarmListing:
+    """List the swarm. Networks never change, so the `previous` ones are kept if they suffice."""
     with engine.errors():
         services = {service["Spec"]["Name"]: service for service in engine.api.services()}
-        networks = engine.api.networks(filters={"scope": "swarm"})
-        return SwarmListing(services, SwarmLayout(engine.api.nodes(), networks))
+        used = {id for service in services.values() for id in networks_of(service["Spec"])}
+        networks = previous.networks if previous else {}
+        if previous is None or not used <= networks.keys():
+            listed = engine.api.networks(filters={"scope": "swarm"})
+            networks = {network["Id"]: network for network in listed}
+        nodes = sorted(engine.api.nodes(), key=lambda node: str(node["ID"]))
+        return SwarmListing(services, SwarmLayout(nodes, networks))
 
 
 def list_tasks(

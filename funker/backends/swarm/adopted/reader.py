@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
@@ -35,7 +35,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.stack_versions import template_of
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.labels import ENABLE
+from funker.spec.adoption.labels import ENABLE, STICKY
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.settings import Adoption
 from funker.spec.function import FunctionSettings
@@ -48,12 +48,13 @@ _PAUSED_UPDATE = Finding(
 )
 
 
+@dataclass(frozen=True, slots=True)
 class SwarmLayout:
     """The nodes and networks of a swarm, to which its services refer."""
 
-    def __init__(self, nodes: Sequence[Node], networks: Iterable[Network]) -> None:
-        self.nodes = nodes
-        self.networks = {str(network["Id"]): network for network in networks}
+    nodes: Sequence[Node]
+    #: By ID.
+    networks: Mapping[str, Network]
 
     def network_names(self, service: Service) -> tuple[str, ...]:
         """Return the names of the service's networks, with `funker` last."""
@@ -81,8 +82,12 @@ class SwarmLayout:
         return next((placement.hostname(node) for node in self.nodes if node["ID"] == node_id), "")
 
 
+def is_adoptable(service: Service) -> bool:
+    return not (is_function(service) or component_of(service))
+
+
 def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
-    """Describe any service. Functions and the controller's components can't be adopted."""
+    """Describe any service. One that can't be adopted loses the label `funker.enable`."""
     spec = service["Spec"]
     container = container_of(service)
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or []
@@ -101,7 +106,7 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
         aliases=tuple(sorted(network_aliases(spec))),
         node_count=len(placement.matching_nodes(spec["TaskTemplate"], layout.nodes)),
     )
-    if not (is_function(service) or component_of(service)):
+    if is_adoptable(service):
         return description
     labels = {name: value for name, value in description.labels.items() if name != ENABLE}
     return replace(description, labels=labels, container_labels={})
@@ -167,7 +172,7 @@ def adopted_function(
         image=image_of(service),
         digest=str(container_of(service).get("Image") or ""),
         # Its own labels would make it reachable on the gateway's public port.
-        labels={PORT_LABEL: str(web.port)} if web else {},
+        labels={PORT_LABEL: str(web.port), STICKY: str(web.is_sticky)} if web else {},
         created=unix_time(service["CreatedAt"]),
         updated=unix_time(service["UpdatedAt"]),
         wanted=wanted,

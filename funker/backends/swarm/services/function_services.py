@@ -199,6 +199,17 @@ class Services:
 
         return self._edit(service, apply, cached=service)
 
+    def set_replicas_if(
+        self, service: Service, replicas: int, condition: Callable[[Service], bool]
+    ) -> bool:
+        """Change only the replica count, if the latest version of the service meets a condition."""
+
+        def apply(latest: Service) -> None:
+            if condition(latest):
+                _set_replicas(latest["Spec"], replicas)
+
+        return self._edit(service, apply, cached=service)
+
     def restore_spec(self, service: Service, spec: Mapping[str, Any]) -> bool:
         """Restore an earlier spec, but keep the replica count, and widen no access.
 

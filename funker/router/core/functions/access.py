@@ -7,6 +7,7 @@
 - The job service, which serves `funker.jobs`, calls on behalf of a key that it specifies by name.
 - Both may call public functions for anyone. A gateway may also call functions that have public
   paths. It checks the path itself, because the router doesn't see the requests of a lease.
+- An adopted service is served only by stand-ins, and called only from a gateway's proxy port.
 - A new router doesn't reject keys prematurely. It has all keys after the first catalogue, and all
   tokens once replicas have had time to join. Until then, a call with an unknown key is `UNDECIDED`
   and waits.
@@ -18,7 +19,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Collection, Iterable, Sequence
 from hashlib import blake2b
 
-from funker.protocol.http_tokens import PUBLIC_PATH_CREDENTIAL
+from funker.protocol.http_tokens import PROXY_PORT_CREDENTIAL, PUBLIC_PATH_CREDENTIAL
 from funker.protocol.key_permissions import (
     ANONYMOUS_OWNER,
     ASYNC,
@@ -36,6 +37,8 @@ from funker.protocol.messages import Error
 FINGERPRINT_BYTES = 16
 #: The fingerprint of all peers if the router runs without keys.
 NO_KEY = b"-" * FINGERPRINT_BYTES
+#: Takes the place of the fingerprint in the peer ids of stand-ins. No key has it.
+STAND_IN_KEY = b"*" * FINGERPRINT_BYTES
 #: Sentinel for a call whose permissions can't be checked yet.
 UNDECIDED = Error(
     code="router_unavailable",
@@ -61,6 +64,8 @@ class Access:
         self._has_all_keys = False
         #: Whether the previous router's replicas have had time to join and register their tokens.
         self.has_all_tokens = True
+        #: The names of the adopted services.
+        self.adopted: Collection[str] = frozenset()
         self._static_keys = {fingerprint(key.public): key for key in static_keys or ()}
         #: The functions that are public, or have public paths.
         self._open_functions: set[str] = set()
@@ -134,8 +139,13 @@ class Access:
         return self.is_open or (key is not None and key.may_call(function))
 
     def may_serve(self, peer: bytes, function: str) -> bool:
+        if function in self.adopted:
+            return peer.startswith(STAND_IN_KEY)
         key = self._keys.get(peer[:FINGERPRINT_BYTES])
         return self.is_open or (key is not None and key.may_serve(function))
+
+    def acts_as_gateway(self, peer: bytes) -> bool:
+        return self.is_open or self._is_gateway(peer)
 
     def grants(self, peer: bytes, name: str) -> Sequence[str]:
         """Return the call grants of the key `name`. Empty unless the peer is the job service."""
@@ -154,13 +164,15 @@ class Access:
 
     def may_become_known(self, peer: bytes, credential: str) -> bool:
         """Return whether the token is unknown, but may still be registered by a replica."""
-        is_token = credential not in ("", PUBLIC_PATH_CREDENTIAL)
+        is_token = credential not in ("", PUBLIC_PATH_CREDENTIAL, PROXY_PORT_CREDENTIAL)
         return is_token and not self.has_all_tokens and not self.caller(peer, credential)
 
     def check_call(
         self, peer: bytes, credential: str, function: str, on_behalf_of: str = ""
     ) -> Error | None:
         """Return the error if the caller may not call the function, or None if it may."""
+        if function in self.adopted or credential == PROXY_PORT_CREDENTIAL:
+            return self._check_adopted(peer, credential, function)
         if self.is_open:
             return None
         key = self._caller(peer, credential, on_behalf_of)
@@ -193,6 +205,21 @@ class Access:
             hint = "`funker keys create` and `deploy --may-call` set what a key may call"
         return Error(
             code="unauthorized", message=message, hint=hint, function=function, retry_safe=True
+        )
+
+    def _check_adopted(self, peer: bytes, credential: str, function: str) -> Error | None:
+        is_from_proxy = credential == PROXY_PORT_CREDENTIAL
+        if is_from_proxy and function in self.adopted and self.acts_as_gateway(peer):
+            return None
+        error = Error(code="function_not_found", message=f"no function {function!r}")
+        key = self._caller(peer, credential)
+        if is_from_proxy or not (self.is_open or (key is not None and key.may_call(function))):
+            return error.replace(function=function, retry_safe=True)
+        return error.replace(
+            message=f"{function} is an adopted service, and not a function",
+            hint="send requests to it through its reverse proxy",
+            function=function,
+            retry_safe=True,
         )
 
     def _caller(self, peer: bytes, credential: str, on_behalf_of: str = "") -> Key | None:

@@ -3,7 +3,7 @@
 The body of a SNAPSHOT is a JSON object:
 
     functions      by full name: {"names": [short names], "calls": a call policy, "scaling": an
-                   object or null, ...}
+                   object or null, "upstream": an `UpstreamReport` if it has one, ...}
     keys           a list of `key_permissions.Key`
     environments   a list of `Environment`
     jobs_problem   {"message", "hint"} or null
@@ -35,6 +35,7 @@ from funker.protocol.key_permissions import Key, is_reserved
 from funker.protocol.messages import Error
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import REPORTED_FIELDS, FunctionStatus, HealthReport
+from funker.protocol.upstreams import UpstreamReport
 
 _OVERDUE_HINT = (
     "the reconciler isn't responding, so the router doesn't know newly deployed functions: "
@@ -76,6 +77,10 @@ class Catalogue(NamedTuple):
     stop_first: Collection[str] = frozenset()
     #: The `access_tag` of each function.
     access_tags: frozenset[str] = frozenset()
+    #: The names of the adopted services.
+    adopted: Collection[str] = frozenset()
+    #: The reports on adopted web services that have changed. None if one is gone.
+    upstreams: Mapping[str, UpstreamReport | None] = {}
 
 
 class CatalogueChanges(NamedTuple):
@@ -87,6 +92,7 @@ class CatalogueChanges(NamedTuple):
     jobs_problem: Error | None
     redeployed: Collection[str]
     stop_first: Collection[str]
+    upstreams: Mapping[str, UpstreamReport | None] = {}
 
 
 class NameResolver:
@@ -192,15 +198,21 @@ class ReconcilerReports:
         """`first_version` differs between routers, so that changes for another one don't apply."""
         self.received_at: float | None = None
         #: Increases with each SNAPSHOT.
-        self.version = first_version
+        self.version = self._first_version = first_version
         #: The status fields that come from the reconciler, by function.
         self.functions: dict[str, dict[str, Any]] = {}
         self.environments: list[Mapping[str, Any]] = []
         self._health_reports: list[HealthReport] = []
+        self._upstreams: dict[str, UpstreamReport] = {}
         # The members of the complete SNAPSHOT and of its `functions`, each encoded as JSON.
         self._encoded: dict[str, str] = {}
         self._encoded_functions: dict[str, str] = {}
         self._is_saved = True
+
+    @property
+    def has_catalogue(self) -> bool:
+        """Whether there is a catalogue, from the reconciler or from a previous router."""
+        return self.version != self._first_version
 
     def update(self, body: bytes, now: float) -> Catalogue | CatalogueChanges:
         """Apply a SNAPSHOT. If it is invalid, raises `ProtocolError` and changes nothing."""
@@ -210,6 +222,11 @@ class ReconcilerReports:
             reports = snapshot["functions" if is_complete else "changes"]
             keys = [Key.from_json(fields) for fields in snapshot.get("keys", ())]
             functions = {name: _parse_report(name, report) for name, report in reports.items()}
+            upstreams = {
+                name: UpstreamReport.from_json(report["upstream"])
+                for name, report in reports.items()
+                if "upstream" in report
+            }
             environments = list(snapshot.get("environments", ()))
             jobs_problem = _unavailable(snapshot.get("jobs_problem"))
             health_reports = [
@@ -221,9 +238,10 @@ class ReconcilerReports:
         if not is_complete:
             self._require_applicable(snapshot.get("base"), functions)
         before = self.functions
+        covered = before.keys() | functions.keys() if is_complete else functions.keys()
         changed = [
             name
-            for name in (before.keys() | functions.keys() if is_complete else functions)
+            for name in covered
             if _without_scaling(before.get(name)) != _without_scaling(functions.get(name))
         ]
         changes = CatalogueChanges(
@@ -237,10 +255,11 @@ class ReconcilerReports:
                 if name in before and _is_redeployed(before[name], functions.get(name))
             ),
             stop_first=_with_http_setting(functions, "stop_first"),
+            upstreams=self._update_upstreams(covered, upstreams),
         )
         if is_complete and (self.received_at is None or self.environments != environments):
             changed.append("")
-        if is_complete or changed or health_reports != self._health_reports:
+        if is_complete or changed or changes.upstreams or health_reports != self._health_reports:
             self._is_saved = False
         self.received_at = now
         self.version += 1
@@ -262,8 +281,23 @@ class ReconcilerReports:
             partly_public=_with_http_setting(functions, "public_paths"),
             access_tags=frozenset(fields["access_tag"] for fields in functions.values()),
             environments=parsed_environments,
+            adopted=frozenset(name for name, fields in functions.items() if fields["adopted"]),
             **changes._asdict(),
         )
+
+    def _update_upstreams(
+        self, covered: Collection[str], reports: Mapping[str, UpstreamReport]
+    ) -> dict[str, UpstreamReport | None]:
+        """Record the reports on the `covered` functions, and return those that have changed."""
+        changed = {
+            name: reports.get(name)
+            for name in covered
+            if reports.get(name) != self._upstreams.get(name)
+        }
+        for name in changed:
+            self._upstreams.pop(name, None)
+        self._upstreams.update(reports)
+        return changed
 
     def _require_applicable(self, base: object, changes: Mapping[str, Mapping[str, Any]]) -> None:
         if self.received_at is None or base != self.version:

@@ -246,6 +246,7 @@ class FunctionPool:
             busy=states.count("busy"),
             leaving=states.count("leaving"),
             starting=self.starting,
+            draining=self.draining,
             slots=self.slots,
             visits=self.supports_leases,
             arrivals=round(demand.rate(STABLE_WINDOW_S, now), 6),

@@ -1,0 +1,78 @@
+"""Selects the adopted service for a request on the proxy port. Pure.
+
+- A service gets requests only from the networks that it shares with the gateway.
+- Traefik names the service in a header that the gateway's own routes add. It is signed, because
+  other routes to the gateway would pass on a client's header, without that service's middlewares.
+- `Host` selects only services whose user has pointed a proxy at the gateway.
+"""
+
+from __future__ import annotations
+
+import functools
+import hmac
+from collections.abc import Mapping
+from ipaddress import IPv6Address, ip_address, ip_network
+
+from funker.gateway.http.parser import Head
+from funker.gateway.request.adopted_request import SERVICE_HEADER_NAME
+from funker.gateway.request.routes import host_of
+from funker.protocol.upstreams import Upstream
+
+#: Length of a signature, in hex digits.
+_SIGNATURE_CHARS = 32
+#: The number of proxy addresses whose services are cached.
+_MAX_CACHED_PEERS = 256
+
+
+class Signer:
+    def __init__(self, secret: bytes) -> None:
+        """All gateways need the same `secret`."""
+        self._secret = hmac.digest(secret, b"funker adopted services", "sha256")
+
+    def signature(self, message: bytes) -> str:
+        return hmac.digest(self._secret, message, "sha256").hex()[:_SIGNATURE_CHARS]
+
+    def header_value(self, service: str) -> str:
+        return f"{service}:{self.signature(b'service ' + service.encode())}"
+
+
+class Directory:
+    """One version of the router's list of adopted web services."""
+
+    def __init__(self, upstreams: Mapping[str, Upstream], signer: Signer) -> None:
+        self.upstreams = upstreams
+        self._header_values = {name: signer.header_value(name).encode() for name in upstreams}
+        self._networks = {
+            name: [ip_network(subnet, strict=False) for subnet in upstream.subnets]
+            for name, upstream in upstreams.items()
+        }
+        self._by_host: dict[str, list[str]] = {}
+        for name, upstream in upstreams.items():
+            for host in upstream.hosts:
+                self._by_host.setdefault(host, []).append(name)
+        #: Returns the names of the services that share a network with a peer's IP address.
+        self.services_for = functools.lru_cache(_MAX_CACHED_PEERS)(self._services_for)
+
+    def service(self, head: Head) -> str:
+        """Return the name of the request's service, or ""."""
+        reachable = self.services_for(head.client)
+        for header, value in head.headers:
+            if header == SERVICE_HEADER_NAME:
+                name = value.partition(b":")[0].decode("latin-1")
+                if name in reachable and hmac.compare_digest(value, self._header_values[name]):
+                    return name
+        candidates = reachable.intersection(self._by_host.get(host_of(head.headers), ()))
+        return next(iter(candidates)) if len(candidates) == 1 else ""
+
+    def _services_for(self, peer: str) -> frozenset[str]:
+        try:
+            address = ip_address(peer)
+        except ValueError:
+            return frozenset()
+        if isinstance(address, IPv6Address):
+            address = address.ipv4_mapped or address
+        return frozenset(
+            name
+            for name, networks in self._networks.items()
+            if any(address in network for network in networks)
+        )

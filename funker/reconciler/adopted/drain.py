@@ -1,0 +1,57 @@
+"""Drains the tasks that a scale-down will stop, before the replica count is written. Pure.
+
+The swarm chooses these tasks, but predictably. If the prediction is wrong, a task still has the 2 s
+between the swarm's decision and its signal.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from funker.backends.models import AdoptedTask
+
+#: The limit for draining, unless `funker.timeout` sets one. A WebSocket may never end.
+DEFAULT_DRAIN_TIMEOUT_S = 300.0
+#: How long drained tasks stay out of service after the write, for the swarm to mark them.
+MARKING_TIMEOUT_S = 5.0
+
+
+def tasks_to_stop(tasks: Sequence[AdoptedTask], replicas: int) -> frozenset[str]:
+    """Return the IDs of the tasks that the swarm stops when it scales down to `replicas`.
+
+    It sorts the slots, running ones first, and numbers them on each node. It keeps those with the
+    lowest numbers, which balances the nodes.
+    """
+    slots: defaultdict[int, list[AdoptedTask]] = defaultdict(list)
+    for task in tasks:
+        if task.is_wanted:
+            slots[task.slot].append(task)
+    on_node: Counter[str] = Counter()
+    ranks: dict[int, float] = {}
+    for slot in sorted(slots, key=lambda slot: (not _is_running(slots[slot]), slot)):
+        first, *others = slots[slot]
+        if others or not first.node:
+            ranks[slot] = float("inf")
+        else:
+            on_node[first.node] += 1
+            ranks[slot] = on_node[first.node]
+    surplus = sorted(ranks, key=ranks.__getitem__)[replicas:]
+    return frozenset(task.id for slot in surplus for task in slots[slot])
+
+
+def _is_running(slot: Sequence[AdoptedTask]) -> bool:
+    return any(task.state == "running" for task in slot)
+
+
+@dataclass(slots=True)
+class Drain:
+    """A scale-down in progress. Times are seconds on a monotonic clock."""
+
+    tasks: frozenset[str]
+    deadline: float
+    #: Whether the router has been told about these tasks.
+    is_announced: bool = False
+    #: When the replica count was written.
+    written_at: float | None = None

@@ -1,0 +1,46 @@
+"""Describes an adopted service in a SNAPSHOT. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import Any
+
+from funker.backends.models import AdoptedService
+from funker.protocol.upstreams import Upstream, UpstreamReport, UpstreamTask
+
+
+def snapshot_fields(
+    service: AdoptedService, *, draining: Container[str], has_routes: bool, is_stale: bool
+) -> dict[str, Any]:
+    """Return the fields that a function's entry lacks. `draining` has task IDs."""
+    settings = service.settings
+    web = settings.web
+    hosts = web.hosts if web else ()
+    summary = {"kind": settings.kind, "hosts": [*hosts], "needs": [*settings.companions]}
+    if web is None:
+        return {"adopted": summary}
+    upstream = Upstream(
+        port=web.port,
+        subnets=service.subnets,
+        hosts=hosts if web.is_routed_by_host else (),
+        routes=web.routes if web.routes and has_routes else {},
+        selectors=web.selectors,
+        health_path=web.health_path,
+        health_host=next(iter(hosts), ""),
+        slots=web.slots or 0,
+        timeout_s=float(web.timeout_s or 0),
+    )
+    tasks = [
+        UpstreamTask(
+            task.id,
+            task.name,
+            task.node,
+            task.address,
+            task.image,
+            is_running=task.state == "running",
+            is_leaving=not task.is_wanted or task.id in draining,
+        )
+        for task in service.tasks
+        if task.address and task.is_up
+    ]
+    return {"adopted": summary, "upstream": UpstreamReport(upstream, tasks, is_stale).to_json()}

@@ -1,0 +1,1 @@
+"""The router's part in serving adopted services, whose containers can't connect to it."""
