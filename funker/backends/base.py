@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from funker.backup.scheduled.task import Backup, Request
     from funker.backup.writer import ArchiveWriter
     from funker.images.source.reader import Source
+    from funker.spec.adoption.inventory import Inventory
 
 #: Returns a context manager that a deploy holds while it writes the function. Entering it raises
 #: `Overtaken` if the deploy was cancelled.
@@ -360,6 +361,9 @@ class ControllerManager(Protocol):
 
     def down(self) -> list[str]:
         """Stop the controller but keep the functions. Return a line per change."""
+
+    def inventory(self) -> Inventory:
+        """Return all services, for `funker adopt`. Only a swarm has any: others raise an error."""
 
     def nodes(self) -> list[NodeReport]:
         """Return what runs on each node, sorted by node name."""

@@ -42,6 +42,7 @@ COMMANDS = {
     "dev": "dev:dev",
     "build": "build:build",
     "push": "build:push",
+    "adopt": "adopt:adopt",
     "import": "import_stack:import_stack",
     "init": "project:init",
     "config": "project:config",

@@ -60,8 +60,13 @@ class _Scanner(Scanner):
 class Document:
     """A parsed file. `content` consists of mappings, lists, strings and None."""
 
-    def __init__(self, path: Path, *, transform: Callable[[str], str] = str) -> None:
-        """`transform` is applied to each string. Raises `FileError`, `TextError`."""
+    def __init__(
+        self, path: Path, *, text: str | None = None, transform: Callable[[str], str] = str
+    ) -> None:
+        """Parse `text`, or else the file. Raises `FileError`, `TextError`.
+
+        `transform` is applied to each string.
+        """
         self.path = path
         #: The original text of the values that contain variables.
         self.templates: dict[Path_, str] = {}
@@ -72,7 +77,8 @@ class Document:
         self._transform = transform
         self._remaining_values = MAX_VALUES
         self._expanded_chars = 0
-        text = read_text(path, limit=MAX_SETTINGS_BYTES)
+        if text is None:
+            text = read_text(path, limit=MAX_SETTINGS_BYTES)
         yaml = YAML(typ="safe", pure=True)
         yaml.Scanner = _Scanner
         try:
@@ -123,6 +129,9 @@ class Document:
 
     def has(self, path: Path_) -> bool:
         return path in self._value_positions
+
+    def key_position(self, path: Path_) -> Position | None:
+        return self._key_positions.get(path)
 
     def _read(self, node: Node, path: Path_) -> Any:
         self._remaining_values -= 1

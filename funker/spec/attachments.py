@@ -303,3 +303,9 @@ def _boolean(field: str, key: str, text: str) -> bool:
 
 def _unknown_key_error(field: str, key: str, valid_keys: Collection[str]) -> SpecError:
     return SpecError(field, f'unknown key "{key}"', hint=f"The keys are {', '.join(valid_keys)}.")
+
+
+def is_shared_volume(driver: str, options: Mapping[str, str]) -> bool:
+    """Whether a volume has the same data on all nodes, for example on an NFS server."""
+    device = options.get("device", "")
+    return driver not in ("", "local") or ":" in device or device.startswith("//")

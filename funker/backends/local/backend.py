@@ -58,6 +58,7 @@ from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import Key
 from funker.spec import FunctionSpec
 from funker.spec.access import AccessState
+from funker.spec.adoption.inventory import Inventory
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.settings_table import SETTINGS
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
@@ -224,6 +225,12 @@ class Local(StoreBackend, RolloutStore):
 
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._record(name), self._status())
+
+    def inventory(self) -> Inventory:
+        raise BackendError(
+            "the local backend has no stacks or services to adopt",
+            hint="Give the path of a stack file, or select a swarm with `--backend swarm`.",
+        )
 
     def nodes(self) -> list[NodeReport]:
         running = {

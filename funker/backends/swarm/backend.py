@@ -30,6 +30,7 @@ from funker.backends.models import (
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
+from funker.backends.swarm.adopted.inventory import list_inventory
 from funker.backends.swarm.adopted.listing import list_adopted, list_swarm
 from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
@@ -50,6 +51,7 @@ from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import old_replicas
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import AccessState
+from funker.spec.adoption.inventory import Inventory
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
 
@@ -220,6 +222,9 @@ class Swarm(StoreBackend, RolloutStore):
 
     def find(self, name: str) -> DeployedFunction:
         return deployed_function(self._services.function(name))
+
+    def inventory(self) -> Inventory:
+        return list_inventory(self._engine)
 
     def nodes(self) -> list[NodeReport]:
         with self._engine.errors():

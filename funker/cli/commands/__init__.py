@@ -6,6 +6,7 @@ deploy          deploy: deploys a function or a project
 rollback        versions, diff, rollback: version history
 rebuild         rebuild: upgrades the runtime of deployed functions, without their sources
 project         config, init: the project file
+adopt           adopt: advice on letting existing services sleep
 import_stack    import: converts an OpenFaaS stack file
 build           build, push: function images
 call            call: a single call, or a load test

@@ -15,13 +15,29 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import ENABLE, NEEDS, read_needs
 from funker.spec.adoption.service import ServiceDescription
 
+#: The place of a host name that is in the entrypoint or the command, and not in a variable.
+COMMAND = "its command"
+
 _NAME = r"(?:tasks\.)?([a-z0-9][\w.-]*)"
 #: Finds the host in `scheme://[user@]host` and in `host:port`.
 _hosts_in_text = re.compile(
-    rf"(?:://(?:[^/@\s]*@)?{_NAME})|(?:(?<![\w.:/-]){_NAME}:\d{{2,5}}(?![\w.:@-]))", re.IGNORECASE
+    rf"(?:://(?:[^/\s]*@)?{_NAME})|(?:(?<![\w.:/-]){_NAME}:\d{{2,5}}(?![\w.:@-]))", re.IGNORECASE
 ).findall
-#: Matches variables whose whole value is a host name.
-_is_host_variable = re.compile(r"HOST|SERVER|ADDR|ENDPOINT|UPSTREAM", re.IGNORECASE).search
+#: Finds the host in `-h host`, `--db-host=host` and a connection string's `host=host`.
+_hosts_in_options = re.compile(
+    rf"(?:(?<!\S)-h ?|(?:host|server)=|-host ){_NAME}(?![\w:/])", re.IGNORECASE
+).findall
+#: Matches variables whose whole value is a host name, or a list of them.
+_is_host_variable = re.compile(
+    r"HOST|SERVER|ADDR|ENDPOINT|UPSTREAM|_UR[LI]$|^(?:REDIS|MEMCACHED?)$", re.IGNORECASE
+).search
+#: Matches the Go template that Swarm replaces with the stack's name.
+_STACK_TEMPLATE = re.compile(
+    r'\{\{\s*index\s+\.Service\.Labels\s+"com\.docker\.stack\.namespace"\s*\}\}'
+)
+_is_forward_auth_label = re.compile(
+    r"traefik\.http\.middlewares\..*\.forwardauth\.address", re.IGNORECASE
+).fullmatch
 #: Longer values, such as certificates, aren't searched.
 _MAX_VALUE_CHARS = 2048
 
@@ -38,6 +54,10 @@ class Dependencies:
             for alias in service.aliases
             if service.stack
         }
+        self._named: defaultdict[str, list[ServiceDescription]] = defaultdict(list)
+        for service in services:
+            for alias in {service.name, *service.aliases}:
+                self._named[alias].append(service)
         self._needs = {
             service.name: [
                 *filter(None, (self._resolve(name, service) for name in read_needs(service.labels)))
@@ -51,16 +71,26 @@ class Dependencies:
                 self._dependents[needed].append(service.name)
             for callee, place in self.callees(service.name).items():
                 self._callers[callee][service.name] = place
+        self._authenticators = {
+            callee.name
+            for service in services
+            for host in _forward_auth_hosts(service)
+            for callee in self._with_dns_name(host, service.stack)
+        }
 
     def callees(self, name: str) -> dict[str, str]:
         """Return the services that this one seems to connect to, each with where it says so."""
         caller = self._services[name]
         callees = {}
-        for host, place in _mentioned_hosts(caller):
-            callee = self._services.get(self._resolve(host, caller))
-            if callee and callee is not caller and {*callee.networks} & {*caller.networks}:
-                callees[callee.name] = place
+        for host, place in mentioned_hosts(caller):
+            for callee in self._with_dns_name(host, caller.stack):
+                if callee is not caller and {*callee.networks} & {*caller.networks}:
+                    callees[callee.name] = place
         return callees
+
+    def needs(self, name: str) -> list[str]:
+        """Return the existing services in this one's `funker.needs`."""
+        return self._needs[name]
 
     def companions(self, name: str) -> tuple[str, ...]:
         """Return the adopted services that have to wake before this one. Never forms a cycle."""
@@ -84,6 +114,12 @@ class Dependencies:
         """Yield the reasons why another service may use this one while it is asleep."""
         if name in self._all_needs(name):
             yield Finding(f"it needs itself, through {NEEDS}", "Remove one of these labels")
+        if name in self._authenticators:
+            yield Finding("Traefik's forwardauth connects to it directly, which wouldn't wake it")
+        yield from self.caller_obstacles(name)
+
+    def caller_obstacles(self, name: str) -> Iterator[Finding]:
+        """Yield the obstacles that labels on the services that use this one would remove."""
         for dependent in self._dependents.get(name, ()):
             if dependent not in self._adopted:
                 yield Finding(f"{dependent} needs it, and lacks {ENABLE}")
@@ -94,6 +130,11 @@ class Dependencies:
                     f"{caller} connects to it directly ({place}), which wouldn't wake it",
                     f"Give {caller} the labels {ENABLE}=true and {NEEDS}={needed}",
                 )
+
+    def _with_dns_name(self, host: str, stack: str) -> list[ServiceDescription]:
+        """Return the services that `host` may mean in a stack. Aliases work across stacks, too."""
+        named = self._named.get(host, [])
+        return [service for service in named if service.stack == stack] or named
 
     def _resolve(self, name: str, user: ServiceDescription) -> str:
         """Return the full name of the service that `user` means, or "" if there is none."""
@@ -111,13 +152,23 @@ class Dependencies:
         return reached
 
 
-def _mentioned_hosts(service: ServiceDescription) -> Iterator[tuple[str, str]]:
+def _forward_auth_hosts(service: ServiceDescription) -> Iterator[str]:
+    for label, address in service.labels.items():
+        if _is_forward_auth_label(label):
+            for in_url, with_port in _hosts_in_text(address[:_MAX_VALUE_CHARS]):
+                yield in_url or with_port
+
+
+def mentioned_hosts(service: ServiceDescription) -> Iterator[tuple[str, str]]:
     """Yield the host names in a service's variables and command, each with its place."""
-    texts = [*service.environment.items(), *(("its command", each) for each in service.arguments)]
-    for place, text in texts:
-        if len(text) > _MAX_VALUE_CHARS:
-            continue
+    command = " ".join(word for word in service.arguments if len(word) <= _MAX_VALUE_CHARS)
+    variables = [item for item in service.environment.items() if len(item[1]) <= _MAX_VALUE_CHARS]
+    for place, template in (*variables, (COMMAND, command)):
+        text = _STACK_TEMPLATE.sub(lambda _: service.stack, template)
         if _is_host_variable(place):
-            yield text.strip().removeprefix("tasks."), place
+            for host in text.split(","):
+                yield host.strip().removeprefix("tasks."), place
+        for host in _hosts_in_options(text):
+            yield host, place
         for in_url, with_port in _hosts_in_text(text):
             yield in_url or with_port, place

@@ -34,6 +34,7 @@ from funker.protocol.messages import PROTOCOL, Call, Error, Pong, Result
 from funker.protocol.status import RouterStatus
 from funker.spec import FunctionSpec
 from funker.spec.access import AccessState
+from funker.spec.adoption.inventory import Inventory
 from funker.spec.content import Kind
 from funker.spec.labels import write_policies
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo, Version, without_version_labels
@@ -58,6 +59,7 @@ class FakeBackend(StoreBackend, RolloutStore):
     name = "memory"
     location = "this process"
     network = "memory"
+    services = Inventory(())
     registry = ""
 
     def __init__(self, handlers: Mapping[str, Callable[..., Any]] | None = None) -> None:
@@ -157,6 +159,9 @@ class FakeBackend(StoreBackend, RolloutStore):
             pinned=spec.name in self.pinned,
             labels={**spec.labels, **write_policies(spec)},
         )
+
+    def inventory(self) -> Inventory:
+        return self.services
 
     def nodes(self) -> list[NodeReport]:
         running = {name: spec.replicas for name, spec in self.specs.items()}

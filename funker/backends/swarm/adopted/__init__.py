@@ -2,6 +2,7 @@
 
 reader    turns the Docker API's services and tasks into Funker's models
 listing   fetches them from the engine
+inventory lists all services with their images and memory, for `funker adopt`
 releases  follows services whose label was removed, until they run without Funker
 fleet     observes and scales them, for the reconciler
 """

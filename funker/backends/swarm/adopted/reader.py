@@ -38,6 +38,7 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.labels import ENABLE, STICKY
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.settings import Adoption
+from funker.spec.attachments import is_shared_volume
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import PORT_LABEL
 from funker.spec.policies.call_policy import CallPolicy
@@ -117,7 +118,7 @@ def _data_mounts(container: Mapping[str, Any]) -> Iterator[DataMount]:
         if (kind := mount.get("Type", "volume")) == "tmpfs":
             continue
         driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
-        is_shared = placement.is_shared(driver.get("Name", ""), driver.get("Options") or {})
+        is_shared = is_shared_volume(driver.get("Name", ""), driver.get("Options") or {})
         yield DataMount(
             target=mount.get("Target", ""),
             source=mount.get("Source", ""),

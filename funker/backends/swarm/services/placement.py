@@ -13,6 +13,7 @@ from typing import Any
 
 from funker.backends.errors import ImageMissing, NoNodeFits
 from funker.spec import FunctionSpec, Mount
+from funker.spec.attachments import is_shared_volume
 
 Node = Mapping[str, Any]
 
@@ -77,14 +78,8 @@ def node_local_volumes(mounts: Iterable[Mount]) -> list[str]:
         for mount in mounts
         if mount.type == "volume"
         and mount.source
-        and not is_shared(mount.volume_driver, mount.volume_options)
+        and not is_shared_volume(mount.volume_driver, mount.volume_options)
     ]
-
-
-def is_shared(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether a volume has the same data on all nodes, for example on an NFS server."""
-    device = options.get("device", "")
-    return driver not in ("", "local") or ":" in device or device.startswith("//")
 
 
 def last_node(tasks: Iterable[Mapping[str, Any]], nodes: Sequence[Node]) -> str:

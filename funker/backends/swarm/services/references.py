@@ -22,6 +22,7 @@ from funker.backends.swarm.services.store import SwarmStore
 from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.protocol.key_files import CLIENT_FILE
 from funker.spec import FunctionSpec, Secret
+from funker.spec.attachments import is_shared_volume
 
 #: The base image for users' Dockerfiles. Every engine that has built a function has it.
 RUNTIME_IMAGE = "funker-python:latest"
@@ -123,7 +124,7 @@ def _volume_warnings(
         )
     local_volumes = {volume["Name"]: volume for volume in engine.api.volumes()["Volumes"] or ()}
     for volume in [source for source in volumes if source in local_volumes]:
-        if placement.is_shared(
+        if is_shared_volume(
             local_volumes[volume]["Driver"], local_volumes[volume]["Options"] or {}
         ):
             volumes = [source for source in volumes if source != volume]

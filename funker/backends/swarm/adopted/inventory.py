@@ -1,0 +1,70 @@
+"""Lists all services of a swarm for `funker adopt`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import PurePosixPath
+from typing import Any
+
+from funker.backends.swarm.adopted.listing import list_swarm
+from funker.backends.swarm.adopted.reader import SwarmLayout, describe
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.references import image_config
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    container_of,
+    desired_replicas,
+    image_of,
+    is_function,
+)
+from funker.spec.adoption.inventory import Inventory, InventoryItem
+
+
+def list_inventory(engine: Engine) -> Inventory:
+    """Return the services, sorted by name."""
+    services, layout = list_swarm(engine)
+    with engine.errors():
+        items = tuple(_item(engine, services[name], layout) for name in sorted(services))
+    return Inventory(items, frozenset(layout.gateway_networks(services.values())))
+
+
+def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryItem:
+    spec = service["Spec"]
+    template = spec["TaskTemplate"]
+    resources = template.get("Resources") or {}
+    description = describe(service, layout)
+    is_adoptable = not (is_function(service) or component_of(service))
+    # A plugin's service has no container.
+    image = image_config(engine, spec) if is_adoptable and "ContainerSpec" in template else {}
+    stack_networks = {
+        network["Name"]
+        for network in layout.networks.values()
+        if (network.get("Labels") or {}).get(STACK_LABEL) == description.stack
+    }
+    return InventoryItem(
+        description=description,
+        image=image_of(service),
+        replicas=desired_replicas(spec) or 1,
+        memory_limit=int((resources.get("Limits") or {}).get("MemoryBytes") or 0),
+        memory_reservation=int((resources.get("Reservations") or {}).get("MemoryBytes") or 0),
+        restart_condition=(template.get("RestartPolicy") or {}).get("Condition") or "any",
+        private_networks=tuple(name for name in description.networks if name in stack_networks),
+        unmounted_volumes=_unmounted_volumes(service, image),
+        is_adoptable=is_adoptable,
+    )
+
+
+def _unmounted_volumes(service: Service, image: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the image's volumes without a mount at or below their path.
+
+    A mount above doesn't count: Docker still creates an anonymous volume inside it.
+    """
+    mounts = container_of(service).get("Mounts") or []
+    targets = [PurePosixPath(mount.get("Target", "")) for mount in mounts]
+    return tuple(
+        path
+        for path in sorted(image.get("Volumes") or ())
+        if not any(target.is_relative_to(path) for target in targets)
+    )

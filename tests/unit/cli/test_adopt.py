@@ -1,0 +1,183 @@
+"""`funker adopt`: its arguments, its output, and pasting that output."""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from funker.backends.proxy_setup import ENDPOINT
+from funker.project.stack_files import read_stack_files
+from funker.spec.adoption.inventory import Inventory, InventoryItem
+from funker.spec.adoption.service import ServiceDescription
+from tests.stack_files import WIKI
+
+ADVICE = """\
+SERVICE   SLEEPS   MEMORY     DETAILS
+web       yes      512.0MiB   wakes on request
+db        yes      1.0GiB     wakes with web
+
+2 of 2 services can sleep, which frees 512.0MiB of memory limits and 1.0GiB of memory reservations.
+On a swarm of several nodes, first keep db with its data: add a placement constraint, or the label
+funker.shared-volumes=true if all nodes have the data.
+
+Add these labels to the file, and deploy it:
+
+  web:
+    deploy:
+      labels:
+        - funker.enable=true
+        - funker.scale.min=0
+        - funker.needs=db
+  db:
+    deploy:
+      labels:
+        - funker.enable=true
+
+Once for the swarm, connect Funker's gateway to the proxy:
+    funker up --proxy-network proxy
+"""
+AS_MAPPING = re.sub(r"- (traefik.*?)=", r"\1: ", WIKI)
+
+
+@pytest.fixture(autouse=True)
+def stack_file(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("IMAGE", raising=False)
+    path = Path("wiki.yml")
+    path.write_text(WIKI)
+    return path
+
+
+@pytest.fixture
+def swarm(memory):
+    """A swarm with the stack `STACK`, a function, and a service without a stack."""
+    web, db = read_stack_files(["wiki.yml"], {}).inventory.items
+    labels = {
+        name.replace("wiki", "solo"): value.replace("wiki", "solo")
+        for name, value in web.description.labels.items()
+    }
+    solo = ServiceDescription(name="solo", labels=labels, networks=("proxy",))
+    function = InventoryItem(description=ServiceDescription(name="add"), is_adoptable=False)
+    memory.services = Inventory((web, db, InventoryItem(description=solo), function))
+    return memory
+
+
+def paste(text, out):
+    """Copy the printed lines below the last of their keys that the file has, as a person would."""
+    lines = text.splitlines()
+    snippet = out.split("deploy it:\n\n")[1].split("\n\n")[0].splitlines()
+    at = 0
+    for line in snippet:
+        if not line.endswith(":"):
+            lines.insert(at := at + 1, line)
+        elif line.strip() in ("web:", "db:"):
+            at = lines.index(line)
+        elif line in lines[at:]:
+            at = lines.index(line, at)
+        else:
+            lines.insert(at := at + 1, line)
+    return "\n".join(lines)
+
+
+def test_a_file_gets_a_table_the_lines_to_paste_and_the_setup(typed):
+    code, out, err = typed("adopt", "wiki.yml")
+    assert (code, err) == (0, "")
+    assert out.startswith(ADVICE)
+    assert "funker keys create traefik --call funker.traefik" in out
+    assert f"--providers.http.endpoint={ENDPOINT}" in out
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        pytest.param(WIKI, id="list"),
+        pytest.param(AS_MAPPING, id="mapping"),
+        pytest.param(re.sub(r"(?m)^ +", r"\g<0>\g<0>", WIKI), id="four spaces"),
+        pytest.param(WIKI.replace("  - ", "- "), id="unindented list"),
+        pytest.param(re.sub(r"    deploy:\n.*\n.*reserv.*\n.*\n", "", WIKI), id="no deploy"),
+    ],
+)
+def test_pasting_the_printed_lines_adopts_the_services(typed, stack_file, text):
+    stack_file.write_text(text)
+    stack_file.write_text(paste(text, typed("adopt", "wiki.yml")[1]))
+    out = typed("adopt", "wiki.yml")[1]
+    assert "already adopted; wakes on request" in out
+    assert "already adopted; wakes with web" in out
+    assert "Add these labels" not in out
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        WIKI.replace("deploy:", "deploy: &shared", 1),
+        "x-a: &a\n  deploy:\n    replicas: 1\n"
+        + re.sub(r"    deploy:\n.*\n.*reserv.*\n.*\n", "    <<: *a\n", WIKI),
+    ],
+)
+def test_a_block_that_may_be_shared_is_pointed_out(typed, stack_file, text):
+    stack_file.write_text(text)
+    assert typed("adopt", "wiki.yml")[1].count("# first write out its anchors") == 1
+
+
+@pytest.mark.parametrize("options", [[], ["--json"], ["-o", "yaml"]])
+def test_no_output_has_the_value_of_a_variable(typed, options):
+    _, out, err = typed("adopt", "wiki.yml", *options)
+    assert "s3cret" not in out + err
+
+
+def test_json_has_the_labels_and_the_memory(typed, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(WIKI.encode())))
+    advice = json.loads(typed("adopt", "-", "--json")[1])
+    assert advice["freed_memory"] == {"limits": 512 << 20, "reservations": 1 << 30}
+    assert advice["proxy_networks"] == ["proxy"]
+    db = advice["services"][1]
+    assert (db["name"], db["labels"], db["needed_by"]) == ("db", {"funker.enable": "true"}, ["web"])
+
+
+@pytest.mark.usefixtures("swarm")
+@pytest.mark.parametrize(
+    ("arguments", "names"),
+    [([], "STACK_web STACK_db solo"), (["STACK"], "STACK_web STACK_db"), (["wiki.yml"], "web db")],
+)
+def test_the_argument_selects_the_services(typed, arguments, names):
+    Path("STACK").mkdir()
+    assert typed("adopt", *arguments, "-o", "name")[1].split() == names.split()
+
+
+@pytest.mark.usefixtures("swarm")
+def test_a_service_without_a_stack_gets_a_command(typed):
+    flags = "--label-add funker.enable=true --label-add funker.scale.min=0"
+    assert f"docker service update {flags} solo\n" in typed("adopt")[1]
+
+
+def test_a_swarm_that_is_set_up_gets_no_instructions(typed, swarm):
+    arguments = ("--providers.swarm", f"--providers.http.endpoint={ENDPOINT}")
+    traefik = ServiceDescription(name="traefik", arguments=arguments, networks=("proxy",))
+    items = (*swarm.services.items, InventoryItem(description=traefik))
+    swarm.services = replace(swarm.services, items=items, gateway_networks=frozenset({"proxy"}))
+    assert typed("adopt", "STACK")[1].endswith("- funker.enable=true\n")
+
+
+@pytest.mark.usefixtures("swarm")
+@pytest.mark.parametrize(
+    ("argument", "error"),
+    [
+        ("shop", "no stack or file named shop\nhint: The swarm's stacks are: STACK."),
+        ("shop.yml", "can't read shop.yml"),
+    ],
+)
+def test_an_unknown_stack_or_file_is_a_usage_error(typed, argument, error):
+    code, _, err = typed("adopt", argument)
+    assert code == 2
+    assert error in err
+
+
+def test_the_local_backend_refuses_all_but_files(typed, tmp_path, monkeypatch):
+    monkeypatch.setenv("FUNKER_STATE", str(tmp_path))
+    assert "no stacks or services to adopt" in typed("--backend", "local", "adopt")[2]
+    assert typed("--backend", "local", "adopt", "wiki.yml")[0] == 0

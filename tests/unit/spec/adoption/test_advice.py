@@ -1,0 +1,253 @@
+"""Which labels are proposed, and that the reconciler agrees with each promise."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from funker.project.stack_files import read_stack_files
+from funker.spec.adoption.advice import advise
+from funker.spec.adoption.inventory import Inventory, InventoryItem
+from funker.spec.adoption.service import ServiceDescription
+from funker.spec.adoption.settings import read_adoptions
+from tests.stack_files import database, stack_of, web
+
+ENABLE = {"funker.enable": "true"}
+SLEEP = ENABLE | {"funker.scale.min": "0"}
+ADOPTED = ("funker.enable=true", "funker.scale.min=0")
+USES_DB = {"environment": {"DB_HOST": "db"}}
+REDIS = {"image": "redis:7"}
+
+
+@pytest.fixture
+def inventory_of(tmp_path):
+    def read(services):
+        path = tmp_path / "stack.yml"
+        path.write_text(stack_of(**services))
+        return read_stack_files([str(path)], {}).inventory
+
+    return read
+
+
+@pytest.fixture
+def advice_for(inventory_of):
+    return lambda services: checked_advice(inventory_of(services))
+
+
+def checked_advice(inventory, stack=None):
+    """Return the advice by short name, after checking that its labels do what it says."""
+    advice = advise(inventory, stack=stack)
+    added = {service.item.name: service.labels for service in advice.services}
+    services = [
+        replace(item.description, labels={**item.description.labels, **added.get(item.name, {})})
+        for item in inventory.items
+    ]
+    adoptions = read_adoptions(services, {*inventory.gateway_networks, *advice.proxy_networks})
+    for service in advice.services:
+        if service.can_sleep:
+            assert adoptions[service.item.name].may_sleep
+            assert not adoptions[service.item.name].obstacles
+        else:
+            assert service.obstacles
+            assert not service.labels
+    return {service.item.name.removeprefix("STACK_"): service for service in advice.services}
+
+
+def needs(names):
+    return {"funker.needs": names}
+
+
+@pytest.mark.parametrize(
+    ("services", "labels"),
+    [
+        pytest.param({"web": web()}, {"web": SLEEP}, id="alone"),
+        pytest.param(
+            {"web": web(), "db": database(), "redis": REDIS},
+            {"web": SLEEP | needs("db,redis"), "db": ENABLE, "redis": ENABLE},
+            id="stores on a private network",
+        ),
+        pytest.param(
+            {"web": web(depends_on=["php"]), "php": {"image": "php"} | USES_DB, "db": database()},
+            {"web": SLEEP | needs("php"), "php": ENABLE | needs("db"), "db": ENABLE},
+            id="a chain",
+        ),
+        pytest.param(
+            {"web": web(environment={"API": "http://api:80"}), "api": web("api")},
+            {"web": SLEEP | needs("api"), "api": SLEEP},
+            id="a web service that another calls",
+        ),
+        pytest.param(
+            {"web": web(environment={"DB_HOST": "wiki_db"}), "db": {"image": "own"}},
+            {"web": SLEEP | needs("db"), "db": ENABLE},
+            id="a full name",
+        ),
+        pytest.param(
+            {"web": web(), "db": database(), "init": {"image": "busybox"}},
+            {"web": SLEEP | needs("db"), "db": ENABLE},
+            id="a shell is no database client",
+        ),
+        pytest.param(
+            {"web": web(depends_on=["worker"]), "worker": {"image": "app"}},
+            {"web": SLEEP},
+            id="a worker is no companion",
+        ),
+        pytest.param(
+            {"web": web(), "worker": {"image": "app", "depends_on": ["web"]}},
+            {"web": SLEEP},
+            id="an order of starting",
+        ),
+        pytest.param(
+            {"web": web(volumes=["files:/files"], deploy={"replicas": 3})},
+            {"web": SLEEP | {"funker.scale.max": "3"}},
+            id="replicas with a mount",
+        ),
+        pytest.param(
+            {"web": web("web", "funker.enable=true")},
+            {"web": {"funker.scale.min": "0"}},
+            id="one label is there",
+        ),
+        pytest.param({"web": web("web", *ADOPTED)}, {"web": {}}, id="adopted"),
+        pytest.param(
+            {"web": web("web", *ADOPTED, "funker.needs=db"), "db": database(), "redis": REDIS},
+            {"web": needs("db,redis"), "db": ENABLE, "redis": ENABLE},
+            id="one more need",
+        ),
+        pytest.param(
+            {"web": web("web", "traefik.http.routers.web.middlewares=elsewhere")},
+            {"web": SLEEP},
+            id="a middleware of another stack",
+        ),
+        pytest.param(
+            {
+                "worker": {
+                    "deploy": {"labels": ["funker.scale.query=jobs", "funker.scale.target=5"]}
+                }
+            },
+            {"worker": SLEEP},
+            id="a worker with a query",
+        ),
+    ],
+)
+def test_only_the_missing_labels_are_proposed(advice_for, services, labels):
+    advice = advice_for(services)
+    assert {name: each.labels for name, each in advice.items() if each.can_sleep} == labels
+
+
+FORWARD_AUTH = "traefik.http.middlewares.login.forwardauth.address=http://it:9091/verify"
+USES_IT = {"environment": {"DB_HOST": "it"}}
+
+
+@pytest.mark.parametrize(
+    ("service", "others", "reason"),
+    [
+        (web("it", image="traefik:v3"), {}, "it is a proxy"),
+        (web("it", image="${IMAGE}", command=["--providers.swarm"]), {}, "it is a proxy"),
+        ({"image": "caddy", "ports": ["80:80"]}, {}, "it is a proxy"),
+        (web("it", image="ghcr.io/goauthentik/server:1"), {}, "about logins"),
+        (web("it", FORWARD_AUTH), {}, "forwardauth"),
+        (web("it", ports=["8080:80"]), {}, "published port 80"),
+        (web("it", volumes=["/data"]), {}, "anonymous volume"),
+        (web("it", deploy={"mode": "global"}), {}, "isn't `replicated`"),
+        (web("it", "funker.enable=false"), {}, "funker.enable is false"),
+        (web("it", "funker.enable=true", "funker.scale.min=2"), {}, "funker.scale.min is 2"),
+        (web("it", "funker.scale.pinned=true"), {}, "funker.scale.pinned"),
+        (web("it", "funker.scale.idle=soon"), {}, "label funker.scale.idle"),
+        ({"labels": web()["deploy"]["labels"]}, {}, "Move them under `deploy:`"),
+        ({"command": "bundle exec sidekiq"}, {}, "funker.scale.query"),
+        ({"deploy": {"restart_policy": {"condition": "none"}}}, {}, "once and exit"),
+        ({"image": "app"}, {}, "nothing tells Funker its load"),
+        (database(), {"web": web(), "worker": USES_IT}, "used by STACK_worker (DB_HOST)"),
+        (database(), {"web": web(), "cron": {"image": "app"}}, "a network with STACK_cron"),
+        (database(), {"web": web(), "exporter": {"image": "postgres-exporter"}}, "STACK_exporter"),
+        (database(), {"web": web(), "backup": {"image": "postgres"}}, "STACK_backup"),
+        (database(), {"web": web(ports=["80:80"], **USES_IT)}, "used by STACK_web"),
+        (web("it"), {"worker": {"command": "curl http://it/jobs"}}, "STACK_worker (its command)"),
+        (web("it", environment={"A": "http://b"}), {"b": web("b", **USES_IT)}, "STACK_b"),
+        (
+            database("funker.enable=true"),
+            {"app": {"deploy": {"labels": ["funker.enable=true", "funker.needs=it"]}}},
+            "used by STACK_app (funker.needs)",
+        ),
+    ],
+)
+def test_a_service_that_must_stay_awake_gets_the_reason(advice_for, service, others, reason):
+    advice = advice_for({"it": service, **others})["it"]
+    assert not advice.can_sleep
+    assert reason in str(advice.obstacles[0])
+
+
+@pytest.mark.parametrize(
+    ("service", "caution"),
+    [
+        (database(), ""),
+        (database(volumes=[]), "deletes its data"),
+        (database(volumes=["./init:/docker-entrypoint-initdb.d"]), "deletes its data"),
+        (database(networks=["default", "proxy"]), "other stacks can reach it on proxy"),
+        (REDIS, "queued jobs"),
+        (REDIS | {"volumes": ["queue:/data"]}, ""),
+        (REDIS | {"command": "redis-server --maxmemory-policy allkeys-lru"}, ""),
+        ({"image": "memcached"}, ""),
+        (web("it", image="docker.n8n.io/n8nio/n8n:1"), "pauses its scheduled workflows"),
+        (web("it", image="traefik/whoami"), ""),
+        (web("it", labels=["funker.enable=true"]), "no effect outside `deploy:`"),
+    ],
+)
+def test_a_loss_that_the_reconciler_allows_is_a_caution(advice_for, service, caution):
+    advice = advice_for({"web": web(), "it": service})["it"]
+    assert advice.can_sleep
+    assert [caution in finding.problem for finding in advice.cautions] == [True] * bool(caution)
+
+
+def test_a_cron_job_that_requests_a_site_is_a_caution(advice_for):
+    cron = {"image": "alpine", "command": "watch wget https://web.example.com/cron.php"}
+    (caution,) = advice_for({"web": web(), "cron": cron})["web"].cautions
+    assert caution.problem == "STACK_cron sends it requests, which may keep it awake"
+
+
+def test_a_volume_of_the_image_without_a_mount_is_a_caution(inventory_of):
+    (item,) = inventory_of({"web": web()}).items
+    inventory = Inventory((replace(item, unmounted_volumes=("/tmp", "/uploads")),))
+    (caution,) = checked_advice(inventory)["web"].cautions
+    assert "VOLUME at /uploads," in caution.problem
+
+
+def test_a_guess_does_not_overrule_the_labels_of_the_user(advice_for):
+    services = {"web": web("web", *ADOPTED, "funker.needs=db"), "db": database(ADOPTED[0])}
+    advice = advice_for(services | {"cron": {"image": "app"}})["db"]
+    assert advice.can_sleep
+    assert "STACK_cron" in advice.cautions[0].problem
+
+
+@pytest.mark.parametrize(
+    ("constraints", "is_mentioned"),
+    [([], True), (["node.role == worker"], True), (["node.labels.data == true"], False)],
+)
+def test_a_local_volume_needs_a_constraint_on_several_nodes(advice_for, constraints, is_mentioned):
+    service = web(volumes=["files:/files"], deploy={"placement": {"constraints": constraints}})
+    advice = advice_for({"web": service})["web"]
+    assert advice.can_sleep
+    assert bool(advice.on_several_nodes) == is_mentioned
+
+
+def test_a_caller_in_another_stack_counts_but_gets_no_advice(inventory_of):
+    caller = ServiceDescription(
+        name="shop_api", stack="shop", networks=("proxy",), environment={"WIKI": "http://web"}
+    )
+    items = (*inventory_of({"web": web()}).items, InventoryItem(description=caller))
+    advice = checked_advice(Inventory(items), stack="STACK")
+    assert [*advice] == ["web"]
+    assert "shop_api (WIKI)" in advice["web"].obstacles[0].problem
+
+
+@pytest.mark.parametrize(
+    ("labels", "joined", "missing"),
+    [
+        ([], [], ("proxy",)),
+        (["traefik.swarm.network=default"], [], ("STACK_default",)),
+        ([], ["proxy"], ()),
+    ],
+)
+def test_the_gateway_has_to_join_the_network_of_the_proxy(inventory_of, labels, joined, missing):
+    items = inventory_of({"web": web("web", *labels)}).items
+    assert advise(Inventory(items, frozenset(joined))).proxy_networks == missing
