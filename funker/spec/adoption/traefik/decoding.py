@@ -25,6 +25,7 @@ from funker.spec.adoption.traefik.schema import (
 
 _MAX_INT64 = 2**63 - 1
 _MAX_NAME_LENGTH = 128  # YAML limits a key to 1,024 characters, and JSON escapes one with six
+_NESTED_LISTS_SINCE = (3, 3, 4)  # has the same decoder as 3.7, which keeps them intact
 _NS_PER_UNIT = {"ns": 1, "us": 1e3, "µs": 1e3, "ms": 1e6, "s": 1e9, "m": 60e9, "h": 3600e9}
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")
@@ -47,14 +48,16 @@ def decode(node: LabelNode, kind: Kind, version: Version | None) -> Any:
     """Return a node as JSON, or None if it is switched off. Raises `CopyError`."""
     match kind:
         case Since():
-            if version is not None and not kind.is_in(version):
-                needed = ".".join(map(str, kind.version))
-                raise _invalid(node, f"needs Traefik {needed}", "Remove it, or update Traefik")
-            return decode(node, kind.kind, version)
+            if version is None or kind.is_in(version):
+                return decode(node, kind.kind, version)
+            if kind.before is not None:
+                return decode(node, kind.before, version)
+            needed = ".".join(map(str, kind.version))
+            raise _invalid(node, f"needs Traefik {needed}", "Remove it, or update Traefik")
         case Scalar():
             return _decode_scalar(node, kind)
         case Untyped():
-            return {decode_name(child): _decode_untyped(child) for child in node}
+            return _decode_plugin(node, version)
         case Switch():
             options = _decode_section(node, kind, version)
             return options if node.value.lower() in ("", "true") else None
@@ -124,6 +127,23 @@ def _is_duration(text: str) -> bool:
         return False
     parts = _DURATION_PART.findall(text)
     return sum(float(number) * _NS_PER_UNIT[unit] for number, unit in parts) < _MAX_INT64 / 2
+
+
+def _decode_plugin(node: LabelNode, version: Version | None) -> dict[str, object]:
+    options = {decode_name(child): _decode_untyped(child) for child in node}
+    if version is None or version < _NESTED_LISTS_SINCE[: len(version)]:
+        for child in node:
+            if isinstance(options[child.name], dict) and _list_depth(child) > 1:
+                raise _invalid(
+                    child,
+                    "has nested lists, which the HTTP provider of older Traefik versions garbles",
+                    "Define the middleware in Traefik's file provider",
+                )
+    return options
+
+
+def _list_depth(node: LabelNode) -> int:
+    return int(is_index(node.name)) + max(map(_list_depth, node), default=0)
 
 
 def _decode_untyped(node: LabelNode) -> object:

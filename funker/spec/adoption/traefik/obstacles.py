@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.traefik.index import LabelIndex
+from funker.spec.adoption.traefik.label_tree import BOOLEANS
 from funker.spec.adoption.traefik.service_labels import (
     GATEWAY_URL,
     LoadBalancer,
@@ -18,6 +19,11 @@ _COMPOSITE_TYPES = ("weighted", "mirroring", "failover", "highestrandomweight")
 
 def route_obstacles(service: ServiceLabels, index: LabelIndex) -> Iterator[Finding]:
     """Yield the reasons why some of a service's requests can't go through the gateway."""
+    # A copy would publish a service that Traefik skips, perhaps because of `traefik.enable=no`.
+    if (enable := service.root.find("enable")) and enable.value not in BOOLEANS:
+        yield Finding(
+            "Traefik ignores it, because traefik.enable is neither true nor false", "Correct it"
+        )
     yield from _router_obstacles(service)
     for balancer in service.balancers.values():
         yield from _balancer_obstacles(balancer)

@@ -64,7 +64,7 @@ class RouteCopier:
         """Add a middleware to the routes, and return the reference to use for it."""
         name = label_name(reference)
         if name is None:
-            return reference
+            return _external(reference)
         if name in chains or len(chains) > _MAX_CHAIN_DEPTH:
             raise CopyError(
                 f"the chain {chains[-1]} contains itself, or is nested too deeply",
@@ -109,6 +109,13 @@ class RouteCopier:
                 f"the middleware {name} has several types: {', '.join(first)}",
                 "Define one middleware for each type",
             )
+        auth = first.get("basicAuth")
+        # Traefik 3.7.1 panics on this, and applies no configuration until it is restarted.
+        if auth is not None and not auth.get("users") and not auth.get("usersFile"):
+            raise CopyError(
+                f"the middleware {name} has no users",
+                f"Set traefik.http.middlewares.{name}.basicauth.users",
+            )
         return first
 
     def _decode_definition(self, name: str, definer: ServiceLabels) -> dict[str, Any]:
@@ -123,7 +130,7 @@ class RouteCopier:
     def _copy_balancer(self, reference: str, routes: dict[str, Any]) -> str:
         """Make a load balancer available without the gateway, and return the reference to it."""
         if "@" in reference:
-            return reference
+            return _external(reference)
         # The provider's name depends on Traefik's version, so the load balancer is rebuilt.
         definers = self._index.balancer_definers[reference]
         qualify = f"Name its provider: {reference}@swarm, or {reference}@docker in Traefik 2"
@@ -142,3 +149,13 @@ class RouteCopier:
             "passHostHeader": balancer.passes_host,
         }
         return reference
+
+
+def _external(reference: str) -> str:
+    """Return a reference to another provider, unless it leads back into the document."""
+    if reference.split("@")[1] == "http":
+        raise CopyError(
+            f"it uses {reference}, but Traefik has only one HTTP provider, which Funker needs",
+            "Define it in labels, or in Traefik's file provider",
+        )
+    return reference

@@ -58,6 +58,8 @@ class Since(NamedTuple):
     kind: Kind
     #: The first release of Traefik 2 with the option, if there is one.
     backport: Version | None = None
+    #: The type in older versions, if they have the option in another form.
+    before: Kind | None = None
 
     def is_in(self, version: Version) -> bool:
         first = self.backport if self.backport and version[:1] == (2,) else self.version
@@ -249,7 +251,7 @@ MIDDLEWARE = Section(
         defaultEncoding=Since((3, 0, 2), TEXT),
         encodings=Since((3, 2), LIST),
     ),
-    contentType=Switch(autoDetect=BOOLEAN),
+    contentType=Since((3, 0), Switch(autoDetect=BOOLEAN), before=Section(autoDetect=BOOLEAN)),
     digestAuth=_AUTH,
     encodedCharacters=Since(
         (3, 7),
