@@ -74,6 +74,15 @@ def page() -> str:
                 for label, meaning in sorted(told.items())
             ),
         ),
+        "## Adopted services",
+        "A service with `funker.enable` is [adopted](../guides/adopt.md), and has only these labels.",
+        markdown.table(
+            ("Label", "Meaning", "Default"),
+            (
+                (f"`{row.names[0]}`", markdown.prose(markdown.sentence(row.meaning)), row.default)
+                for row in rows(sources.adoption_labels.__doc__, _PREFIX)
+            ),
+        ),
     )
 
 

@@ -10,9 +10,10 @@ from funker.cli import exit_codes, grouped_help, main
 from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.protocol import errors as call_errors
 from funker.spec import labels
+from funker.spec.adoption import labels as adoption_labels
 from funker.spec.settings_table import SETTINGS
 
-__all__ = ["call_errors", "exit_codes", "labels", "main"]
+__all__ = ["adoption_labels", "call_errors", "exit_codes", "labels", "main"]
 
 #: By reader, the modules whose docstrings have variables as `NAME  meaning (default)`.
 VARIABLES: dict[str, tuple[str, ...]] = {
@@ -26,7 +27,11 @@ VARIABLES: dict[str, tuple[str, ...]] = {
         "funker.gateway.api.metrics",
     ),
     "Jobs": ("funker.jobs.server", "funker.jobs.retention"),
-    "Reconciler": ("funker.reconciler.api.fleet_function", "funker.reconciler.router_link"),
+    "Reconciler": (
+        "funker.reconciler.api.fleet_function",
+        "funker.reconciler.router_link",
+        "funker.reconciler.adopted.prometheus",
+    ),
     "Local controller": ("funker.backends.local.paths",),
     "All processes of the controller": ("funker.util.process_log",),
 }

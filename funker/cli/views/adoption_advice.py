@@ -15,6 +15,7 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.inventory import Inventory
 from funker.spec.adoption.labels import SHARED_VOLUMES
 from funker.spec.adoption.stack_file import UNKNOWN_STACK
+from funker.spec.adoption.traefik.instances import is_traefik
 
 _HEADER = ("SERVICE", "SLEEPS", "MEMORY", "DETAILS")
 _COLUMN_GAP = 3
@@ -170,7 +171,7 @@ class AdviceView:
         settings = [
             " ".join((*service.arguments, *service.environment.values()))
             for service in self._descriptions
-            if proxy_setup.is_traefik(service) and not networks.isdisjoint(service.networks)
+            if is_traefik(service) and not networks.isdisjoint(service.networks)
         ]
         is_set_up = bool(settings) and all(proxy_setup.ENDPOINT in text for text in settings)
         return bool(networks) and not is_set_up

@@ -7,12 +7,13 @@ tells any gateway which routes that Traefik has loaded.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 from funker.gateway.adopted.directory import Directory, Signer
 from funker.gateway.http.parser import Head
+from funker.spec.adoption.traefik.instances import has_label
 from funker.spec.adoption.traefik.provider import ProvidedService, build_document
 
 DOCUMENT_PATH = "/traefik"
@@ -64,7 +65,7 @@ def document_for(selection: Selection, directory: Directory, signer: Signer) -> 
         ProvidedService(name, upstream.port, upstream.routes, signer.header_value(name))
         for name in sorted(directory.services_for(selection.proxy))
         if (upstream := directory.upstreams[name]).routes
-        and all(_has_label(upstream.selectors, label) for label in selection.labels)
+        and all(has_label(upstream.selectors, label) for label in selection.labels)
     ]
     version = signer.signature(json.dumps([selection.authority, services], sort_keys=True).encode())
     parameters = [(_VERSION_PARAMETER, version)]
@@ -75,16 +76,6 @@ def document_for(selection: Selection, directory: Directory, signer: Signer) -> 
         health_path=f"{HEALTH_PATH}?{urlencode(parameters)}",
     )
     return Document([service.name for service in services], version, json.dumps(document).encode())
-
-
-def _has_label(labels: Mapping[str, str], label: str) -> bool:
-    name, _, value = label.partition("=")
-    if name.lower() == "traefik.enable":  # Traefik ignores the case of this one
-        return any(
-            (key.lower(), text.lower()) == (name.lower(), value.lower())
-            for key, text in labels.items()
-        )
-    return labels.get(name) == value
 
 
 def _parameters(head: Head) -> list[tuple[str, str]]:

@@ -4,7 +4,10 @@ service       describes a service, whether it is deployed or in a stack file
 labels        parses the labels of one service
 dependencies  finds which services need or call each other
 traefik       reads Traefik's labels, and copies them for its HTTP provider
+images        recognizes well-known software
 settings      decides from all of these what Funker may do with each service
+
+The other modules serve `funker adopt`, and start at `advice`.
 
 For `funker adopt`:
 

@@ -20,8 +20,7 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.inventory import Inventory, InventoryItem
 from funker.spec.adoption.roles import INFRASTRUCTURE, STORES, Role, role_of
 from funker.spec.adoption.service import ServiceDescription
-from funker.spec.adoption.settings import Adoption, Kind, read_adoptions
-from funker.spec.adoption.traefik.routing import TraefikLabels
+from funker.spec.adoption.settings import Adoption, Kind, read_adoptions, traefik_labels
 from funker.spec.adoption.usage import DEPENDS_ON, Use, find_uses
 
 _ROLE_OBSTACLES = {
@@ -93,7 +92,7 @@ class _Advisor:
             for item in inventory.items
             if item.is_adoptable and stack in (None, item.description.stack)
         ]
-        traefik = TraefikLabels({name: service.labels for name, service in self._services.items()})
+        traefik = traefik_labels(self._services.values())
         self._routings = {name: traefik.routing(name) for name in self._services}
         self._labels = {
             name: label.read_labels(service.labels) for name, service in self._services.items()

@@ -7,13 +7,10 @@ from collections.abc import Iterator
 
 from funker.names.lookup import short
 from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.images import has_data_mount
 from funker.spec.adoption.inventory import InventoryItem
 from funker.spec.adoption.roles import STORES, Role, background_work
 
-#: Matches the mounts of a database that hold something other than its data.
-_is_auxiliary_path = re.compile(
-    r"^/(?:etc|run|var/run|var/log|tmp|dev|usr/local/etc)(?:/|$)|initdb|backup|dump|\.(?:conf|cnf)$"
-).search
 #: Matches the options with which Redis is only a cache.
 _has_cache_options = re.compile(r"--maxmemory-policy[ =]allkeys").search
 #: Images declare these as volumes, but keep nothing there that a single server needs again.
@@ -22,20 +19,14 @@ _is_disposable_volume = re.compile(r"^/(?:data/configdb|tmp|run|var/(?:run|log|c
 
 def find_cautions(item: InventoryItem, role: Role) -> Iterator[Finding]:
     service = item.description
-    has_volume = any(
-        not (mount.is_read_only or _is_auxiliary_path(mount.target)) for mount in service.mounts
-    )
     unmounted = [path for path in item.unmounted_volumes if not _is_disposable_volume(path)]
     if role is Role.KEY_VALUE_STORE:
-        if not (has_volume or _is_cache(item)):
+        if not (has_data_mount(service) or _is_cache(item)):
             problem = "it has no volume, so each sleep deletes its queued jobs and sessions"
             yield Finding(problem, "Mount a volume, unless it is only a cache")
     elif unmounted:
         problem = f"its image has a VOLUME at {', '.join(unmounted)}, which each sleep empties"
         yield Finding(problem, "Mount a named volume there first")
-    elif role is Role.DATABASE and not has_volume:
-        problem = "it has no volume, so each sleep deletes its data"
-        yield Finding(problem, "Mount a named volume first")
     public_networks = [name for name in service.networks if name not in item.private_networks]
     if role in STORES and public_networks:
         problem = f"other stacks can reach it on {public_networks[0]}, and wouldn't wake it"

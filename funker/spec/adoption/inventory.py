@@ -23,7 +23,6 @@ class InventoryItem:
     """A service, with the properties that matter for advice but not for the reconciler."""
 
     description: ServiceDescription
-    image: str = ""
     replicas: int = 1
     #: In bytes for each replica. 0 if there is none.
     memory_limit: int = 0

@@ -1,23 +1,25 @@
 """Parses the labels of an adopted service. Pure.
 
 funker.enable           `true` adopts the service. Alone, it only records the requests
-funker.scale.min        the minimum number of replicas. With 0, the service sleeps when idle
-funker.scale.max        the maximum. Default: 1 with a mount and for a companion, otherwise 20
-funker.scale.idle       the time without requests after which it sleeps (5m)
-funker.scale.headroom   as for functions
+funker.scale.min        the minimum number of replicas. With 0, the service sleeps when idle (1, and
+                        0 for a companion)
+funker.scale.max        the maximum number of replicas (20, and 1 with a mount or for a companion)
+funker.scale.idle       the time without load after which it sleeps (5m, and 2s for a companion)
+funker.scale.headroom   spare capacity, as for functions (1)
 funker.scale.pinned     `true` leaves the number of replicas to you
 funker.scale.query      a Prometheus query whose value is the load of all replicas
 funker.scale.target     the value of that query that one replica can handle
-funker.needs            the services that must be awake while this one is
-funker.port             the server's port. Default: the one in the Traefik labels
+funker.needs            the services that must be awake while this one is, separated by commas
+funker.port             the server's port (the one in the Traefik labels)
 funker.http.host        the host names for which a proxy other than Traefik sends to the gateway
-funker.http.sticky      `true` ties each client to one replica with a cookie
-funker.health-path      a path that returns a status below 400 once the server is ready
-funker.slots            the limit of concurrent requests per replica. Default: no limit, and a
-                        replica is added for every 100
-funker.max-inflight     the limit of concurrent requests for all replicas
-funker.timeout          how long a response may stall, and a replica may drain. Default: no limit
-                        for responses, and 5m for draining
+funker.http.sticky      `true` ties each client to one replica with a cookie (as in Traefik)
+funker.health-path      a path that returns a status below 400 once the server is ready (the one of
+                        Traefik's health check)
+funker.slots            the limit of concurrent requests per replica. Without it, a replica is added
+                        for every 100 (no limit)
+funker.max-inflight     the limit of concurrent requests for all replicas (no limit)
+funker.timeout          how long a response may stall, and a replica may drain (no limit, and 5m for
+                        draining)
 funker.shared-volumes   `true` if its local volumes have the same data on all nodes
 """
 

@@ -9,7 +9,9 @@ import re
 from enum import Enum, auto
 
 from funker.names.lookup import short
+from funker.spec.adoption.images import DATABASES, image_name
 from funker.spec.adoption.inventory import InventoryItem
+from funker.spec.adoption.traefik.instances import is_traefik
 
 
 class Role(Enum):
@@ -33,10 +35,7 @@ _IMAGES_BY_ROLE = {
     "caddy-docker-proxy nginx-proxy-manager sablier",
     Role.FORWARD_AUTH: "authelia goauthentik traefik-forward-auth tinyauth "
     "traefik-crowdsec-bouncer",
-    Role.DATABASE: "postgres postgresql postgis pgvector pgvecto-rs pgautoupgrade timescaledb "
-    "timescaledb-ha mysql mysql-server mariadb percona percona-server mongo mongodb couchdb "
-    "cassandra clickhouse clickhouse-server influxdb neo4j elasticsearch opensearch meilisearch "
-    "typesense solr qdrant rabbitmq",
+    Role.DATABASE: " ".join(DATABASES),
     Role.KEY_VALUE_STORE: "redis redis-stack redis-stack-server valkey keydb dragonfly",
     Role.CACHE: "memcached",
 }
@@ -45,9 +44,6 @@ _ROLE_BY_IMAGE = {name: role for role, names in _IMAGES_BY_ROLE.items() for name
 _WEB_SERVERS = ("nginx", "nginx-proxy", "openresty", "caddy", "haproxy", "envoy", "swag")
 #: These have no database client, so whatever they connect to is named in their command.
 _SHELL_IMAGES = ("busybox", "alpine")
-
-#: With these names, the image's owner says what it is.
-_GENERIC_IMAGES = ("server", "core", "app")
 
 #: What apps do between requests, and the words in their images' names.
 _BACKGROUND_WORK = {
@@ -83,13 +79,13 @@ _WORKER_COMMAND = _word_search("sidekiq celery rqworker resque queue:work horizo
 def role_of(item: InventoryItem, *, is_web: bool) -> Role:
     """Return the service's role. `is_web` is whether a proxy sends requests to it."""
     service = item.description
-    image = _image_name(item.image)
+    image = image_name(item.description.image)
     name = short(service.name, service.stack)
     command = " ".join(service.arguments)
     role = _ROLE_BY_IMAGE.get(image, Role.APP)
     if (
         role is Role.PROXY
-        or _is_traefik(item)
+        or is_traefik(service)
         or (image in _WEB_SERVERS and service.published_ports)
     ):
         return Role.PROXY
@@ -109,27 +105,13 @@ def role_of(item: InventoryItem, *, is_web: bool) -> Role:
     return Role.APP
 
 
-def _is_traefik(item: InventoryItem) -> bool:
-    options = ("--providers.swarm", "--providers.docker")
-    return _image_name(item.image) == "traefik" or any(
-        argument.lower().startswith(options) for argument in item.description.arguments
-    )
-
-
 def is_shell(item: InventoryItem) -> bool:
-    return _image_name(item.image) in _SHELL_IMAGES
+    return image_name(item.description.image) in _SHELL_IMAGES
 
 
 def background_work(item: InventoryItem) -> str:
     """Return what the app is known to do between requests, or an empty string."""
-    name = _image_name(item.image)
+    name = image_name(item.description.image)
     if name.endswith(("-admin", "-exporter")):
         return ""
     return next((work for work, words in _BACKGROUND_PATTERNS.items() if words.search(name)), "")
-
-
-def _image_name(reference: str) -> str:
-    """Return `postgres` for `docker.io/library/postgres:17@sha256:…`."""
-    *owners, last = reference.partition("@")[0].lower().split("/")
-    name = last.partition(":")[0]
-    return owners[-1] if owners and name in _GENERIC_IMAGES else name

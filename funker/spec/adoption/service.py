@@ -24,6 +24,7 @@ class ServiceDescription:
     #: The full name, like `shop_web`.
     name: str
     stack: str = ""
+    image: str = ""
     #: The labels of the service, which a stack file has under `deploy:`.
     labels: Mapping[str, str] = field(default_factory=dict)
     container_labels: Mapping[str, str] = field(default_factory=dict)

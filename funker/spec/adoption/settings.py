@@ -19,13 +19,17 @@ from typing import Any, Literal
 from funker.spec.adoption import labels as label
 from funker.spec.adoption.dependencies import Dependencies
 from funker.spec.adoption.finding import Finding
+from funker.spec.adoption.images import DATABASES, has_data_mount, image_name
 from funker.spec.adoption.labels import AdoptionLabels, Metric, read_labels
 from funker.spec.adoption.service import ServiceDescription
+from funker.spec.adoption.traefik.instances import Traefik, find_traefiks, oldest_version
 from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
 from funker.spec.policies.scale_policy import ScalePolicy
 
 #: How long a companion stays awake after the last service that needs it has stopped.
 COMPANION_IDLE_S = 2.0
+#: Bind mounts of these paths hold no data, and mean the same on each node.
+_SYSTEM_PATHS = ("/dev/", "/etc/localtime", "/etc/timezone", "/run/", "/var/run/")
 
 #: What determines a service's load: requests, a query, the services that need it, or nothing.
 Kind = Literal["web", "worker", "companion", "other"]
@@ -85,7 +89,8 @@ def read_adoptions(
     """Return the settings of the adopted ones among all services of a swarm, by name."""
     enabled = {service.name: service for service in services if label.is_enabled(service.labels)}
     labels = {name: read_labels(service.labels) for name, service in enabled.items()}
-    traefik = TraefikLabels({service.name: service.labels for service in services})
+    traefik = traefik_labels(services)
+    proxies = find_traefiks(services)
     routings = {name: traefik.routing(name) for name in enabled}
     dependencies = Dependencies(services, enabled)
     claimants: defaultdict[str, list[ServiceDescription]] = defaultdict(list)
@@ -96,11 +101,17 @@ def read_adoptions(
     for service in filter(is_adopted, services):
         name = service.name
         if name in enabled:
-            reader = _Reader(service, labels[name], routings[name], dependencies)
+            reader = _Reader(service, labels[name], routings[name], dependencies, proxies)
             adoptions[name] = reader.adoption(gateway_networks, claimants)
         else:
             adoptions[name] = Adoption(obstacles=tuple(_why_not_enabled(service)))
     return adoptions
+
+
+def traefik_labels(services: Collection[ServiceDescription]) -> TraefikLabels:
+    """Read the labels of all services, as the oldest Traefik among them would."""
+    labels = {service.name: service.labels for service in services}
+    return TraefikLabels(labels, traefik_version=oldest_version(find_traefiks(services)))
 
 
 def _why_not_enabled(service: ServiceDescription) -> Iterator[Finding]:
@@ -121,6 +132,7 @@ class _Reader:
     labels: AdoptionLabels
     routing: Routing
     dependencies: Dependencies
+    traefiks: Sequence[Traefik]
 
     def adoption(
         self,
@@ -169,6 +181,11 @@ class _Reader:
         if not (self.labels.port or self.routing.port or self.routing.obstacles):
             yield Finding("its port is unknown", f"Add the label {label.PORT}")
         networks = self.service.networks
+        traefiks = [traefik for traefik in self.traefiks if {*traefik.networks} & {*networks}]
+        missing = [traefik.missing_label(self.service.labels) for traefik in traefiks]
+        # A copy of its routes would publish what Traefik doesn't.
+        if self.routing.routes is not None and traefiks and all(missing):
+            yield Finding(f"{traefiks[0].name} ignores it, because it lacks the label {missing[0]}")
         if not networks:
             yield Finding("it is on no overlay network", "Attach it to the proxy's network")
         elif not shared_networks:
@@ -254,8 +271,8 @@ class _Reader:
             yield self._published_port()
         elif self._kind == "other":
             yield Finding(
-                "nothing tells Funker its load: it has no Traefik router, and no service needs it",
-                f"Add the label {label.HOST} or {label.QUERY}, or name it in {label.NEEDS}",
+                "it has no Traefik router, and no service needs it",
+                f"Add {label.HOST} or {label.QUERY}, or name it in {label.NEEDS}",
             )
         elif self._kind == "companion" and service.has_several_replicas and not has_count:
             problem = "it has several replicas, and would wake with one"
@@ -268,6 +285,9 @@ class _Reader:
             yield self._published_port()
         yield from self.routing.sleep_obstacles
         yield from self.dependencies.sleep_obstacles(service.name)
+        if image_name(service.image) in DATABASES and not has_data_mount(service):
+            problem = "it is a database without a volume, so each sleep would delete its data"
+            yield Finding(problem, "Mount a named volume")
         for mount in service.mounts:
             if mount.is_bind or mount.is_read_only:
                 continue
@@ -284,12 +304,16 @@ class _Reader:
     def _published_port(self) -> Finding:
         return Finding(
             f"connections to its published port {self.service.published_ports[0]} bypass Funker",
-            "Remove `ports:`, and reach it through the proxy",
+            "Remove `ports:` if nobody needs them",
         )
 
     def _warnings(self, scale: ScalePolicy | None) -> Iterator[Finding]:
         yield from self.dependencies.unknown_needs(self.service.name)
-        binds = [mount for mount in self.service.mounts if mount.is_bind and not mount.is_read_only]
+        binds = [
+            mount
+            for mount in self.service.mounts
+            if mount.is_bind and not (mount.is_read_only or mount.source.startswith(_SYSTEM_PATHS))
+        ]
         may_move = scale is not None and not scale.min and self.service.node_count > 1
         if binds and may_move and not self.labels.has_shared_volumes:
             yield Finding(

@@ -84,6 +84,7 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
         description=ServiceDescription(
             name=_full_name(name),
             stack=UNKNOWN_STACK,
+            image=with_names(service.get("image", "")),
             labels=labels,
             container_labels=container_labels,
             environment=environment,
@@ -95,7 +96,6 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
             networks=tuple(sorted(networks)),
             aliases=tuple(sorted(aliases)),
         ),
-        image=with_names(service.get("image", "")),
         replicas=max(1, replicas),
         memory_limit=service.get("memory_limit", 0),
         memory_reservation=service.get("memory_reservation", 0),

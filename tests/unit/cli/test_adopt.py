@@ -89,7 +89,7 @@ def test_a_file_gets_a_table_the_lines_to_paste_and_the_setup(typed):
     assert (code, err) == (0, "")
     assert out.startswith(ADVICE)
     assert "funker keys create traefik --call funker.traefik" in out
-    assert f"--providers.http.endpoint={ENDPOINT}" in out
+    assert f"--providers.http.endpoint=http://{ENDPOINT}" in out
 
 
 @pytest.mark.parametrize(
@@ -156,7 +156,7 @@ def test_a_service_without_a_stack_gets_a_command(typed):
 
 
 def test_a_swarm_that_is_set_up_gets_no_instructions(typed, swarm):
-    arguments = ("--providers.swarm", f"--providers.http.endpoint={ENDPOINT}")
+    arguments = ("--providers.swarm", f"--providers.http.endpoint=http://{ENDPOINT}")
     traefik = ServiceDescription(name="traefik", arguments=arguments, networks=("proxy",))
     items = (*swarm.services.items, InventoryItem(description=traefik))
     swarm.services = replace(swarm.services, items=items, gateway_networks=frozenset({"proxy"}))

@@ -16,7 +16,6 @@ from funker.backends.swarm.services.service_reader import (
     Service,
     container_of,
     desired_replicas,
-    image_of,
     is_function,
 )
 from funker.spec.adoption.inventory import Inventory, InventoryItem
@@ -45,7 +44,6 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
     }
     return InventoryItem(
         description=description,
-        image=image_of(service),
         replicas=desired_replicas(spec) or 1,
         memory_limit=int((resources.get("Limits") or {}).get("MemoryBytes") or 0),
         memory_reservation=int((resources.get("Reservations") or {}).get("MemoryBytes") or 0),

@@ -95,6 +95,7 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
     description = ServiceDescription(
         name=spec["Name"],
         stack=stack_of(service),
+        image=image_of(service),
         labels=labels_of(service),
         container_labels=container.get("Labels") or {},
         environment=variables_of(spec),

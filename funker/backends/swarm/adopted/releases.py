@@ -29,6 +29,8 @@ START_TIMEOUT_S = 120.0
 class _State:
     #: Funker's labels, as they were when it was last adopted.
     labels: Mapping[str, str] = field(default_factory=dict)
+    #: Whether it still has them.
+    is_labelled: bool = False
     #: Whether Funker has put it to sleep.
     is_asleep: bool = False
     running_since: float = math.inf
@@ -66,6 +68,7 @@ class Releases:
                 state.labels = _own_labels(description.labels)
             if state is None:
                 continue
+            state.is_labelled = is_adopted
             if is_adopted and not releases_all:
                 state.released_at = None
                 state.withdrawn_at = math.inf
@@ -87,10 +90,10 @@ class Releases:
         adopted = function.adopted
         assert adopted is not None
         state.running_since = min(state.running_since, now) if function.running else math.inf
-        may_sleep = adopted.settings.may_sleep and state.released_at is None
+        may_sleep = adopted.settings.may_sleep and state.is_labelled
         is_stopped = not function.wanted and not function.pinned
         state.is_asleep = is_stopped and (state.is_asleep or may_sleep)
-        must_wake = state.is_asleep and not may_sleep
+        must_wake = state.is_asleep and not (may_sleep and state.released_at is None)
         if state.released_at is None:
             return (
                 replace(function, adopted=replace(adopted, must_wake=True))

@@ -66,6 +66,7 @@ def test_a_snapshot_has_names_and_reports() -> None:
         "updating": False,
         "rolled_back": "",
         "rollout": {},
+        "adopted": {},
         "access_tag": tag,
         "names": ("add",),
         "policy": ADD["calls"],
@@ -115,7 +116,7 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     policy["max_body"] = 16 * 1024 * 1024
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
-    expected |= {"sleeps": False, "rollout": {}, "access_tag": tag}
+    expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
     expected |= {"digest": "", "updating": False, "rolled_back": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert repeated(reports, "add") == expected

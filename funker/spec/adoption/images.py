@@ -1,0 +1,42 @@
+"""Recognizes well-known software by the name of its image. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from funker.spec.adoption.service import ServiceDescription
+
+#: The images of servers that exist to store data.
+DATABASES = frozenset(
+    "postgres postgresql postgis pgvector pgvecto-rs pgautoupgrade timescaledb timescaledb-ha "
+    "mysql mysql-server mariadb percona percona-server mongo mongodb couchdb cassandra clickhouse "
+    "clickhouse-server influxdb neo4j elasticsearch opensearch meilisearch typesense solr qdrant "
+    "rabbitmq".split()
+)
+#: With these names, the image's owner says what it is.
+_GENERIC_IMAGES = ("server", "core", "app")
+#: Matches the mounts of a database that hold something other than its data.
+_is_auxiliary_path = re.compile(
+    r"^/(?:etc|run|var/run|var/log|tmp|dev|usr/local/etc)(?:/|$)|initdb|backup|dump|\.(?:conf|cnf)$"
+).search
+_version_tag = re.compile(r":v?(\d{1,3}(?:\.\d{1,3}){0,2})(?:-[\w.-]*)?$").search
+
+
+def image_name(reference: str) -> str:
+    """Return `postgres` for `docker.io/library/postgres:17@sha256:…`."""
+    *owners, last = reference.partition("@")[0].lower().split("/")
+    name = last.partition(":")[0]
+    return owners[-1] if owners and name in _GENERIC_IMAGES else name
+
+
+def image_version(reference: str) -> tuple[int, ...]:
+    """Return `(3, 1)` for `traefik:v3.1`. Empty if the tag isn't a version."""
+    match = _version_tag(reference.partition("@")[0])
+    return tuple(map(int, match[1].split("."))) if match else ()
+
+
+def has_data_mount(service: ServiceDescription) -> bool:
+    """Whether a database could keep its data in one of the service's mounts."""
+    return any(
+        not (mount.is_read_only or _is_auxiliary_path(mount.target)) for mount in service.mounts
+    )

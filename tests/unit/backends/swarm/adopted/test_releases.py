@@ -1,0 +1,105 @@
+"""What happens to a service whose labels no longer let it sleep."""
+
+import pytest
+
+from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe, is_locked
+from funker.backends.swarm.adopted.releases import START_TIMEOUT_S, TRAEFIK_DISCOVERY_S, Releases
+from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
+from funker.spec.adoption.settings import read_adoptions
+
+LAYOUT = SwarmLayout([], {"n": {"Name": "proxy", "Driver": "overlay"}})
+ROUTER = {
+    "traefik.http.routers.web.rule": "Host(`a.example.com`)",
+    "traefik.http.services.web.loadbalancer.server.port": "80",
+}
+ENABLED = {**ROUTER, "funker.enable": "true"}
+SLEEPS = {**ENABLED, "funker.scale.min": "0"}
+RUNNING = {
+    "ID": "t1",
+    "Slot": 1,
+    "Spec": {},
+    "DesiredState": "running",
+    "Status": {"State": "running"},
+}
+
+
+def spec(labels, replicas):
+    template = {"ContainerSpec": {}, "Networks": [{"Target": "n"}]}
+    mode = {"Replicated": {"Replicas": replicas}}
+    return {"Name": "web", "Labels": labels, "TaskTemplate": template, "Mode": mode}
+
+
+def observe(releases, now, labels, replicas, *, previous=None, tasks=(), releases_all=False):
+    """Return the service as the reconciler sees it, or None if it doesn't."""
+    times = dict.fromkeys(("CreatedAt", "UpdatedAt"), "2026-01-01T00:00:00Z")
+    service = {"Spec": spec(labels, replicas), "PreviousSpec": previous, **times}
+    descriptions = releases.update(
+        {"web": service}, [describe(service, LAYOUT)], now, releases_all=releases_all
+    )
+    adoption = read_adoptions(descriptions, {"proxy"}).get("web")
+    return adoption and releases.apply(adopted_function(service, adoption, tasks, LAYOUT), now)
+
+
+@pytest.mark.parametrize("labels", [ROUTER, ENABLED, {**SLEEPS, "funker.scale.idle": "typo"}])
+@pytest.mark.parametrize("was_observed", [True, False])
+def test_a_sleeping_service_must_wake_if_its_labels_no_longer_allow_sleep(labels, was_observed):
+    releases = Releases()
+    if was_observed:
+        assert not observe(releases, 0, SLEEPS, 0).adopted.must_wake
+    previous = None if was_observed else spec(SLEEPS, 0)
+    function = observe(releases, 1, labels, 0, previous=previous)
+    assert (function.adopted.must_wake, function.spec.scale) == (True, None)
+
+
+@pytest.mark.parametrize("labels", [ENABLED, {**SLEEPS, "funker.scale.pinned": "true"}])
+def test_a_service_that_its_user_has_stopped_stays_stopped(labels):
+    releases = Releases()
+    assert not observe(releases, 0, labels, 0, previous=spec(SLEEPS, 1)).adopted.must_wake
+    assert not observe(releases, 1, ROUTER, 0).adopted.must_wake
+
+
+def test_the_routes_stay_until_traefik_knows_the_task_and_are_served_until_it_drops_them():
+    releases = Releases()
+    observe(releases, 0, SLEEPS, 0)
+    observe(releases, 1, ROUTER, 0)
+
+    def at(now):
+        return observe(releases, now, ROUTER, 1, tasks=[RUNNING])
+
+    assert not at(2).adopted.is_withdrawn
+    assert at(2 + TRAEFIK_DISCOVERY_S).adopted.is_withdrawn
+    assert at(1 + TRAEFIK_DISCOVERY_S + PROVIDER_TIMEOUT_S).adopted.settings.web is not None
+    assert at(2 + TRAEFIK_DISCOVERY_S + PROVIDER_TIMEOUT_S) is None
+
+
+def test_the_routes_of_a_service_that_does_not_start_are_withdrawn_too():
+    releases = Releases()
+    observe(releases, 0, SLEEPS, 1)
+    assert not observe(releases, 1, ROUTER, 1).adopted.is_withdrawn
+    assert observe(releases, 1 + START_TIMEOUT_S, ROUTER, 1).adopted.is_withdrawn
+
+
+def test_a_release_of_all_services_lasts_until_it_is_undone():
+    releases = Releases()
+    assert observe(releases, 0, SLEEPS, 0, releases_all=True).adopted.must_wake
+    for now in (1, 100, 1000):
+        function = observe(releases, now, SLEEPS, 1, tasks=[RUNNING], releases_all=True)
+    assert (function.adopted.is_withdrawn, function.spec.scale) == (True, None)
+    function = observe(releases, 1001, SLEEPS, 1, tasks=[RUNNING])
+    assert (function.adopted.is_withdrawn, function.spec.scale.min) == (False, 0)
+
+
+@pytest.mark.parametrize(
+    ("state", "replicas", "expected"),
+    [
+        ("updating", 1, True),
+        ("paused", 1, True),
+        ("rollback_started", 1, True),
+        ("rollback_paused", 1, True),
+        ("paused", 0, False),
+        ("completed", 1, False),
+        ("rollback_completed", 1, False),
+    ],
+)
+def test_an_unfinished_update_locks_the_replica_count(state, replicas, expected):
+    assert is_locked({"Spec": spec({}, replicas), "UpdateStatus": {"State": state}}) == expected

@@ -1,0 +1,110 @@
+"""Which service a request on the proxy port is for, what it sees, and which routes Traefik gets."""
+
+import json
+
+import pytest
+
+from funker.gateway.adopted import provider
+from funker.gateway.adopted.directory import Directory, Signer
+from funker.gateway.http.parser import Head
+from funker.gateway.request.adopted_request import AdoptedRequest
+from funker.gateway.request.function_cache import FunctionCache
+from funker.gateway.request.routes import Target
+from funker.protocol.status import FunctionStatus
+from funker.protocol.upstreams import Upstream
+
+SIGNER = Signer(b"secret")
+PROXY = "10.0.1.2"
+ROUTES = {
+    "routers": {"web": {"rule": "Path(`/`)", "middlewares": []}},
+    "middlewares": {},
+    "services": {},
+}
+UPSTREAMS = {
+    "wiki": Upstream(80, ["10.0.1.0/24"], routes=ROUTES, selectors={"Traefik.Enable": "True"}),
+    "notes": Upstream(80, ["10.0.1.0/24"], routes=ROUTES, selectors={"zone": "internal"}),
+    "blog": Upstream(80, ["10.0.1.0/24"], hosts=["blog.example.com"]),
+    "elsewhere": Upstream(80, ["10.0.2.0/24"], routes=ROUTES),
+}
+DIRECTORY = Directory(UPSTREAMS, SIGNER)
+
+
+def head(client=PROXY, query="", **headers):
+    pairs = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
+    return Head("GET", b"/", query.encode(), pairs, client)
+
+
+@pytest.mark.parametrize(
+    ("request_head", "service"),
+    [
+        (head(funker_service=SIGNER.header_value("wiki"), host="blog.example.com"), "wiki"),
+        (head(host="Blog.example.com:443"), "blog"),
+        (head(f"::ffff:{PROXY}", host="blog.example.com"), "blog"),
+        (head(funker_service="wiki", host="blog.example.com"), "blog"),
+        (head(funker_service=Signer(b"other").header_value("wiki")), ""),
+        (head(funker_service=SIGNER.header_value("notes").replace("notes", "wiki")), ""),
+        (head(funker_service=SIGNER.header_value("elsewhere")), ""),
+        (head(host="wiki"), ""),
+        (head("10.213.0.7", host="blog.example.com"), ""),
+        (head("", host="blog.example.com"), ""),
+    ],
+)
+def test_a_signed_header_or_a_claimed_host_selects_a_service_on_the_network(request_head, service):
+    assert DIRECTORY.service(request_head) == service
+
+
+def test_the_service_sees_the_proxy_s_headers_unchanged():
+    passed = {
+        "host": "wiki.example.com",
+        "authorization": "Bearer funker_token",
+        "cookie": "__Host-funker=x",
+        "x_forwarded_for": "192.0.2.1",
+        "x_forwarded_user": "ada",
+        "x_timeout": "1s",
+        "traceparent": "00-1",
+    }
+    target = Target("wiki", "/", own_host=True, is_adopted=True)
+    sent = head(funker_service=SIGNER.header_value("wiki"), connection="close", **passed)
+    request = AdoptedRequest(sent, target, 0, FunctionCache().function_for(target))
+    assert request.function_headers() == head(**passed).headers
+    assert request.client_timeout() is None
+
+
+@pytest.mark.parametrize(("host", "path"), [("wiki.localhost", "/"), ("a", "/function/wiki")])
+def test_the_public_port_knows_nothing_of_an_adopted_service(host, path):
+    cache = FunctionCache()
+    cache.update({"wiki": FunctionStatus(http={"port": 80}, adopted={"kind": "web"})})
+    function = cache.function_for(cache.target(head(host=host).headers, path))
+    assert not (function.is_listed or function.is_proxied)
+
+
+def document(query="", directory=DIRECTORY):
+    selection = provider.Selection.read(head(query=query, host="funker_gateway:8081"))
+    return provider.document_for(selection, directory, SIGNER)
+
+
+@pytest.mark.parametrize(
+    ("query", "services"),
+    [
+        ("", ["notes", "wiki"]),
+        ("label=traefik.enable=true", ["wiki"]),
+        ("label=zone=internal", ["notes"]),
+        ("label=zone=internal&label=traefik.enable=true", []),
+    ],
+)
+def test_traefik_gets_the_routes_of_its_network_that_have_its_labels(query, services):
+    assert document(query).services == services
+
+
+@pytest.mark.parametrize("query", ["labels=zone=public", "label=zone", "constraints=x"])
+def test_a_mistyped_filter_is_refused(query):
+    assert provider.unknown_parameter(head(query=query)) == query
+
+
+def test_a_health_check_names_the_document_that_it_came_with():
+    served = document("label=zone=internal")
+    balancer = json.loads(served.body)["http"]["services"]["funker-gateway"]["loadBalancer"]
+    query = balancer["healthCheck"]["path"].partition("?")[2]
+    assert provider.loaded_version(head(query=query)) == document(query).version
+    changed = Directory({**UPSTREAMS, "notes": UPSTREAMS["notes"]._replace(port=81)}, SIGNER)
+    assert document(query, changed).version != served.version

@@ -1,0 +1,60 @@
+"""The readiness probe, against real sockets."""
+
+import asyncio
+
+import pytest
+
+from funker.gateway.adopted.prober import probe
+from funker.protocol.upstreams import ProbeTarget, Upstream
+from tests.ports import free_port
+
+TARGET = ProbeTarget("wiki", "t1", "127.0.0.1", is_running=True)
+
+
+def probe_server(response, target=TARGET, **settings):
+    """Return the probe's result, and the requests that the server got."""
+    requests = []
+
+    async def handle(reader, writer):
+        requests.append(await reader.readuntil(b"\r\n\r\n"))
+        writer.write(response)
+        writer.close()
+
+    async def run():
+        async with await asyncio.start_server(handle, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            return await probe(target, Upstream(port=port, **settings), 5)
+
+    return asyncio.run(run()), requests
+
+
+@pytest.mark.parametrize(
+    ("health_path", "status", "is_ready"),
+    [("", 404, True), ("", 500, True), ("", 502, False), ("/up", 302, True), ("/up", 404, False)],
+)
+def test_the_status_decides(health_path, status, is_ready):
+    problem, _ = probe_server(b"HTTP/1.1 %d X\r\n\r\n" % status, health_path=health_path)
+    assert problem == ("" if is_ready else f"{health_path or '/_/health'} returns status {status}")
+
+
+@pytest.mark.parametrize("response", [b"", b"SSH-2.0\r\n", b"x" * 100_000])
+def test_a_server_of_another_protocol_is_not_ready(response):
+    assert "no HTTP/1.1 response" in probe_server(response)[0]
+
+
+@pytest.mark.parametrize(
+    ("health_path", "host"), [("/up", b"wiki.example"), ("other/up", b"other")]
+)
+def test_the_probe_has_the_service_s_host_name(health_path, host):
+    _, (request,) = probe_server(b"", health_path=health_path, health_host="wiki.example")
+    assert request.startswith(b"GET /up HTTP/1.1\r\nhost: %b\r\n" % host)
+
+
+def test_a_closed_port_is_named():
+    assert "nothing listens" in asyncio.run(probe(TARGET, Upstream(port=free_port()), 5))
+
+
+def test_an_outdated_address_that_dns_does_not_list_gets_no_request():
+    problem, requests = probe_server(b"HTTP/1.1 200 OK\r\n\r\n", TARGET._replace(is_stale=True))
+    assert problem
+    assert requests == []

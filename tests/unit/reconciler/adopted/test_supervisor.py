@@ -1,0 +1,297 @@
+"""The planner's decisions for adopted services, against a model of the swarm's tasks."""
+
+import dataclasses
+import itertools
+import json
+
+import pytest
+
+from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
+from funker.reconciler.adopted.drain import DEFAULT_DRAIN_TIMEOUT_S, tasks_to_stop
+from funker.reconciler.adopted.prometheus import MAX_AGE_S, Reading
+from funker.reconciler.adopted.supervisor import COMPANION_TIMEOUT_S
+from funker.reconciler.commands import LogMessage, SetReplicas
+from funker.reconciler.planner import Planner
+from funker.spec import ScalePolicy
+from funker.spec.adoption.labels import Metric
+from funker.spec.adoption.settings import Adoption, WebSettings
+from funker.spec.function import FunctionSettings
+
+SLEEPS = ScalePolicy(min=0, idle=5)
+WEB = Adoption(
+    kind="web", scale=SLEEPS, web=WebSettings(port=80, networks=("proxy",), routes={"routers": {}})
+)
+COMPANION = Adoption(kind="companion", scale=ScalePolicy(min=0, max=1, idle=2), has_data=True)
+WORKER = Adoption(kind="worker", scale=SLEEPS, metric=Metric("jobs", 10))
+
+
+class Swarm:
+    """Each second, a task starts or stops by one step, and the planner makes one pass."""
+
+    def __init__(self, **adoptions):
+        self.now = 1000.0
+        self.planner = Planner()
+        self.adoptions = adoptions
+        self.counts = dict.fromkeys(adoptions, 1)
+        self.tasks = {name: [] for name in adoptions}
+        #: Fields of each service's `AdoptedService`, and of its status at the router.
+        self.state = {name: {} for name in adoptions}
+        self.load = {name: {} for name in adoptions}
+        self.template = "first"
+        self.router = {"epoch": "one", "uptime_s": 600, "provided": [*adoptions]}
+        self.stuck = set()
+        self.is_probe_passing = True
+        self.query_value = None
+        self.writes = []
+        self.entries = {}
+        self._ids = itertools.count()
+
+    def run(self, seconds):
+        for _ in range(int(seconds)):
+            self.now += 1
+            for name in self.adoptions:
+                self._advance_tasks(name)
+            if self.query_value is not None:
+                self.planner.adopted.readings = {"jobs": Reading(self.query_value, at=self.now)}
+            self.planner.observe([], self.now)
+            commands = self.planner.observe_adopted(
+                [*map(self._observed, self.adoptions)], self.now
+            )
+            self.entries |= json.loads(self.planner.snapshot(self.now, self.now))["functions"]
+            functions = {name: self._status(name) for name in self.adoptions}
+            commands += self.planner.on_status({**self.router, "functions": functions}, self.now)
+            for command in commands:
+                assert isinstance(command, SetReplicas | LogMessage), "only the count may change"
+                if isinstance(command, SetReplicas):
+                    self.counts[command.name] = command.replicas
+                    self.writes.append((command.name, command.replicas))
+                    self.planner.on_scaled(command.name, command.replicas, self.now)
+        return self
+
+    def leaving(self, name):
+        return [
+            task["id"] for task in self.entries[name]["upstream"]["tasks"] if task["is_leaving"]
+        ]
+
+    def _advance_tasks(self, name):
+        tasks = [task for task in self.tasks[name] if task.is_wanted or name in self.stuck]
+        surplus = tasks_to_stop(tasks, self.counts[name])
+        state = {} if name in self.stuck else {"state": "running"}
+        tasks = [
+            dataclasses.replace(task, is_wanted=task.is_wanted and task.id not in surplus, **state)
+            for task in tasks
+        ]
+        for slot in range(sum(task.is_wanted for task in tasks), self.counts[name]):
+            id = f"t{next(self._ids)}"
+            fields = {"node": "node1", "address": "10.0.1.9", "state": "starting"}
+            tasks.append(AdoptedTask(id=id, name=id, slot=slot + 1, **fields))
+        self.tasks[name] = tasks
+
+    def _running(self, name):
+        return sum(task.is_wanted and task.state == "running" for task in self.tasks[name])
+
+    def _observed(self, name):
+        adoption = self.adoptions[name]
+        return DeployedFunction(
+            spec=FunctionSettings(name=name, scale=adoption.scale, isolation="none"),
+            wanted=self.counts[name],
+            running=self._running(name),
+            template=self.template,
+            cores=4,
+            adopted=AdoptedService(
+                settings=adoption, tasks=tuple(self.tasks[name]), **self.state[name]
+            ),
+        )
+
+    def _status(self, name):
+        is_joined = self.adoptions[name].web and self.is_probe_passing
+        return {"free": self._running(name) if is_joined else 0, "visits": True, **self.load[name]}
+
+
+def test_an_idle_service_drains_sleeps_and_wakes_for_a_request():
+    swarm = Swarm(web=WEB)
+    while not swarm.run(1).writes:
+        pass
+    assert (swarm.writes, swarm.leaving("web")) == ([("web", 0)], ["t0"])
+    swarm.run(30).load["web"] = {"queued": 1}
+    assert swarm.run(1).counts == {"web": 1}
+
+
+def test_a_service_whose_routes_traefik_lacks_stays_awake_and_says_why():
+    swarm = Swarm(web=WEB)
+    swarm.router["provided"] = []
+    assert swarm.run(100).writes == []
+    assert "Traefik hasn't loaded" in swarm.entries["web"]["problem"]
+    assert swarm.entries["web"]["warned"]
+
+
+def test_traefik_gets_no_routes_to_a_service_that_fails_its_probe():
+    swarm = Swarm(web=WEB)
+    swarm.is_probe_passing = False
+    swarm.load["web"] = {"unready": "/up returns status 404"}
+    assert swarm.run(100).writes == []
+    assert swarm.entries["web"]["upstream"]["settings"]["routes"] == {}
+    assert "/up returns status 404" in swarm.entries["web"]["problem"]
+
+
+@pytest.mark.parametrize(("uptime_s", "replicas"), [(5, 0), (600, 1)])
+def test_a_sleeping_service_wakes_if_its_routes_are_gone_but_not_for_a_new_router(
+    uptime_s, replicas
+):
+    swarm = Swarm(web=WEB).run(60)
+    swarm.router |= {"uptime_s": uptime_s, "provided": []}
+    assert swarm.run(10).counts == {"web": replicas}
+
+
+def scaled_out():
+    swarm = Swarm(web=dataclasses.replace(WEB, scale=ScalePolicy(headroom=0))).run(3)
+    swarm.load["web"] = {"inflight": 300}
+    assert swarm.run(5).counts == {"web": 3}
+    return swarm
+
+
+def test_a_scale_down_waits_for_the_requests_of_the_tasks_that_it_stops():
+    swarm = scaled_out()
+    swarm.load["web"] = {"inflight": 1, "draining": 1}
+    assert (swarm.run(120).counts, swarm.leaving("web")) == ({"web": 3}, ["t1", "t2"])
+    swarm.load["web"] = {"inflight": 1}
+    assert swarm.run(1).counts == {"web": 1}
+
+
+def test_a_drain_ends_at_its_timeout():
+    swarm = scaled_out()
+    swarm.load["web"] = {"inflight": 1, "draining": 1}
+    assert swarm.run(70 + DEFAULT_DRAIN_TIMEOUT_S).counts == {"web": 1}
+
+
+def test_draining_tasks_return_to_service_with_the_load():
+    swarm = scaled_out()
+    swarm.load["web"] = {"inflight": 1, "draining": 1}
+    swarm.run(120).load["web"] = {"inflight": 300}
+    assert (swarm.run(2).counts, swarm.leaving("web")) == ({"web": 3}, [])
+
+
+def test_nothing_is_written_during_an_update():
+    swarm = Swarm(web=WEB).run(3)
+    swarm.state["web"] = {"is_locked": True}
+    swarm.run(60).load["web"] = {"inflight": 300}
+    assert swarm.run(10).writes == []
+    swarm.state["web"] = {}
+    assert swarm.run(1).counts["web"] > 1
+
+
+@pytest.mark.parametrize(("template", "replicas"), [("first", 0), ("second", 1)])
+def test_only_a_changed_deploy_leaves_a_sleeping_service_awake(template, replicas):
+    swarm = Swarm(web=WEB).run(60)
+    swarm.counts["web"] = 1
+    swarm.template = template
+    assert swarm.run(3).counts == {"web": replicas}
+
+
+def test_an_unchanged_deploy_takes_no_replicas_from_a_busy_service():
+    swarm = scaled_out()
+    swarm.counts["web"] = 1
+    assert swarm.run(1).counts == {"web": 3}
+
+
+def with_companions():
+    web = dataclasses.replace(WEB, companions=("api",))
+    api = dataclasses.replace(COMPANION, companions=("db",))
+    swarm = Swarm(db=COMPANION, api=api, web=web).run(60)
+    assert swarm.writes == [("web", 0), ("api", 0), ("db", 0)]
+    swarm.writes.clear()
+    return swarm
+
+
+def test_companions_wake_first_even_if_the_request_gives_up():
+    swarm = with_companions()
+    swarm.load["web"] = {"queued": 1}
+    swarm.run(1).load["web"] = {}
+    assert swarm.run(6).writes == [("db", 1), ("api", 1), ("web", 1)]
+
+
+def test_a_companion_that_never_runs_is_reported_and_then_no_longer_awaited():
+    swarm = with_companions()
+    swarm.stuck.add("api")
+    swarm.load["web"] = {"queued": 1}
+    assert swarm.run(60).counts["web"] == 0
+    assert "waits for api" in swarm.entries["web"]["problem"]
+    assert swarm.run(COMPANION_TIMEOUT_S).counts["web"] == 1
+
+
+def test_a_companion_sleeps_after_the_last_service_that_needs_it():
+    web = dataclasses.replace(WEB, companions=("db",))
+    swarm = Swarm(db=COMPANION, first=web, second=web)
+    swarm.load["second"] = {"inflight": 1}
+    assert swarm.run(60).counts == {"db": 1, "first": 0, "second": 1}
+    swarm.load["second"] = {}
+    assert swarm.run(30).counts == {"db": 0, "first": 0, "second": 0}
+
+
+def test_a_service_with_data_wakes_only_after_its_last_task_has_exited():
+    swarm = Swarm(web=dataclasses.replace(WEB, has_data=True)).run(3)
+    swarm.stuck.add("web")
+    swarm.run(30).load["web"] = {"queued": 1}
+    assert swarm.run(30).counts == {"web": 0}
+    swarm.stuck.clear()
+    assert swarm.run(1).counts == {"web": 1}
+
+
+def test_a_service_that_may_no_longer_sleep_is_woken_once():
+    swarm = Swarm(web=WEB).run(60)
+    swarm.adoptions["web"] = dataclasses.replace(WEB, scale=None)
+    swarm.state["web"] = {"must_wake": True}
+    assert swarm.run(1).counts == {"web": 1}
+    swarm.state["web"] = {}
+    swarm.counts["web"] = 3
+    assert swarm.run(100).counts == {"web": 3}
+
+
+@pytest.mark.parametrize(("value", "replicas"), [(0, 0), (1e-9, 1), (40, 4), (41, 5), (1e308, 20)])
+def test_a_query_sets_the_replica_count(value, replicas):
+    swarm = Swarm(worker=WORKER)
+    swarm.query_value = 0
+    swarm.run(60).query_value = value
+    assert swarm.run(10).counts == {"worker": replicas}
+    swarm.query_value = 0
+    assert swarm.run(10).counts == {"worker": 0}
+
+
+@pytest.mark.parametrize(
+    "readings", [{}, {"jobs": Reading(problem="no series")}, {"jobs": Reading(0, at=-MAX_AGE_S)}]
+)
+def test_a_missing_or_stale_value_never_scales_down(readings):
+    swarm = Swarm(worker=WORKER)
+    swarm.query_value = 40
+    swarm.run(10).query_value = None
+    swarm.planner.adopted.readings = readings
+    assert swarm.run(300).counts == {"worker": 4}
+    assert "its query has no value" in swarm.entries["worker"]["problem"]
+
+
+@pytest.mark.parametrize(
+    ("tasks", "replicas", "stopped"),
+    [
+        ("a a a", 1, {2, 3}),
+        ("a a b", 2, {2}),
+        ("a b a b", 3, {4}),
+        ("a? a a", 2, {1}),
+        ("? a", 1, {1}),
+        ("a b", 0, {1, 2}),
+    ],
+)
+def test_the_swarm_stops_unscheduled_and_starting_tasks_and_balances_nodes(
+    tasks, replicas, stopped
+):
+    """Each word is a slot's node. `?` marks a task that isn't running."""
+    tasks = [
+        AdoptedTask(
+            id=str(slot),
+            name="",
+            slot=slot,
+            node=word.strip("?"),
+            state="pending" if "?" in word else "running",
+        )
+        for slot, word in enumerate(tasks.split(), 1)
+    ]
+    assert tasks_to_stop(tasks, replicas) == set(map(str, stopped))

@@ -1,0 +1,208 @@
+"""What Funker may do with an adopted service, given its labels and its neighbours."""
+
+import dataclasses
+
+import pytest
+
+from funker.spec.adoption.service import DataMount, ServiceDescription
+from funker.spec.adoption.settings import read_adoptions
+
+ROUTER = {
+    "traefik.http.routers.web.rule": "Host(`shop.example.com`)",
+    "traefik.http.services.web.loadbalancer.server.port": "80",
+}
+ENABLED = {"funker.enable": "true"}
+SLEEPS = {**ENABLED, "funker.scale.min": "0"}
+QUERY = {"funker.scale.query": "sum(jobs)", "funker.scale.target": "5"}
+VOLUME = DataMount("/data", "shop_data")
+
+
+def service(name, labels, **fields):
+    fields = {"networks": ("proxy",), "aliases": (name,), **fields}
+    return ServiceDescription(name=f"shop_{name}", stack="shop", labels=labels, **fields)
+
+
+def web(labels=None, **fields):
+    return service("web", {**ROUTER, **SLEEPS, **(labels or {})}, **fields)
+
+
+def adoption(first, *others):
+    return read_adoptions([first, *others], {"proxy"})[first.name]
+
+
+def limits(adoption):
+    return adoption.scale and (adoption.scale.min, adoption.scale.max)
+
+
+def obstacles(adoption):
+    return " ".join(map(str, adoption.obstacles))
+
+
+def traefik(*arguments, image="traefik:v3.7"):
+    return service("traefik", {}, image=image, arguments=arguments)
+
+
+def test_two_labels_let_a_service_behind_traefik_sleep():
+    result = adoption(web())
+    assert (result.kind, limits(result), result.obstacles) == ("web", (0, 20), ())
+    assert (result.web.port, result.web.hosts) == (80, ("shop.example.com",))
+    assert result.web.routes
+    assert not result.web.is_routed_by_host, "a client's Host header would bypass middlewares"
+
+
+def test_the_first_label_alone_leaves_the_replica_count():
+    result = adoption(service("web", {**ROUTER, **ENABLED}))
+    assert result.web is not None
+    assert result.scale is None
+
+
+@pytest.mark.parametrize("value", ["false", "0", "No", ""])
+def test_a_service_whose_label_is_false_is_not_adopted(value):
+    assert read_adoptions([web({"funker.enable": value})], {"proxy"}) == {}
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"),
+    [({}, (0, 1)), ({"funker.scale.max": "3"}, (0, 3)), ({"funker.scale.min": "2"}, (2, 2))],
+)
+@pytest.mark.parametrize(
+    "mount", [VOLUME, DataMount("/data", "/srv", is_bind=True, is_read_only=True)]
+)
+def test_a_mount_lowers_the_default_maximum(mount, labels, expected):
+    result = adoption(web(labels, mounts=(mount,)))
+    assert (limits(result), result.has_data) == (expected, True)
+
+
+@pytest.mark.parametrize(
+    ("description", "reason"),
+    [
+        (web(published_ports=(80,)), "published port 80"),
+        (web(is_replicated=False), "isn't `replicated`"),
+        (web(networks=("other",)), "funker up --proxy-network other"),
+        (web(networks=()), "no overlay network"),
+        (web({"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)"}), "TCP"),
+        (web({"funker.enable": "ture"}), "neither true nor false"),
+        (web({"funker.scale.idle": "soon"}), "label funker.scale.idle"),
+        (web({"funker.scale.min": "3", "funker.scale.max": "2"}), "is above"),
+        (web({"funker.port": "http"}), "label funker.port"),
+        (web({"funker.health-path": "/a b\r\n"}), "label funker.health-path"),
+        (web({"funker.slots": "0"}), "label funker.slots"),
+        (web({"funker.scale.query": "up"}), "only one of"),
+        (web({**QUERY, "funker.scale.target": "nan"}), "isn't a positive number"),
+        (web({**QUERY, "funker.scale.query": "x" * 5000}), "more than 4096"),
+        (service("web", SLEEPS), "no Traefik router"),
+        (service("web", {**SLEEPS, "funker.http.host": "a.example.com"}), "port is unknown"),
+        (service("web", ROUTER, container_labels=SLEEPS), "under `deploy:`"),
+    ],
+)
+def test_the_count_is_left_alone_if_the_load_is_unknown_or_a_label_is_invalid(description, reason):
+    result = adoption(description)
+    assert result.scale is None
+    assert reason in obstacles(result)
+
+
+@pytest.mark.parametrize(
+    ("services", "reason"),
+    [
+        ([web(mounts=(DataMount("/data"),))], "anonymous volume"),
+        ([web(mounts=(VOLUME,), node_count=2)], "could wake on another node"),
+        ([web(QUERY, published_ports=(80,))], "published port"),
+        ([web(image="postgres:17")], "database without a volume"),
+        ([web({"funker.needs": "web"})], "needs itself"),
+        ([web(), service("cron", {}, environment={"URL": "http://web/"})], "connects to it"),
+        ([web(), service("cron", {"funker.needs": "web"})], "lacks funker.enable"),
+    ],
+)
+def test_a_replica_stays_if_sleep_could_lose_data_or_callers(services, reason):
+    result = adoption(*services)
+    assert result.scale.min == 1
+    assert reason in obstacles(result)
+
+
+@pytest.mark.parametrize(
+    "description",
+    [
+        web({"funker.shared-volumes": "true"}, mounts=(VOLUME,), node_count=2),
+        web(mounts=(VOLUME._replace(is_shared=True),), node_count=2),
+        web(mounts=(DataMount("/s", "/var/run/docker.sock", is_bind=True),), node_count=2),
+    ],
+)
+def test_mounts_that_are_the_same_on_all_nodes_allow_sleep(description):
+    result = adoption(description)
+    assert (result.may_sleep, result.warnings) == (True, ())
+
+
+@pytest.mark.parametrize(
+    ("proxies", "is_copied"),
+    [
+        ([traefik("--providers.swarm")], True),
+        ([traefik("--providers.swarm.exposedByDefault=false")], False),
+        ([traefik("--providers.swarm.constraints=Label(`zone`,`public`)")], False),
+        ([traefik("--providers.swarm.constraints=Label(`zone`,`internal`)")], True),
+    ],
+)
+def test_no_routes_are_copied_that_traefik_ignores(proxies, is_copied):
+    result = adoption(web({"zone": "internal"}), *proxies)
+    assert (result.web is not None, result.may_sleep) == (is_copied, is_copied)
+
+
+@pytest.mark.parametrize(("image", "may_sleep"), [("traefik:v2.11", False), ("traefik:3", True)])
+def test_an_option_that_the_running_traefik_lacks_is_not_copied(image, may_sleep):
+    description = web({"traefik.http.routers.web.observability.metrics": "false"})
+    assert adoption(description, traefik(image=image)).may_sleep == may_sleep
+
+
+def test_neither_of_two_services_with_one_host_name_gets_it():
+    labels = {**SLEEPS, "funker.http.host": "Shop.example.com", "funker.port": "80"}
+    first = service("web", labels)
+    second = service("admin", labels)
+    assert adoption(first).web.hosts == ("shop.example.com",)
+    assert adoption(first, second).web is adoption(second, first).web is None
+    assert adoption(first, dataclasses.replace(second, networks=("other",))).web is not None
+
+
+@pytest.mark.parametrize(
+    ("labels", "has_several_replicas", "expected"),
+    [
+        ({}, False, (0, 1)),
+        ({"funker.scale.min": "1"}, False, (1, 1)),
+        ({}, True, None),
+        ({"funker.scale.max": "3"}, True, (0, 3)),
+    ],
+)
+def test_a_companion_needs_only_the_first_label(labels, has_several_replicas, expected):
+    db = service("db", {**ENABLED, **labels}, has_several_replicas=has_several_replicas)
+    app = web({"funker.needs": "db"}, environment={"DB_HOST": "db"})
+    assert limits(adoption(db, app)) == expected
+    assert adoption(app, db).companions == ("shop_db",)
+
+
+def test_services_that_need_each_other_stay_awake_and_wait_for_nothing():
+    app = web({"funker.needs": "db"})
+    db = service("db", {**ENABLED, "funker.needs": "web"})
+    for result in (adoption(app, db), adoption(db, app)):
+        assert (result.may_sleep, result.companions) == (False, ())
+
+
+def test_a_worker_needs_no_route():
+    result = adoption(service("worker", {**SLEEPS, **QUERY}, networks=()))
+    assert (result.kind, result.may_sleep, result.metric.target) == ("worker", True, 5)
+
+
+def test_a_query_scales_a_service_that_the_gateway_cannot_reach():
+    result = adoption(web({**QUERY, "funker.scale.min": "2"}, networks=("other",)))
+    assert (limits(result), result.web, result.obstacles) == ((2, 20), None, ())
+
+
+@pytest.mark.parametrize(
+    ("label", "warning"),
+    [
+        ("funker.retries", "doesn't apply to an adopted service"),
+        ("funker.http.public", "doesn't apply to an adopted service"),
+        ("funker.need", "Write it as funker.needs"),
+        ("funker.needs", "there is no service x"),
+    ],
+)
+def test_a_label_without_effect_gets_a_warning(label, warning):
+    (finding,) = adoption(web({label: "x"})).warnings
+    assert warning in str(finding)
