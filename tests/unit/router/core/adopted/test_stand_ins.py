@@ -134,6 +134,7 @@ def test_a_task_that_refuses_connections_gets_no_lease_until_the_next_probe():
     router = leased()
     router.report_probe(FIRST, "refused")
     router.hears(GATEWAY, Cancel(id=ID))
+    router.hears(GATEWAY, Ack(id=ID))
     assert (router.lease(OTHER_ID), router.wiki.unready) == ([], "refused")
     assert len(grants(router.report_probe(FIRST))) == 1
 
