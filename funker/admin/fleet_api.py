@@ -84,8 +84,9 @@ def ls() -> BuiltinRequest[list[FunctionInfo]]:
     return BuiltinRequest(FLEET, "ls")
 
 
-def inspect(name: str) -> BuiltinRequest[FunctionConfigInfo]:
-    return BuiltinRequest(FLEET, "inspect", name=name)
+def inspect(name: str, *, adopted: bool = False) -> BuiltinRequest[FunctionConfigInfo]:
+    """With `adopted`, the name may also be that of an adopted service."""
+    return BuiltinRequest(FLEET, "inspect", name=name, adopted=adopted or None)
 
 
 def versions(name: str) -> BuiltinRequest[list[dict[str, Any]]]:

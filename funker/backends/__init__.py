@@ -14,6 +14,7 @@ rollout_store        storage for the records of rollouts
 controller_settings  the table of controller settings and `funker up` options
 route_conflicts      decides which function owns a contested host name and path
 traefik_labels       finds Traefik labels that conflict with the gateway
+adopted_names        looks up names that may refer to adopted services
 proxy_setup          instructions for connecting a reverse proxy to adopted services
 stack_file           exports functions as a Docker stack file
 log_lines            parses replicas' structured log lines

@@ -153,11 +153,12 @@ class FunctionManager(Protocol):
         """Return the function with this full name, or with this unambiguous short name.
 
         Raises `FunctionNotFound`, which suggests a name, or `AmbiguousFunction`. The other methods
-        that take a `name` resolve it in the same way.
+        that take a `name` resolve it in the same way. All but `inspect` and `logs` raise
+        `NotAFunction` for an adopted service.
         """
 
     def inspect(self, name: str) -> dict[str, object]:
-        """Return all details of a function as JSON-serializable values."""
+        """Return all details of a function or an adopted service as JSON-serializable values."""
 
     def logs(
         self,
@@ -360,7 +361,10 @@ class ControllerManager(Protocol):
         """
 
     def down(self) -> list[str]:
-        """Stop the controller but keep the functions. Return a line per change."""
+        """Stop the controller but keep the functions, and wake adopted services.
+
+        Return a line per change.
+        """
 
     def inventory(self) -> Inventory:
         """Return all services, for `funker adopt`. Only a swarm has any: others raise an error."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from funker.protocol.errors import FunkerError
+from funker.names.lookup import ambiguous_name
+from funker.protocol.errors import FunctionNotFound, FunkerError
 
 LOGIN_HINT = (
     "A private registry needs `docker login`. Deploys with a key use the controller's login "
@@ -64,6 +65,44 @@ class NameTaken(BackendError):
     """Raised when a name is in use by something that Funker must not modify."""
 
     exit_code = 2
+
+
+class NameOfAdoptedService(NameTaken):
+    """Raised when a function would be deployed under the name of an adopted service."""
+
+    #: Over HTTP, a request to `funker.fleet` that fails like this gets the status 400.
+    is_callers_error = True
+
+    def __init__(self, name: str) -> None:
+        super().__init__(_is_adopted([name]), hint="Choose another name for the function.")
+
+
+class NotAFunction(FunctionNotFound):
+    """Raised when a name refers to no function, but to an adopted service.
+
+    `services` are the full names that it matches. A short name may match several.
+    """
+
+    def __init__(self, name: str, services: Sequence[str]) -> None:
+        super().__init__(
+            _is_adopted(services),
+            hint="Reach it through its proxy, and change it in its stack file or with Docker. "
+            "`funker inspect`, `funker logs` and `funker calls` work for it.",
+            function=name,
+        )
+        self.services = services
+
+    def service(self) -> str:
+        """Return the service's full name. Raises `AmbiguousFunction` if there are several."""
+        if len(self.services) > 1:
+            raise ambiguous_name(self.function, self.services) from None
+        return self.services[0]
+
+
+def _is_adopted(names: Sequence[str]) -> str:
+    if len(names) > 1:
+        return f"{', '.join(names)} are adopted services, and not functions"
+    return f"{names[0]} is an adopted service, and not a function"
 
 
 class AddressTaken(NameTaken):

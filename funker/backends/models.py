@@ -57,6 +57,12 @@ class AdoptedService:
     #: Whether Traefik is to drop Funker's copy of its routes, because it is no longer adopted.
     is_withdrawn: bool = False
 
+    def summary(self) -> dict[str, object]:
+        """Return its `kind`, its `hosts` and the companions that it `needs`, as JSON values."""
+        settings = self.settings
+        hosts = settings.web.hosts if settings.web else ()
+        return {"kind": settings.kind, "hosts": list(hosts), "needs": list(settings.companions)}
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeployedFunction:
@@ -262,7 +268,7 @@ class NodeReport:
     state: str
     #: `leader`, `manager` or `worker`.
     role: str
-    #: Running replicas, by function.
+    #: Running replicas, by function or adopted service.
     functions: Mapping[str, int]
     #: The controller components on this node.
     controller: tuple[str, ...] = ()

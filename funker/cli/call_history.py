@@ -48,8 +48,10 @@ def open_history(session: Session, name: str | None, router: str | None) -> Iter
                 transport, *_resolve_function(name, lambda name: _full_name(status, name))
             )
         return
+    from funker.backends.adopted_names import find_any
+
     backend = session.backend()
-    resolved = _resolve_function(name, lambda name: backend.find(name).name)
+    resolved = _resolve_function(name, lambda name: find_any(backend, name).name)
     with backend.controller() as controller:
         yield History(controller, *resolved)
 

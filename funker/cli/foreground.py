@@ -274,8 +274,11 @@ def _choose_name(
 
 
 def _require_free(target: ForegroundBackend, names: Sequence[str]) -> None:
-    from funker.backends.errors import NameTaken
+    from funker.backends.errors import NameOfAdoptedService, NameTaken
 
+    for service in target.backend.adopted():
+        if service.name in names:
+            raise NameOfAdoptedService(service.name)
     for function in target.backend.functions():
         if function.name in names:
             raise NameTaken(

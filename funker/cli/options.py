@@ -18,13 +18,23 @@ from funker.spec.settings_table import SETTINGS
 
 
 def complete_functions(ctx: typer.Context, incomplete: str) -> list[str]:
-    """Complete function names for the shell. Errors are ignored: completion can't show them."""
+    """Complete function names for the shell."""
+    return _complete(ctx, incomplete, with_adopted=False)
+
+
+def complete_services(ctx: typer.Context, incomplete: str) -> list[str]:
+    """Complete the names of functions and adopted services for the shell."""
+    return _complete(ctx, incomplete, with_adopted=True)
+
+
+def _complete(ctx: typer.Context, incomplete: str, *, with_adopted: bool) -> list[str]:
     try:
         with contextlib.closing(Session.of(ctx)) as session:
-            names = [function.name for function in session.backend().functions()]
-    except FunkerError:
+            backend = session.backend()
+            functions = [*backend.functions(), *(backend.adopted() if with_adopted else ())]
+    except FunkerError:  # completion can't show errors
         return []
-    return [name for name in names if name.startswith(incomplete)]
+    return sorted(function.name for function in functions if function.name.startswith(incomplete))
 
 
 #: The default metavar of an option, by the `unit` of its setting.
@@ -61,6 +71,26 @@ MaybeFunction = Annotated[
 MaybeFunctions = Annotated[
     list[str] | None,
     typer.Argument(metavar="NAME", help="The functions.", autocompletion=complete_functions),
+]
+Service = Annotated[
+    str,
+    typer.Argument(
+        metavar="NAME", help="The function or adopted service.", autocompletion=complete_services
+    ),
+]
+Services = Annotated[
+    list[str],
+    typer.Argument(
+        metavar="NAME", help="The functions or adopted services.", autocompletion=complete_services
+    ),
+]
+MaybeService = Annotated[
+    str | None,
+    typer.Argument(
+        metavar="NAME",
+        help="The function or adopted service. Default: all.",
+        autocompletion=complete_services,
+    ),
 ]
 Arguments = Annotated[
     list[str] | None,

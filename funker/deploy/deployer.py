@@ -14,7 +14,7 @@ from funker.backends import traefik_labels
 from funker.backends.access_change import require_enforceable
 from funker.backends.base import Backend, Permit
 from funker.backends.deployment import needs_release
-from funker.backends.errors import NameTaken, Unsupported
+from funker.backends.errors import NameOfAdoptedService, NameTaken, Unsupported
 from funker.backends.models import DeployedFunction, Deployment, ExpectedState, Outcome
 from funker.backends.propagation import router_status
 from funker.backends.route_conflicts import require_free_address
@@ -389,6 +389,10 @@ class Deployer:
         """All deployed functions. Cached, to avoid querying the engine once per function."""
         return self.backend.functions()
 
+    @functools.cached_property
+    def _adopted_names(self) -> set[str]:
+        return {service.name for service in self.backend.adopted()}
+
     def _require_not_rolled_back(self, spec: FunctionSpec, expected: ExpectedState) -> None:
         if self.is_named or expected.spec is None or is_same(expected.spec, spec):
             return
@@ -406,6 +410,8 @@ class Deployer:
 
         With `create`, those are stored.
         """
+        if function.config.name not in self.before and function.config.name in self._adopted_names:
+            raise NameOfAdoptedService(function.config.name)
         labels = function.config.labels | last_applied.label(function.settings)
         if function.project:
             labels[PROJECT_LABEL] = function.project

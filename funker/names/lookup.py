@@ -8,7 +8,7 @@ the function with this full name, the only function with this short name.
 from __future__ import annotations
 
 import difflib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from funker.protocol.errors import AmbiguousFunction, FunctionNotFound
 from funker.protocol.key_permissions import is_reserved
@@ -97,11 +97,7 @@ class FunctionNames:
         if len(candidates) == 1:
             return candidates[0]
         if candidates:
-            raise AmbiguousFunction(
-                f'"{name}" matches {", ".join(candidates)}',
-                hint="Use the full name.",
-                function=name,
-            )
+            raise ambiguous_name(name, candidates)
         if not self._stack_prefixes:
             hint = "There are no functions yet: `funker deploy PATH`."
         elif suggestion := self.nearest(name):
@@ -109,6 +105,11 @@ class FunctionNames:
         else:
             hint = "`funker ls` lists all functions."
         raise FunctionNotFound(f'no function "{name}"', hint=hint, function=name)
+
+
+def ambiguous_name(name: str, candidates: Iterable[str]) -> AmbiguousFunction:
+    message = f'"{name}" matches {", ".join(candidates)}'
+    return AmbiguousFunction(message, hint="Use the full name.", function=name)
 
 
 def _stack_prefix(function: str, names: Collection[str]) -> str:

@@ -40,6 +40,14 @@ _QUEUE_REASONS = {
     "engine": "because replicas can't start faster",
     "machine": "because the machine is at capacity",
 }
+_ADOPTED_QUEUE_REASONS = {**_QUEUE_REASONS, "max": "because funker.scale.max is {max}"}
+#: What wakes a sleeping function, or an adopted service of each kind.
+_WAKERS = {
+    "function": "The next call wakes it",
+    "web": "The next request wakes it",
+    "worker": "It wakes when its query is above zero",
+    "companion": "It wakes with the services that need it",
+}
 
 
 class Condition(NamedTuple):
@@ -48,8 +56,9 @@ class Condition(NamedTuple):
     #: One of `LEVELS`.
     level: str
     #: `start`, `crash`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`, `waiting`,
-    #: `slow`, `recovering`, `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls), or
-    #: for a healthy function without replicas `stopped`, `asleep` or `starting`.
+    #: `slow`, `recovering`, `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls),
+    #: `warning` (what limits an adopted service), or for a healthy function without replicas
+    #: `stopped`, `asleep` or `starting`.
     kind: str
     #: The status message.
     says: str
@@ -118,6 +127,9 @@ def diagnose_functions(
         ]
         function_conditions.sort(key=lambda condition: LEVELS.index(condition.level))
         by_function[name] = function_conditions or [*_check_no_replicas(state)]
+        if state.adopted and state.warned and state.problem:
+            warning = one_line(state.problem)
+            by_function[name].append(Condition("note", "warning", f"Warning: {warning}"))
         if state.rolled_back:
             by_function[name].append(Condition("note", "rollback", one_line(state.rolled_back)))
         if waiting_jobs := awaiting.get(name):
@@ -128,6 +140,9 @@ def diagnose_functions(
 
 def start_failure(state: FunctionStatus) -> str:
     """Return why no replica can serve calls, or "" if some can."""
+    # An adopted service has no start timeout, so only waiting requests show that it takes too long.
+    if state.unready and not state.replicas and (state.waiting_s or 0.0) >= DOWN_THRESHOLD_S:
+        return f"its task isn't ready: {state.unready}"
     problem = state.problem or ""
     is_missing = state.wanted or problem.startswith(START_FAILURE_PREFIX)
     # With container isolation, a healthy function may have no replica between two calls.
@@ -226,9 +241,10 @@ def _check_queue(state: FunctionStatus) -> Iterator[Condition]:
     is_explained = start_failure(state) or state.circle
     if state.queued and (state.waiting_s or 0.0) >= QUEUE_WAIT_THRESHOLD_S and not is_explained:
         scaling = state.scaling or {}
-        reason = _QUEUE_REASONS.get(scaling.get("limit", ""), "").format_map(scaling)
+        reasons = _ADOPTED_QUEUE_REASONS if state.adopted else _QUEUE_REASONS
+        reason = reasons.get(scaling.get("limit", ""), "").format_map(scaling)
         if is_stopped(state):
-            reason = "because the function is stopped"
+            reason = f"because the {'service' if state.adopted else 'function'} is stopped"
         waiting = "1 call waits" if state.queued == 1 else f"{state.queued} calls wait"
         yield Condition("slow", "waiting", f"{waiting}, {reason}" if reason else waiting)
 
@@ -257,6 +273,8 @@ def _check_recovery(latency: Latency, at: float) -> Iterator[Condition]:
 
 def check_unused(state: FunctionStatus, last_at: float, now: float) -> Iterator[Condition]:
     """Yield a condition if a function is unused. `last_at` is its last stored call's time, or 0."""
+    if state.adopted and not (state.http and (last_at or state.last_call_s is not None)):
+        return  # it may have been in use long before it was adopted, or without the gateway
     router_idle_s = now if state.last_call_s is None else state.last_call_s
     idle_s = min(now - (last_at or state.created or 0.0), router_idle_s)
     if idle_s < UNUSED_THRESHOLD_S or state.inflight or state.queued:
@@ -296,9 +314,12 @@ def _check_no_replicas(state: FunctionStatus) -> Iterator[Condition]:
     if state.running or state.free or state.busy:  # the router may see replicas before the backend
         return
     if state.wanted == 0:
-        if is_stopped(state):
-            yield Condition("note", "stopped", "Stopped. Calls wait until it is scaled up")
+        if not is_stopped(state):
+            waker = _WAKERS.get((state.adopted or {}).get("kind", "function"))
+            yield Condition("note", "asleep", f"Asleep. {waker}" if waker else "Asleep")
+        elif state.adopted:
+            yield Condition("note", "stopped", "Stopped")
         else:
-            yield Condition("note", "asleep", "Asleep. The next call wakes it")
+            yield Condition("note", "stopped", "Stopped. Calls wait until it is scaled up")
     elif state.wanted and not state.recent.calls:  # with recent calls, it is between two of them
         yield Condition("note", "starting", "Starting")

@@ -1,4 +1,4 @@
-"""The history of a function's desired replica count. Pure.
+"""A function's replica counts, and the history of its desired count. Pure.
 
 Only changes are recorded, so a function with a constant count needs no storage.
 """
@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import NamedTuple
+
+from funker.protocol.status import FunctionStatus
 
 
 class ReplicaChange(NamedTuple):
@@ -36,3 +38,20 @@ def peak_counts(changes: Sequence[ReplicaChange], current: int, starts: range) -
             index += 1
         peaks.append(peak)
     return peaks
+
+
+def replica_states(status: FunctionStatus) -> dict[str, int]:
+    """Return the number of replicas in each state. `leaving` means draining.
+
+    The router doesn't see the tasks of an adopted service that gets no requests through the
+    gateway. Those are `running` or `starting`.
+    """
+    if status.adopted and not status.http:
+        running = status.running or 0
+        return {"running": running, "starting": max(0, (status.wanted or 0) - running)}
+    return {
+        "free": status.free,
+        "busy": status.busy,
+        "leaving": status.leaving,
+        "starting": status.starting,
+    }

@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from funker.backends import access_change, deployment
+from funker.backends.adopted_names import find_any
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import StoreBackend
@@ -30,6 +31,7 @@ from funker.backends.models import (
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
 from funker.backends.swarm import function_secrets, key_rotation
+from funker.backends.swarm.adopted.details import adopted_details
 from funker.backends.swarm.adopted.inventory import list_inventory
 from funker.backends.swarm.adopted.listing import list_adopted, list_swarm
 from funker.backends.swarm.adopted.reader import describe
@@ -41,7 +43,13 @@ from funker.backends.swarm.services import components, function_keys, logs, plac
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.references import has_client_key, image_config
-from funker.backends.swarm.services.service_reader import access_of, is_function, spec_of, stack_of
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    access_of,
+    is_function,
+    spec_of,
+    stack_of,
+)
 from funker.backends.swarm.services.service_status import (
     deployed_function,
     details_of,
@@ -232,7 +240,9 @@ class Swarm(StoreBackend, RolloutStore):
             return node_reports(api.nodes(), api.services(), api.tasks())
 
     def inspect(self, name: str) -> dict[str, object]:
-        service = self._services.function(name)
+        service = self._services.function_or_adopted(name)
+        if not is_function(service):
+            return self._inspect_adopted(service)
         with self._engine.errors():
             api = self._engine.api
             tasks = self._services.tasks(service)
@@ -247,6 +257,12 @@ class Swarm(StoreBackend, RolloutStore):
                 image=image_config(self._engine, service["Spec"]),
             )
 
+    def _inspect_adopted(self, service: Service) -> dict[str, object]:
+        function = find_any(self, service["Spec"]["Name"])
+        layout = list_swarm(self._engine).layout
+        with self._engine.errors():
+            return adopted_details(function, service, self._services.tasks(service), layout)
+
     def logs(
         self,
         name: str,
@@ -256,7 +272,7 @@ class Swarm(StoreBackend, RolloutStore):
         since: float | None = None,
     ) -> Iterator[LogLine]:
         """The engine keeps a replica's logs for as long as it keeps the replica's task."""
-        service = self._services.function(name)
+        service = self._services.function_or_adopted(name)
         return logs.read(self._engine, service, follow=follow, tail=tail, since=since)
 
     def remove(self, name: str, *, wait: bool = True) -> None:

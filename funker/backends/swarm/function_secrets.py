@@ -17,6 +17,7 @@ from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.service_change import ServiceEdit
+from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.store import SwarmStore
 
@@ -66,6 +67,7 @@ def put(
     labels = {_LABEL: name} | ({_DEPLOYER_LABEL: "true"} if deployer_owned else {})
     with engine.errors():
         if old:
+            _require_no_adopted_user(engine, name, old)
             staged_name = f"{name[:50]}.{secrets.token_hex(4)}"
             staged = _create(engine, staged_name, value, labels | {_STAGED_LABEL: "true"})
             try:
@@ -94,6 +96,18 @@ def remove(engine: Engine, name: str) -> None:
     if items is None:
         raise MissingResource(f"no secret {name} was created with `funker secret`")
     _remove(engine, items)
+
+
+def _require_no_adopted_user(engine: Engine, name: str, items: Sequence[Item]) -> None:
+    """Raise `NameTaken` if replacing the secret would have to edit an adopted service."""
+    ids = {item.id for item in items}
+    for service in filter(is_adopted_service, engine.api.services()):
+        if any(secret["SecretID"] in ids for secret in container_of(service).get("Secrets") or []):
+            raise NameTaken(
+                f"the adopted service {service['Spec']['Name']} uses the secret {name}, and "
+                "Funker changes nothing but its replica count",
+                hint="Give that service a secret with another name first. Nothing was changed.",
+            )
 
 
 def _create(engine: Engine, name: str, value: bytes, labels: Mapping[str, str]) -> Item:

@@ -64,7 +64,7 @@ class Order(StrEnum):
 
 def calls(
     ctx: typer.Context,
-    name: options.MaybeFunction = None,
+    name: options.MaybeService = None,
     last: Annotated[
         int, typer.Option("-n", "--last", metavar="N", min=1, help="Show the last N calls.")
     ] = 20,

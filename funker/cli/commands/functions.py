@@ -20,11 +20,11 @@ from funker.cli.projects import deployed_in, full_environment_name
 from funker.cli.session import Session, backend_of
 from funker.cli.views import function_status, preview_rows
 from funker.cli.views.function_status import LiveStatus
-from funker.names.lookup import resolve_name
 from funker.protocol.status import FunctionStatus
 from funker.spec.environments import is_preview
 from funker.spec.function_url import urls_of
 from funker.spec.signature import read as read_signature
+from funker.telemetry.replica_counts import replica_states
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -74,14 +74,14 @@ def list_functions(
     format: options.WideOutput = None,
     json: options.Json = False,
 ) -> None:
-    """List functions and their status.
+    """List functions and adopted services, and their status.
 
     Live status needs a running controller. A preview takes one line; `-o wide` lists its functions.
     """
     default = Format.NAME if quiet else Format.TABLE
     output_format = options.resolve_format(format, json, default=default, has_wide=True)
     backend = backend_of(ctx)
-    functions = backend.functions()
+    functions = [*backend.functions(), *backend.adopted()]
     if output_format is Format.NAME:  # for scripts and shell completion, which need no status
         output.data("".join(f"{function.name}\n" for function in functions))
         return
@@ -113,7 +113,10 @@ def list_functions(
     rows += preview_rows.rows(states, now) if output_format is Format.TABLE else []
     columns = _COLUMNS if status is None else _LIVE_COLUMNS
     if output_format is Format.WIDE:
-        rows = [{**row, "url": next(iter(urls[str(row["name"])]), None)} for row in rows]
+        rows = [
+            {**row, "url": next(iter(urls[state.function.name] or _hosts(state.function)), None)}
+            for row, state in zip(rows, visible_states, strict=True)
+        ]
         # The status comes last, because errors can be long.
         columns = {**columns, **_WIDE_COLUMNS}
         columns["STATUS"] = columns.pop("STATUS")
@@ -127,18 +130,20 @@ def list_functions(
 
 def inspect(
     ctx: typer.Context,
-    names: options.Functions,
+    names: options.Services,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
     """Show the details of functions, with troubleshooting hints."""
+    from funker.backends.adopted_names import find_any
+
     output_format = options.resolve_format(format, json, default=Format.JSON)
     if output_format is Format.TABLE:
         raise UsageError("the details don't fit into a table", hint="Use -o json or -o yaml.")
     backend = backend_of(ctx)
     items = [backend.inspect(name) for name in names]
     if output_format is not Format.NAME:
-        functions = [backend.find(name) for name in names]
+        functions = [find_any(backend, name) for name in names]
         states = function_status.query_status(backend, functions).functions
         items = [_with_live_status(*pair) for pair in zip(items, states, strict=True)]
     for name, item in zip(names, items, strict=True):
@@ -190,9 +195,11 @@ def remove(
         raise UsageError("the function's name is missing", hint="Usage: funker rm NAME...")
     backend = session.backend()
     functions = backend.functions()
-    stacks = {function.name: function.stack for function in functions}
+    labels = {function.name: function.labels for function in functions}
     # Resolve all names before removing anything.
-    full_names = list(dict.fromkeys(resolve_name(name, stacks) for name in names))
+    full_names = list(
+        dict.fromkeys(name if name in labels else backend.find(name).name for name in names)
+    )
     warn_if_reopened(full_names, functions)
     output.confirm(f"Remove {', '.join(full_names)}", yes=yes)
     contents = deployed_environment.contents_of(backend, environment_functions)
@@ -203,7 +210,6 @@ def remove(
     ):
         output.warn(warning)
     full_names += [name for name in canaries_of(full_names, functions) if name not in full_names]
-    labels = {function.name: function.labels for function in functions}
     removed = {}
     code = exit_codes.OK
     with output.progress():
@@ -262,7 +268,7 @@ def _with_live_status(item: Mapping[str, object], state: LiveStatus) -> dict[str
     live_warnings = (
         _NO_ROUTER_WARNING if state.is_unreachable else "",
         f"the function can't serve calls: {failing[0]}" if failing else "",
-        status.problem if status.problem not in warnings else "",
+        state.problem if state.problem not in warnings else "",
         state.startup_hint,
         _crash_loop_warning(state),
         status.rolled_back,
@@ -314,7 +320,7 @@ def _warnings(states: Sequence[LiveStatus]) -> list[str]:
         name = state.function.name
         status = state.status or FunctionStatus()
         live_warnings = (
-            status.problem,
+            state.problem,
             status.hint,
             state.startup_hint,
             _crash_loop_warning(state),
@@ -352,23 +358,33 @@ def _warnings(states: Sequence[LiveStatus]) -> list[str]:
 def _urls(functions: Sequence[DeployedFunction], backend: Backend) -> dict[str, list[str]]:
     from funker.spec.route import Address
 
-    addresses = {function.name: Address.read(function.http) for function in functions}
+    addresses = {
+        function.name: Address.read(function.http) for function in functions if not function.adopted
+    }
     hosts = {address.host for address in addresses.values() if address}
     gateway = backend.gateway()
     https = backend.https()
-    return {
+    urls = {
         name: urls_of(name, address, gateway, hosts=hosts, https=https)
         for name, address in addresses.items()
     }
+    return {function.name: urls.get(function.name, []) for function in functions}
+
+
+def _hosts(function: DeployedFunction) -> Sequence[str]:
+    """Return an adopted service's host names. Only its proxy knows their scheme and port."""
+    web = function.adopted and function.adopted.settings.web
+    return web.hosts if web else ()
 
 
 def _row(state: LiveStatus, *, now: float) -> dict[str, object]:
     function = state.function
     recent = state.recent
+    has_calls = function.adopted is None or function.adopted.settings.web is not None
     return {
         "name": function.name,
         "replicas": f"{function.running}/{function.wanted}",
-        "calls": recent.calls,
+        "calls": recent.calls if has_calls else None,
         "median": _format_latency(recent.median_s),
         "p95": _format_latency(recent.p95_s),
         "status": state.status_text(),
@@ -380,7 +396,7 @@ def _row(state: LiveStatus, *, now: float) -> dict[str, object]:
 def _fields(state: LiveStatus) -> dict[str, object]:
     """Return the fields for JSON and YAML output. Without a controller, live fields are null."""
     function = state.function
-    live_fields = state.status.to_json() if state.status else {}
+    live_fields = state.status.to_json() | replica_states(state.status) if state.status else {}
     return {
         "name": function.name,
         "image": function.image,
@@ -389,6 +405,7 @@ def _fields(state: LiveStatus) -> dict[str, object]:
         "created": _iso(function.created),
         "updated": _iso(function.updated),
         "stack": function.stack,
+        "adopted": function.adopted and function.adopted.summary(),
         "warnings": list(function.warnings),
         "troubles": [condition.to_json() for condition in state.conditions],
         "outdated": state.outdated,

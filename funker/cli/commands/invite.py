@@ -50,6 +50,7 @@ def invite(
     Each link works once, within 7 days. Invite the same person again for new links. `funker keys rm
     NAME` revokes the access.
     """
+    from funker.backends.adopted_names import refuse_adopted
     from funker.deploy.keys import create_key
     from funker.spec.parse.values import MAX_TTL_S, parse_duration, parse_patterns
 
@@ -59,6 +60,7 @@ def invite(
     existing_keys = backend.keys()
     key = next((existing for existing in existing_keys if existing.name == name), None)
     patterns = parse_patterns(call or (key.call if key else ()), field="call")
+    refuse_adopted(backend, patterns if call else ())
     apps = [app for app in web_apps(backend) if covers(patterns, app.name)]
     if not apps:
         hint = (

@@ -26,7 +26,7 @@ REQUEST_MARGIN_S = 2.0
 
 def logs(
     ctx: typer.Context,
-    name: options.Function,
+    name: options.Service,
     follow: Annotated[
         bool, typer.Option("-f", "--follow", help="Follow the logs until Ctrl-C.")
     ] = False,

@@ -11,6 +11,7 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
+    from funker.backends.base import Backend
     from funker.backends.models import DeployedFunction
 
 _USAGE = "Usage: funker scale NAME=N [NAME=auto]..."
@@ -39,7 +40,7 @@ def scale(
     requested = parse_counts(words)
     backend = backend_of(ctx)
     # Resolve all names before changing anything.
-    targets = [(backend.find(name), count) for name, count in requested]
+    targets = [(_find(backend, name, count), count) for name, count in requested]
     for function, count in targets:
         if count is None and function.spec.scale is None:
             raise NoPolicy(function.name, stack=function.stack)
@@ -56,6 +57,24 @@ def scale(
             )
         output.data(f"{function.name}\n")
         output.note(_summary(function, count))
+
+
+def _find(backend: Backend, name: str, count: int | None) -> DeployedFunction:
+    """Return the function. For an adopted service, the error has the Docker command to run."""
+    from funker.backends.errors import NotAFunction
+    from funker.spec.adoption.labels import PINNED
+
+    try:
+        return backend.find(name)
+    except NotAFunction as error:
+        flags = f"--label-add {PINNED}=true --replicas {count}"
+        if count is None:
+            flags = f"--label-rm {PINNED}"
+        error.hint = (
+            "Funker writes nothing but its replica count, so it can't pin or unpin it. Run "
+            f"`docker service update {flags} {error.service()}`."
+        )
+        raise
 
 
 def _summary(function: DeployedFunction, count: int | None) -> str:

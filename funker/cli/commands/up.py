@@ -197,14 +197,32 @@ def down(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Stop the controller. Functions stay deployed, and serve again after `funker up`."""
+    """Stop the controller. Functions stay deployed, and serve again after `funker up`.
+
+    Adopted services are woken first, and keep running.
+    """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
-    output.confirm("Stop the controller; calls wait until the next `funker up`", yes=yes)
+    backend = backend_of(ctx)
+    if not yes:
+        output.confirm(_down_question(backend), yes=False)
     with output.progress():
-        lines = backend_of(ctx).down()
+        lines = backend.down()
     print_changes(
         lines, output_format, if_unchanged="The controller isn't up; nothing was changed."
     )
+
+
+def _down_question(backend: Backend) -> str:
+    question = "Stop the controller; calls wait until the next `funker up`"
+    behind_gateway = [
+        service.name
+        for service in backend.adopted()
+        if service.adopted and (web := service.adopted.settings.web) and web.is_routed_by_host
+    ]
+    if not behind_gateway:
+        return question
+    names = ", ".join(behind_gateway)
+    return f"{question}, and requests for {names} fail while the proxy points at the gateway"
 
 
 def print_changes(changes: list[str], output_format: Format, *, if_unchanged: str) -> None:

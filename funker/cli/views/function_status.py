@@ -45,6 +45,16 @@ class LiveStatus(NamedTuple):
         return self.status.recent if self.status else RecentCalls()
 
     @property
+    def problem(self) -> str:
+        """The reconciler's problem. For an adopted service, without the warnings of `function`."""
+        problem = (self.status and self.status.problem) or ""
+        if self.function.adopted is None:
+            return problem
+        for warning in self.function.warnings:
+            problem = problem.replace(warning, "")
+        return problem.strip("; ")
+
+    @property
     def startup_hint(self) -> str:
         """Options that the image may need in order to start. Empty if unknown or not failing."""
         from funker.spec import startup_hints
@@ -63,7 +73,9 @@ class LiveStatus(NamedTuple):
     def is_called_directly(self) -> bool:
         """Whether callers reach the replicas directly although a router is up."""
         status = self.status
-        return status is not None and status.routed is False and not status.replicas
+        if status is None or self.function.adopted:
+            return False
+        return status.routed is False and not status.replicas
 
     @property
     def saturated(self) -> str:
@@ -88,7 +100,8 @@ class LiveStatus(NamedTuple):
             notes.append("outdated")
         if self.is_called_directly:
             notes.append("called directly")
-        return "; ".join(notes) or "ok"
+        text = "; ".join(notes) or "ok"
+        return f"adopted: {text}" if function.adopted else text
 
 
 class StatusReport(NamedTuple):
@@ -139,7 +152,7 @@ def _runtimes_without_replicas(
 ) -> dict[str, str]:
     """Query the backend for the runtime versions of functions with no replica to report one."""
     statuses = status.functions if status else {}
-    without_replicas = {function.name for function in functions} - {
+    without_replicas = {function.name for function in functions if not function.adopted} - {
         name for name in statuses if statuses[name].replicas
     }
     return backend.runtime_versions(without_replicas) if without_replicas else {}
@@ -193,7 +206,8 @@ def live_statuses(
             function,
             state := statuses.get(function.name),
             conditions.get(function.name, ()),
-            is_outdated(state.replicas if state else (), runtimes.get(function.name, "")),
+            not function.adopted
+            and is_outdated(state.replicas if state else (), runtimes.get(function.name, "")),
             is_unreachable=status is None and function.needs_router,
         )
         for function in functions
@@ -211,6 +225,7 @@ def _status_with_fallback(
         wanted=function.wanted,
         running=function.running,
         scaling=None if function.spec.scale is None else {"pinned": function.pinned},
+        adopted=function.adopted.summary() if function.adopted else {},
     )
 
 

@@ -14,7 +14,7 @@ export function Condition({ fn, condition, isFirst, me, reload }) {
   const start = isFirst && fn.is_stopped && me.may.fleet && html`<${Start} fn=${fn} me=${me} reload=${reload} />`;
   if (condition.level === "note") {
     const jobs = condition.kind === "answers" && me.may.jobs && html`<a href="#/jobs?function=${fn.name}&state=waiting">View jobs</a>`;
-    return html`<div class="note soft"><p>${localMessage(condition)}</p>${start || jobs}</div>`;
+    return html`<div class="note soft"><p>${condition.kind === "warning" ? withInlineCode(condition.says) : localMessage(condition)}</p>${start || jobs}</div>`;
   }
   return html`
     <div class="problem ${condition.level}">
@@ -28,6 +28,7 @@ export function Condition({ fn, condition, isFirst, me, reload }) {
 
 // Scaling a function with a fixed replica count requires the permission to deploy.
 function Start({ fn, me, reload }) {
+  if (fn.adopted) return html`<${Copy} text="docker service scale ${fn.name}=1" />`;
   if (!fn.settings?.pinned && !me.may.deploy) return html`<${Copy} text="funker scale ${fn.name}=1" />`;
   const action = () => callBuiltin("fleet", { do: "scale", name: fn.name, replicas: 1, auto: true }).then(reload);
   return html`<${Confirm} main text="Start" prompt="Start ${fn.name}? Queued calls and jobs will run." done="Starting" action=${action} />`;
@@ -58,7 +59,8 @@ function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
   if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone the deadlock."];
   if (kind === "schedule") return [fn.is_stopped ? "The function was stopped manually. Scheduled runs wait until it has a replica." : "`funker inspect` has details."];
   if (kind === "due") return ["Jobs stay queued until others finish."];
-  if (kind === "waiting") return [fn.is_stopped ? "The function was stopped manually." : fn.scaling && !/^\d+ calls? waits?$/.test(fn.scaling) && `Autoscaler: ${fn.scaling}.`];
+  if (kind === "waiting") return [fn.is_stopped ? `The ${fn.adopted ? "service" : "function"} was stopped manually.` : fn.scaling && !/^\d+ calls? waits?$/.test(fn.scaling) && `Autoscaler: ${fn.scaling}.`];
+  if (fn.adopted) return [`\`docker service ps --no-trunc ${fn.name}\` shows why its tasks have ended.`];
   return ["Calls fail or wait until a version starts."];
 }
 

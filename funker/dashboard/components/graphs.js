@@ -14,7 +14,7 @@ const STATUS_COLORS = [["1xx", "line"], ["2xx", "fill"], ["3xx", "fill-strong"],
 const START = "+start";
 const QUEUE = "+queue";
 
-export function Graphs({ fn, last }) {
+export function Graphs({ fn, last, hasCalls }) {
   const [hovered, setHovered] = useState(null);
   const { first, step_s, calls, errors, median_ms, p95_ms } = fn.minutes;
   const at = calls.map((_, n) => first + n * step_s);
@@ -28,9 +28,12 @@ export function Graphs({ fn, last }) {
   // Points are drawn at the middle of their interval, or latency would seem to rise before the deploy that caused it.
   const shared = { at: at.map((start) => start + step_s / 2), marks, onHover: setHovered, onSelect };
   const none = html`<p class="empty">${calls.some(Boolean) ? "No successful calls in this time range." : "No calls in this time range. The graphs update once a minute."}</p>`;
+  const range = html`<${ToggleGroup} label="Time range" choices=${WINDOWS} value=${last} onChange=${(last) => setParams({ last })} />`;
+  const replicas = html`<${Replicas} fn=${fn} last=${last} index=${isNow ? null : hovered} when=${when} shared=${shared} />`;
+  if (!hasCalls) return html`<div class="graphs">${range}${replicas}</div>`;
   return html`
     <div class="graphs">
-      <${ToggleGroup} label="Time range" choices=${WINDOWS} value=${last} onChange=${(last) => setParams({ last })} />
+      ${range}
       <section>
         <h2>Calls <small>${when}</small></h2>
         <dl class="stats">
@@ -50,7 +53,7 @@ export function Graphs({ fn, last }) {
           format=${(ms) => (ms ? duration(ms) : "0")}
           series=${[{ values: p95_ms, color: "fill-strong", kind: "line" }, { values: median_ms, color: "ink", kind: "line" }]} />`}
       </section>
-      <${Replicas} fn=${fn} last=${last} index=${isNow ? null : hovered} when=${when} shared=${shared} />
+      ${replicas}
       <${Statuses} statuses=${fn.minutes.statuses} last=${last} index=${isNow ? null : hovered} when=${when} shared=${shared} />
     </div>
     <${TimeBreakdown} fn=${fn} />`;
@@ -107,6 +110,6 @@ function TimeBreakdown({ fn }) {
       <h2>Time breakdown <small>last 5 minutes</small></h2>
       <div class="parts" aria-hidden="true">${parts.map(([name, ms]) => html`<i class=${kind(name)} style=${{ flexGrow: ms / totalMs }}></i>`)}</div>
       <ul>${parts.map(([name, ms]) => html`<li><i class="key ${kind(name)}"></i>${text(name)} <b>${percent(ms / totalMs)}</b></li>`)}
-        ${parts[0][0] === START && html`<li class="soft"><code>--min 1</code> keeps one replica awake</li>`}</ul>
+        ${parts[0][0] === START && html`<li class="soft"><code>${fn.adopted ? "funker.scale.min=1" : "--min 1"}</code> keeps one replica awake</li>`}</ul>
     </section>`;
 }

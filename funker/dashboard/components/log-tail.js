@@ -10,7 +10,7 @@ import { LogText } from "./log-text.js";
 const TAIL_LINES = 200;
 
 export function LogTail({ name }) {
-  const { value } = useQuery("fleet", { do: "logs", name, tail: TAIL_LINES }, 2);
+  const { value } = useQuery("fleet", { do: "logs", name, adopted: true, tail: TAIL_LINES }, 2);
   const [filter, setFilter] = useState("");
   const box = useRef(), isAtEnd = useRef(true);
   useLayoutEffect(() => {

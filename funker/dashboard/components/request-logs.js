@@ -11,7 +11,7 @@ const CLOCK_SKEW_S = 0.5;
 export function RequestLogs({ call }) {
   const since = new Date((call.at - call.took_ms / 1000 - REPORT_DELAY_S) * 1000).toISOString();
   const before = new Date((call.at + CLOCK_SKEW_S) * 1000).toISOString();
-  const { value, error } = useQuery("fleet", { do: "logs", name: call.function, instance: call.replica, since, before });
+  const { value, error } = useQuery("fleet", { do: "logs", name: call.function, adopted: true, instance: call.replica, since, before });
   const text = value?.lines.map((line) => line.text).join("\n");
   return html`
     <section class="wide">

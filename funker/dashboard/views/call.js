@@ -24,7 +24,7 @@ function Call({ id, me }) {
   const job = call.source?.split(":")[1];
   const input = sample.input || sample.query || "", unavailableText = me.may.fleet ? NOT_RECORDED : HIDDEN;
   // A web app gets requests directly from the gateway, so only their metadata is recorded.
-  const isProxied = call.method && call.replica && call.cpu_us == null && !call.contents && !call.output;
+  const isProxied = call.is_adopted || (call.method && call.replica && call.cpu_us == null && !call.contents && !call.output);
   return html`
     <div class="head">
       <div>

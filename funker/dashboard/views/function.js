@@ -11,25 +11,29 @@ import { Paths } from "../components/paths.js";
 import { Condition } from "../components/condition.js";
 import { Versions } from "../components/versions.js";
 
+const ADOPTED_KINDS = { web: "An adopted web service", worker: "An adopted worker", companion: "An adopted service that others need" };
+
 export function FunctionPage({ name, query, me }) {
   const last = MINUTES.has(query.get("last")) ? query.get("last") : "1h", minutes = MINUTES.get(last);
   const { value: fn, error, reload } = useQuery("page", { do: "function", name, minutes }, 2);
   if (!fn) return html`<${Placeholder} title=${name} error=${error} />`;
+  const hasCalls = !fn.adopted || fn.is_proxied;
   return html`
     <h1>${name}</h1>
+    ${fn.adopted && html`<p class="soft">${ADOPTED_KINDS[fn.adopted.kind] ?? "An adopted service"}. Funker changes only its number of replicas.</p>`}
     ${fn.signature.doc && html`<p class="soft">${fn.signature.doc.split("\n\n")[0]}</p>`}
     ${fn.troubles.map((condition, n) => html`<${Condition} key=${condition.kind} fn=${fn} condition=${condition} isFirst=${n === 0} me=${me} reload=${reload} />`)}
-    <${Graphs} fn=${fn} last=${last} />
+    <${Graphs} fn=${fn} last=${last} hasCalls=${hasCalls} />
     <${Paths} fn=${fn} query=${query} />
     <div class="columns">
       <div>
-        <${CallList} name=${name} condition=${fn.troubles[0]} query=${query} minutes=${minutes} />
+        ${hasCalls && html`<${CallList} name=${name} condition=${fn.troubles[0]} query=${query} minutes=${minutes} />`}
         ${me.may.fleet && html`<${LogTail} name=${name} />`}
       </div>
       <aside>
         <${Versions} fn=${fn} me=${me} reload=${reload} />
         <${Settings} fn=${fn} />
-        <${CallForm} key=${query.get("input")} name=${name} signature=${fn.signature} initialInput=${query.get("input")} me=${me} />
+        ${!fn.adopted && html`<${CallForm} key=${query.get("input")} name=${name} signature=${fn.signature} initialInput=${query.get("input")} me=${me} />`}
       </aside>
     </div>`;
 }
@@ -42,17 +46,35 @@ function urlOf(name, { host, path = "" }) {
   return `${protocol}//${host ?? `${name}.localhost`}${port && `:${port}`}${path}/`;
 }
 
-function Settings({ fn }) {
+const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);
+
+function replicasRow({ running, wanted, settings: { min, max, pinned } }) {
+  return ["Replicas", pinned ? `${wanted}, pinned` : min === max ? `${running}, fixed at ${min}` : `${running}, autoscaling from ${min} to ${max}`];
+}
+
+function adoptedRows(fn) {
+  const { settings, adopted: { hosts = [], needs = [] } } = fn;
+  return [
+    settings && replicasRow(fn),
+    hosts.length > 0 && ["Host names", hosts.join(", ")],
+    needs.length > 0 && ["Needs", links(needs)],
+    settings?.metric && ["Query", html`<code>${settings.metric.query}</code>`],
+    settings?.metric && ["Target", `${settings.metric.target} per replica`],
+    settings?.stack && ["Stack", settings.stack],
+    settings && ["Image", settings.image],
+  ];
+}
+
+function functionRows(fn) {
   const { settings, callers } = fn;
-  const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);
   const rows = [];
   if (callers.length) rows.push(["Called by", links(callers)]);
   else if (settings) rows.push(["Called by", "no other function recently"]); // other keys don't see all callers
   if (settings) {
-    const { min, max, pinned, timeout_s, isolation, public: isPublic, http, schedule, subscribe, variables, secrets } = settings;
+    const { timeout_s, isolation, public: isPublic, http, schedule, subscribe, variables, secrets } = settings;
     const url = urlOf(fn.name, http);
     rows.push(
-      ["Replicas", pinned ? `${fn.wanted}, pinned` : min === max ? `${fn.running}, fixed at ${min}` : `${fn.running}, autoscaling from ${min} to ${max}`],
+      replicasRow(fn),
       ["HTTP access", isPublic ? "public" : "requires a key"],
       (http.port || http.host) && ["URL", html`<a href=${url} target="_blank" rel="noreferrer">${url.replace(/^https?:\/\/|\/$/g, "")}</a>`],
       schedule && ["Schedule", html`<code>${schedule}</code>`],
@@ -63,11 +85,16 @@ function Settings({ fn }) {
       secrets.length > 0 && ["Secrets", secrets.join(", ")],
     );
   }
+  return rows;
+}
+
+function Settings({ fn }) {
+  const rows = (fn.adopted ? adoptedRows(fn) : functionRows(fn)).filter(Boolean);
   if (!rows.length && !fn.scaling) return null;
   return html`
     <section>
       <h2>Settings</h2>
-      <dl class="settings">${rows.filter(Boolean).map(([term, text]) => html`<div><dt>${term}</dt><dd>${text}</dd></div>`)}</dl>
+      <dl class="settings">${rows.map(([term, text]) => html`<div><dt>${term}</dt><dd>${text}</dd></div>`)}</dl>
       ${fn.scaling && html`<details><summary>Why ${count(fn.wanted, "replica")}</summary><p class="soft">${fn.scaling}</p></details>`}
     </section>`;
 }

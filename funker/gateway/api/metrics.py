@@ -34,6 +34,7 @@ from funker.protocol.errors import CallError
 from funker.protocol.status import BUCKETS_S, RouterStatus
 from funker.telemetry.controller_conditions import diagnose_controller
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, OUTAGE_KINDS, diagnose_functions
+from funker.telemetry.replica_counts import replica_states
 
 #: One function's entry in the router's reply to the `metrics` query.
 FunctionMetrics = Mapping[str, Any]
@@ -44,8 +45,6 @@ _HISTOGRAMS = {
     "funker_queue_seconds": ("queued", "Time that a call waits for a replica"),
     "funker_recycle_seconds": ("recycled", "From a replica's outcome to its successor's start"),
 }
-#: The replica states that are reported. `leaving` means draining.
-_STATES = ("free", "busy", "leaving", "starting")
 #: Timeout for the job service's counts. Prometheus abandons a scrape after 10 s by default.
 _JOB_COUNTS_TIMEOUT_S = 3.0
 
@@ -65,6 +64,7 @@ class RouterCollector(Collector):
         self._status = status
         self._stats = stats
         self._openfaas = openfaas
+        self._adopted = {name for name, function in status.functions.items() if function.adopted}
 
     def collect(self) -> Iterator[Metric]:
         calls = CounterMetricFamily(
@@ -94,8 +94,8 @@ class RouterCollector(Collector):
         )
         for function, status in self._status.functions.items():
             crashes.add_metric([function], status.crashes)
-            for state in _STATES:
-                replicas.add_metric([function, state], getattr(status, state))
+            for state, count in replica_states(status).items():
+                replicas.add_metric([function, state], count)
             queued.add_metric([function], status.queued)
         yield replicas
         yield queued
@@ -113,6 +113,8 @@ class RouterCollector(Collector):
         ):
             gauge = GaugeMetricFamily(name, help_text, labels=["function"])
             for function in self._status.functions:
+                if function in self._adopted:
+                    continue
                 gauge.add_metric([function], counts[function]["count"] if function in counts else 0)
             yield gauge
 
@@ -173,6 +175,8 @@ class RouterCollector(Collector):
             "gateway_service_count", "Replicas of a function", labels=["function_name"]
         )
         for function, stats in self._stats.items():
+            if function in self._adopted:
+                continue
             name = f"{function}.openfaas-fn"
             codes: Counter[int] = Counter()
             for outcome, number in stats["outcomes"].items():
@@ -188,7 +192,8 @@ class RouterCollector(Collector):
                 ]
                 _add_histogram(durations, [name, str(code)], runs)
         for function, status in self._status.functions.items():
-            count.add_metric([f"{function}.openfaas-fn"], status.wanted or 0)
+            if not status.adopted:
+                count.add_metric([f"{function}.openfaas-fn"], status.wanted or 0)
         yield from (finished, started, durations, count)
 
 

@@ -95,10 +95,18 @@ class OneCall(DashboardRequest):
         tree = await context.history.tree(record.id, grants=viewer.grants)
         return {
             **record.to_json(),
+            **({"is_adopted": True} if await _is_adopted(context, record) else {}),
             "took_ms": record.took_ms,
             "contents": sample and sample._asdict(),
             "tree": [_summarize(related, None) for related in tree],
         }
+
+
+async def _is_adopted(context: DashboardContext, record: CallRecord) -> bool:
+    if not record.method:
+        return False
+    status = (await context.overview.read()).functions.get(record.function)
+    return bool(status and status.adopted)
 
 
 class NoSuchCall(FunkerError):

@@ -61,6 +61,7 @@ class Snapshot(NamedTuple):
         )
         return {
             **preview,
+            **({"adopted": status.adopted} if status.adopted else {}),
             "name": name,
             "level": level(conditions),
             "troubles": [self._redacted(name, condition, can_see) for condition in conditions],

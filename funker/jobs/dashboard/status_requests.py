@@ -113,7 +113,8 @@ class Function(DashboardRequest):
         }
         scaling = snapshot.functions[name].scaling or {}
         version = snapshot.functions[name].version
-        info = await context.fleet(fleet_api.inspect(name), version=version)
+        is_adopted = bool(snapshot.functions[name].adopted)
+        info = await context.fleet(fleet_api.inspect(name, adopted=is_adopted), version=version)
         first = until - self.minutes * MINUTE_S
         changes = await context.history.replica_changes(name, first)
         starts = range(first, until, math.ceil(self.minutes / MAX_GRAPH_POINTS) * MINUTE_S)
@@ -134,7 +135,11 @@ class Function(DashboardRequest):
                 context, viewer, slowest=True, since=snapshot.at - SLOWEST_CALL_WINDOW_S
             ),
         }
-        if viewer.can_see(FLEET):
+        if is_adopted:
+            details["is_proxied"] = bool(snapshot.functions[name].http)
+            if viewer.can_see(FLEET):
+                details["settings"] = _adopted_settings(info) if info else None
+        elif viewer.can_see(FLEET):
             details["versions"] = (
                 await context.fleet(fleet_api.versions(name), version=version) or []
             )
@@ -212,12 +217,8 @@ def _paths(rollups: Sequence[Rollup]) -> dict[str, list[dict[str, Any]]]:
 def _settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
     """Return the most commonly needed settings from a function's `funker.fleet` description."""
     config = info["config"]
-    scale = config.get("scale") or {}
     return {
-        "image": info["image"],
-        "min": scale.get("min", info["replicas"]),
-        "max": scale.get("max", info["replicas"]),
-        "pinned": bool(config.get("pinned")),
+        **_common_settings(info),
         "timeout_s": (config.get("settings") or {}).get("timeout"),
         "isolation": config.get("isolation"),
         "public": info["public"],
@@ -226,4 +227,23 @@ def _settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
         "subscribe": (config.get("triggers") or {}).get("subscribe") or [],
         "variables": sorted(info["env"]),
         "secrets": info["secrets"],
+    }
+
+
+def _adopted_settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
+    config = info["config"]
+    return {
+        **_common_settings(info),
+        "stack": config.get("stack", ""),
+        "metric": (config.get("adopted") or {}).get("metric"),
+    }
+
+
+def _common_settings(info: fleet_api.FunctionConfigInfo) -> dict[str, Any]:
+    scale = info["config"].get("scale") or {}
+    return {
+        "image": info["image"],
+        "min": scale.get("min", info["replicas"]),
+        "max": scale.get("max", info["replicas"]),
+        "pinned": bool(info["config"].get("pinned")),
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from funker.backends.base import Backend
+from funker.backends.errors import NotAFunction
 from funker.backends.models import DeployedFunction
 from funker.protocol.errors import FunctionNotFound, Unauthorized
 from funker.protocol.key_permissions import CONTROL, PREVIEW, covers_previews
@@ -38,7 +39,7 @@ class FleetContext:
         try:
             return self.backend.find(name)
         except FunctionNotFound as error:
-            if deploy is None:
+            if deploy is None or (isinstance(error, NotAFunction) and name in error.services):
                 raise
             if is_pending:
                 return deploy.function()

@@ -12,7 +12,8 @@ from typing import Annotated, Any
 from pydantic import AwareDatetime, BeforeValidator, Field
 
 from funker import __version__
-from funker.backends.errors import NoPolicy
+from funker.backends.adopted_names import find_any
+from funker.backends.errors import NoPolicy, NotAFunction
 from funker.backends.models import DeployedFunction, LogLine
 from funker.deploy import pending_deploys, rollback
 from funker.images.runtime import program_version
@@ -69,20 +70,33 @@ class _FunctionRequest(FleetRequest):
     name: str
 
 
-class Inspect(_FunctionRequest):
+class _ReadRequest(_FunctionRequest):
+    #: Whether the name may also be that of an adopted service.
+    adopted: bool = False
+
+    def find(self, fleet: FleetContext) -> DeployedFunction:
+        try:
+            return fleet.find(self.name)
+        except NotAFunction:
+            if not self.adopted:
+                raise
+        return find_any(fleet.backend, self.name)
+
+
+class Inspect(_ReadRequest):
     """Describe a function. `config` has all of the backend's details."""
 
     do = "inspect"
 
     def handle(self, fleet: FleetContext) -> object:
-        function = fleet.find(self.name)
+        function = self.find(fleet)
         config = {}
         with contextlib.suppress(FunctionNotFound):  # its first deploy may be in progress
             config = fleet.backend.inspect(function.name)
         return {**describe_function(function, fleet.deploys.latest), "config": config}
 
 
-class Logs(_FunctionRequest):
+class Logs(_ReadRequest):
     """Return the tail of a function's log. Pass the returned `until` as the next `since`."""
 
     do = "logs"
@@ -94,7 +108,7 @@ class Logs(_FunctionRequest):
     instance: str = ""
 
     def handle(self, fleet: FleetContext) -> object:
-        name = fleet.find(self.name).name
+        name = self.find(fleet).name
         until = self.since or datetime.now(UTC)
         since = None if self.since is None else self.since.timestamp()
         if self.before is None:

@@ -147,6 +147,9 @@ class FakeBackend(StoreBackend, RolloutStore):
     def functions(self) -> list[DeployedFunction]:
         return [self.find(name) for name in sorted(self.specs)]
 
+    def adopted(self) -> list[DeployedFunction]:
+        return []
+
     def find(self, name: str) -> DeployedFunction:
         spec = self.specs[self._choose(name)]
         return DeployedFunction(

@@ -226,7 +226,7 @@ def _omitted(
         for service in services
         if not (is_function(service) or components.component_of(service))
         and stack_of(service) != STACK
-        and not swarm_state.is_funkers(service["Spec"])
+        and (components.is_adopted_service(service) or not swarm_state.is_funkers(service["Spec"]))
     ]
     if others:
         yield f"services that aren't functions: {', '.join(sorted(others))}"

@@ -24,6 +24,7 @@ from funker.backends.controller_settings import (
 )
 from funker.backends.errors import NetworkUnusable
 from funker.backends.swarm import pruning_job
+from funker.backends.swarm.adopted.hand_back import handed_back
 from funker.backends.swarm.control_plane import (
     backup_service,
     builtin_registry,
@@ -192,7 +193,8 @@ def down(engine: Engine) -> list[str]:
     engine.require_manager()
     services = Services(engine)
     with engine.errors():
-        registry_users = builtin_registry.dependent_services(engine.api.services())
+        existing = engine.api.services()
+    registry_users = builtin_registry.dependent_services(existing)
     all_services = components.services(engine)
     registry = [
         service
@@ -207,11 +209,12 @@ def down(engine: Engine) -> list[str]:
         saved_settings.save(
             engine, {"settings": without_defaults(previous_settings(engine, all_services))}
         )
-        report_progress(f"removing the services {', '.join(names)}")
-    # In parallel, because each removal waits 2 s between the DNS update and stopping the container.
-    with ThreadPoolExecutor() as pool:
+    with handed_back(engine, existing) as adopted_lines, ThreadPoolExecutor() as pool:
+        if names:
+            report_progress(f"removing the services {', '.join(names)}")
+        # In parallel, because each removal waits 2 s between the DNS update and the signal.
         list(pool.map(services.remove, to_remove))
-    lines = [f"removed the service {name}" for name in names]
+    lines = [*(f"removed the service {name}" for name in names), *adopted_lines]
     if to_remove and (sleeping := _sleeping_functions(services)):
         lines.append(
             f"nothing wakes {_abbreviate(sleeping)} until `funker up`: "

@@ -18,7 +18,7 @@ from funker.backends.deployment import (
     with_old_version_hint,
     with_replicas,
 )
-from funker.backends.errors import BackendError, NameTaken, Removed
+from funker.backends.errors import BackendError, NameOfAdoptedService, NameTaken, Removed
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
@@ -28,6 +28,7 @@ from funker.backends.swarm.rollout.release import run_release
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
 from funker.backends.swarm.services import log_rotation
+from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
 from funker.backends.swarm.services.references import check_references, resolve_references
@@ -294,6 +295,8 @@ def _is_verified(engine: Engine, service: Service) -> bool:
 
 
 def _require_deployable(name: str, service: Service) -> None:
+    if is_adopted_service(service):
+        raise NameOfAdoptedService(name)
     if stack := stack_of(service):
         raise NameTaken(
             f"{name} is a service of the stack {stack}",

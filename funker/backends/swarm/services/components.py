@@ -7,8 +7,15 @@ from typing import Any
 
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.service_reader import Service, container_of, variables_of
+from funker.backends.swarm.services.service_reader import (
+    Service,
+    container_of,
+    is_function,
+    labels_of,
+    variables_of,
+)
 from funker.backends.swarm.services.tasks import serving_node
+from funker.spec.adoption.labels import has_enable_label
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
@@ -33,6 +40,14 @@ def component_of(service: Service) -> str:
     """Return the service's component name, such as `router`. Empty for any other service."""
     labels: Mapping[str, str] = container_of(service).get("Labels") or {}
     return labels.get(COMPONENT_LABEL, "")
+
+
+def is_adopted_service(service: Service) -> bool:
+    """Whether `Backend.adopted` lists the service."""
+    if is_function(service) or component_of(service):
+        return False
+    container_labels = container_of(service).get("Labels") or {}
+    return has_enable_label(labels_of(service)) or has_enable_label(container_labels)
 
 
 def registry(engine: Engine) -> str:

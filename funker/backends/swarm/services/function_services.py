@@ -6,15 +6,16 @@ import copy
 import itertools
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import docker.auth
 import docker.errors
 
 from funker.backends.access_change import access_after_write
-from funker.backends.errors import BackendError, NameTaken, NoPolicy, Removed
+from funker.backends.errors import BackendError, NameTaken, NoPolicy, NotAFunction, Removed
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.network import removed_network_error
 from funker.backends.swarm.services.placement import Node, is_down
 from funker.backends.swarm.services.service_reader import (
@@ -82,10 +83,34 @@ class Services:
         return [service for service in services if is_function(service)]
 
     def function(self, name: str) -> Service:
-        """Return the function with this full or short name."""
-        services = {service["Spec"]["Name"]: service for service in self.functions()}
-        stacks = {full_name: stack_of(service) for full_name, service in services.items()}
-        return services[lookup.resolve_name(name, stacks)]
+        """Return the function with this full or short name.
+
+        Raises `NotAFunction` for the full name of an adopted service, and for its short name unless
+        a function has that, too.
+        """
+        functions = {service["Spec"]["Name"]: service for service in self.functions()}
+        if name in functions:
+            return functions[name]
+        with self._engine.errors():
+            adopted = [*filter(is_adopted_service, self._engine.api.services())]
+        stacks = _stacks(functions.values())
+        matches = sorted(
+            full_name
+            for full_name, stack in _stacks(adopted).items()
+            if name in (full_name, lookup.short(full_name, stack))
+        )
+        if name in matches:
+            raise NotAFunction(name, [name])
+        if matches and name not in map(lookup.short, stacks, stacks.values()):
+            raise NotAFunction(name, matches)
+        return functions[lookup.resolve_name(name, stacks)]
+
+    def function_or_adopted(self, name: str) -> Service:
+        """Like `function`, but also returns an adopted service."""
+        try:
+            return self.function(name)
+        except NotAFunction as error:
+            return self.existing(error.service())
 
     def named(self, name: str) -> Service | None:
         """Return the service with exactly this name, whether or not it is a function."""
@@ -209,6 +234,15 @@ class Services:
                 _set_replicas(latest["Spec"], replicas)
 
         return self._edit(service, apply, cached=service)
+
+    def set_label(self, service: Service, name: str, value: str | None) -> None:
+        """Set a label of the service, or remove it if `value` is None. Restarts no task."""
+
+        def apply(latest: Service) -> None:
+            labels = {key: text for key, text in labels_of(latest).items() if key != name}
+            latest["Spec"]["Labels"] = labels if value is None else {**labels, name: value}
+
+        self._edit(service, apply)
 
     def restore_spec(self, service: Service, spec: Mapping[str, Any]) -> bool:
         """Restore an earlier spec, but keep the replica count, and widen no access.
@@ -414,6 +448,10 @@ class Services:
             return state_of(self._engine.api.inspect_task(task)) in TERMINAL_STATES
         except docker.errors.NotFound:
             return True
+
+
+def _stacks(services: Iterable[Service]) -> dict[str, str]:
+    return {service["Spec"]["Name"]: stack_of(service) for service in services}
 
 
 def _set_replicas(spec: dict[str, Any], replicas: int) -> None:

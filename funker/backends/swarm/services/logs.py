@@ -18,6 +18,7 @@ import requests
 from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
 from funker.backends.swarm.engine.client import API_TIMEOUT_S, Engine
+from funker.backends.swarm.services.service_reader import container_of
 
 _TASK_ID_KEY = "com.docker.swarm.task.id"
 _NODE_ID_KEY = "com.docker.swarm.node.id"
@@ -39,7 +40,8 @@ def read(
         "tail": "all" if tail is None else str(tail),
         "since": "0" if since is None else f"{since:.9f}",
     }
-    unsorted = _stream(engine, _TaskNames(engine, service), query)
+    split = _terminal_lines if container_of(service).get("TTY") else _frames
+    unsorted = _stream(engine, _TaskNames(engine, service), query, split)
     if follow:
         yield from unsorted
         return
@@ -54,7 +56,12 @@ def tail(engine: Engine, service: dict[str, Any], lines: int) -> str:
     return "\n".join(line.text for line in read_lines if line.task)
 
 
-def _stream(engine: Engine, names: _TaskNames, query: dict[str, str]) -> Iterator[LogLine]:
+def _stream(
+    engine: Engine,
+    names: _TaskNames,
+    query: dict[str, str],
+    split: Callable[[Any], Iterator[tuple[int, bytes]]],
+) -> Iterator[LogLine]:
     with engine.errors():
         api = engine.api
         response = api.get(
@@ -69,7 +76,7 @@ def _stream(engine: Engine, names: _TaskNames, query: dict[str, str]) -> Iterato
                 docker.errors.create_api_error_from_http_exception(
                     requests.HTTPError(response=response)
                 )
-            for stream, data in _frames(response.raw):
+            for stream, data in split(response.raw):
                 yield parse(stream, data, names)
 
 
@@ -130,6 +137,17 @@ def _frames(raw: Any) -> Iterator[tuple[int, bytes]]:
     while len(header := raw.read(8)) == 8:
         stream, size = struct.unpack(">BxxxL", header)
         yield stream, raw.read(size)
+
+
+def _terminal_lines(raw: Any) -> Iterator[tuple[int, bytes]]:
+    """Split the logs of a service with a terminal, which have no frames and only one stream."""
+    pending = b""
+    for chunk in raw.stream(None):
+        *lines, pending = (pending + chunk).split(b"\n")
+        for line in lines:
+            yield 1, line.removesuffix(b"\r")
+    if pending:
+        yield 1, pending
 
 
 def _pair(item: str) -> tuple[str, str]:

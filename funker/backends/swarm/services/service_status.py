@@ -9,7 +9,7 @@ from typing import Any
 
 from funker.backends.models import DeployedFunction, NodeReport
 from funker.backends.swarm.services import lint
-from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.network import is_attachable, is_funker_network
 from funker.backends.swarm.services.placement import (
     Node,
@@ -89,8 +89,6 @@ def details_of(
     image's config, or empty if it is unknown.
     """
     function = deployed_function(service)
-    names = {node["ID"]: hostname(node) for node in nodes}
-    newest_first = sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True)
     attached = [
         networks_by_id.get(network_id, {"Name": network_id})
         for network_id in networks_of(service["Spec"])
@@ -111,6 +109,27 @@ def details_of(
     if has_key:
         findings += lint.advise_joining(service["Spec"], funker_networks)
     return {
+        **common_details(function, service, tasks, nodes),
+        "networks": [network["Name"] for network in attached],
+        "routed": is_routed(service["Spec"], funker_networks),
+        "settings": {
+            **service_settings(service),
+            "timeout": timeout_of(service["Spec"]),
+            "env": unescaped_variables(service["Spec"]),
+            "labels": labels_of(service),
+        },
+        "warnings": warnings,
+        "advice": [asdict(advice) for advice in findings],
+    }
+
+
+def common_details(
+    function: DeployedFunction, service: Service, tasks: Sequence[Task], nodes: Sequence[Node]
+) -> dict[str, object]:
+    """Return the details that functions and adopted services have in common."""
+    names = {node["ID"]: hostname(node) for node in nodes}
+    newest_first = sorted(tasks, key=lambda task: str(task["CreatedAt"]), reverse=True)
+    return {
         "name": function.name,
         "id": service["ID"],
         "stack": function.stack,
@@ -119,16 +138,12 @@ def details_of(
         **function.policies(),
         "created": created_at(service),
         "updated": service["UpdatedAt"],
-        "networks": [network["Name"] for network in attached],
-        "routed": is_routed(service["Spec"], funker_networks),
-        "settings": _settings(service),
         "tasks": [_task(task, function.name, names) for task in newest_first],
-        "warnings": warnings,
-        "advice": [asdict(advice) for advice in findings],
     }
 
 
-def _settings(service: Service) -> dict[str, object]:
+def service_settings(service: Service) -> dict[str, object]:
+    """Return the settings that any service has, except for its variables and labels."""
     spec = service["Spec"]
     template = spec["TaskTemplate"]
     container = container_of(service)
@@ -136,9 +151,7 @@ def _settings(service: Service) -> dict[str, object]:
     placement = template.get("Placement") or {}
     return {
         "image": container.get("Image"),
-        "timeout": timeout_of(spec),
         "stop_grace_period": grace_period_of(spec),
-        "env": unescaped_variables(spec),
         "secrets": [item["SecretName"] for item in container.get("Secrets") or []],
         "configs": [item["ConfigName"] for item in container.get("Configs") or []],
         "mounts": container.get("Mounts") or [],
@@ -153,7 +166,6 @@ def _settings(service: Service) -> dict[str, object]:
         "restart_policy": template.get("RestartPolicy") or {},
         "update_config": spec.get("UpdateConfig") or {},
         "endpoint_mode": (spec.get("EndpointSpec") or {}).get("Mode", "vip"),
-        "labels": labels_of(service),
     }
 
 
@@ -181,7 +193,9 @@ def node_reports(
 ) -> list[NodeReport]:
     services = list(services)
     functions = {
-        service["ID"]: service["Spec"]["Name"] for service in services if is_function(service)
+        service["ID"]: service["Spec"]["Name"]
+        for service in services
+        if is_function(service) or is_adopted_service(service)
     }
     components = {
         service["ID"]: component_of(service) for service in services if component_of(service)

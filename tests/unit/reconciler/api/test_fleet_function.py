@@ -103,6 +103,9 @@ class Backend:
     def functions(self) -> list[DeployedFunction]:
         return list(self.there.values())
 
+    def adopted(self) -> list[DeployedFunction]:
+        return []
+
     def find(self, name: str) -> DeployedFunction:
         if name not in self.there:
             raise FunctionNotFound(f'no function "{name}"', function=name)

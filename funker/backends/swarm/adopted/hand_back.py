@@ -1,0 +1,218 @@
+"""Hands adopted services back to the swarm and their proxies, for `funker down`.
+
+The controller does this best, because it holds requests until a service is up, and can withdraw its
+routes from Traefik. Whatever it leaves asleep is woken directly once it is gone.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+from funker.backends.errors import BackendError
+from funker.backends.proxy_setup import UPSTREAM, is_traefik
+from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
+from funker.backends.swarm.adopted.reader import describe
+from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, START_TIMEOUT_S
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.relay.process import open_controller
+from funker.backends.swarm.services.components import component_of, is_adopted_service
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.service_reader import Service, desired_replicas
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, is_wanted, state_of
+from funker.progress_log import report_progress, report_warning
+from funker.protocol.errors import FunkerError
+from funker.protocol.status import RouterStatus
+from funker.spec.adoption.settings import Adoption, read_adoptions
+
+#: Timeout for the controller to wake all services and withdraw their routes.
+RELEASE_TIMEOUT_S = START_TIMEOUT_S + 30.0
+#: Timeout for companions to start, or for old tasks to exit, before a service is woken regardless.
+WAKE_TIMEOUT_S = 60.0
+#: A reconciler or gateway that has been silent for this long is down. Both report every 5 s.
+_MAX_SILENCE_S = 15.0
+#: A new router has seen every Traefik after this long. Traefik polls every 5 s by default.
+_PROVIDER_POLL_S = 10.0
+_POLL_INTERVAL_S = 0.5
+
+
+@contextlib.contextmanager
+def handed_back(engine: Engine, services: Iterable[Service]) -> Iterator[list[str]]:
+    """Hand back the adopted ones among `services`, around a block that removes the controller.
+
+    Yields a list that has lines for the user after the block.
+    """
+    lines: list[str] = []
+    if not any(map(is_adopted_service, services)):
+        yield lines
+        return
+    hand_back = _HandBack(engine)
+    hand_back.release()
+    try:
+        yield lines
+    finally:
+        # Not earlier, because the reconciler could put them to sleep again.
+        hand_back.wake_remaining()
+    lines += hand_back.summary()
+
+
+def wake_order(adoptions: Mapping[str, Adoption], names: Collection[str]) -> Iterator[list[str]]:
+    """Yield `names` in groups, so that each service comes after its companions."""
+    pending = sorted(names)
+    while pending:
+        group = [name for name in pending if set(adoptions[name].companions).isdisjoint(pending)]
+        group = group or pending  # they need each other
+        yield group
+        pending = [name for name in pending if name not in group]
+
+
+class _HandBack:
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._services = Services(engine)
+        services, self._layout = list_swarm(engine)
+        self._gateway = next((s for s in services.values() if component_of(s) == "gateway"), None)
+        descriptions = [describe(service, self._layout) for service in services.values()]
+        # After `docker stack rm funker`, it is unknown which networks the gateway was on.
+        networks = self._layout.gateway_networks(services.values()) or {
+            network for description in descriptions for network in description.networks
+        }
+        # Read only once, because no web service may sleep once the gateway is gone.
+        self._adoptions = read_adoptions(descriptions, networks)
+        self._traefiks = [service.name for service in descriptions if is_traefik(service)]
+        self._were_asleep = set(self._asleep(services.values()))
+        self._has_routes = any(
+            adoption.web and adoption.web.routes for adoption in self._adoptions.values()
+        )
+        self._are_routes_withdrawn = False
+        self._failures: dict[str, str] = {}
+
+    def release(self) -> None:
+        """Have the controller wake the services and withdraw their routes, as far as it can."""
+        if self._gateway is None:
+            return
+        with self._engine.errors():
+            self._services.set_label(self._gateway, RELEASE_ALL_LABEL, "true")
+        try:
+            self._wait_for_controller()
+        except BaseException:
+            # The controller stays up, so it must resume scaling.
+            with contextlib.suppress(BackendError), self._engine.errors():
+                self._services.set_label(self._gateway, RELEASE_ALL_LABEL, None)
+            raise
+
+    def _wait_for_controller(self) -> None:
+        deadline = time.monotonic() + RELEASE_TIMEOUT_S
+        last_message = ""
+        try:
+            with contextlib.closing(open_controller(self._engine)) as controller:
+                while message := self._pending(RouterStatus.from_json(controller.query("status"))):
+                    if time.monotonic() > deadline:
+                        report_warning(f"gave up {message}")
+                        return
+                    if message != last_message:
+                        report_progress(message)
+                    last_message = message
+                    time.sleep(_POLL_INTERVAL_S)
+        except FunkerError as error:
+            report_warning(f"the controller can't hand back the adopted services: {error.message}")
+
+    def _pending(self, status: RouterStatus) -> str:
+        """Describe what the controller has yet to do. Empty if it is done, or can do no more."""
+        gateway_age_s = status.uptime_s if status.gateway_age_s is None else status.gateway_age_s
+        has_gateway = gateway_age_s < _MAX_SILENCE_S
+        has_seen_proxies = has_gateway and status.uptime_s > _PROVIDER_POLL_S
+        self._are_routes_withdrawn = has_seen_proxies and not status.provided
+        if status.report_age_s > _MAX_SILENCE_S:
+            return ""
+        if asleep := self._asleep(self._list()):
+            self._were_asleep.update(asleep)
+            return f"waiting for {', '.join(sorted(asleep))} to wake"
+        if has_gateway and status.provided:
+            return f"waiting for Traefik to take over {', '.join(sorted(status.provided))}"
+        if has_gateway and self._has_routes and not has_seen_proxies:
+            return "waiting for Traefik"
+        return ""
+
+    def wake_remaining(self) -> None:
+        """Give a replica to each service that still sleeps, companions first."""
+        asleep = self._asleep(self._list())
+        self._were_asleep.update(asleep)
+        for group in wake_order(self._adoptions, asleep):
+            companions = {name for each in group for name in self._adoptions[each].companions}
+            with_data = {name for name in group if self._adoptions[name].has_data}
+            self._wait_until(_has_started, companions - {*group}, "to start")
+            self._wait_until(_has_exited, with_data, "to stop")
+            for name in group:
+                report_progress(f"waking {name}")
+                try:
+                    with self._engine.errors():
+                        self._services.set_replicas_if(asleep[name], 1, _has_no_replicas)
+                except BackendError as error:  # the others must still wake
+                    self._failures[name] = error.message
+
+    def _wait_until(
+        self, is_done: Callable[[Service, Sequence[Task]], bool], names: Collection[str], goal: str
+    ) -> None:
+        deadline = time.monotonic() + WAKE_TIMEOUT_S
+        last_names: Collection[str] = ()
+        while names and time.monotonic() < deadline:
+            services = [service for service in self._list() if service["Spec"]["Name"] in names]
+            tasks = list_tasks(self._engine, services, self._layout)
+            names = sorted(s["Spec"]["Name"] for s in services if not is_done(s, tasks[s["ID"]]))
+            if names:
+                if names != last_names:
+                    report_progress(f"waiting for {', '.join(names)} {goal}")
+                last_names = names
+                time.sleep(_POLL_INTERVAL_S)
+
+    def summary(self) -> Iterator[str]:
+        if woken := sorted(self._were_asleep - self._failures.keys()):
+            yield f"woke {', '.join(woken)}"
+        for name, reason in self._failures.items():
+            yield f"{name} is still asleep ({reason}): run `docker service scale {name}=1`"
+        if self._gateway is None:
+            return
+        if self._has_routes and not self._are_routes_withdrawn:
+            traefik = self._traefiks[0] if len(self._traefiks) == 1 else "NAME"
+            yield (
+                "Traefik may still have Funker's copies of routes, which would outrank later "
+                f"label changes: restart it with `docker service update --force {traefik}`"
+            )
+        if names := sorted(
+            name
+            for name, adoption in self._adoptions.items()
+            if adoption.web and adoption.web.is_routed_by_host
+        ):
+            yield (
+                f"the proxy still sends requests for {', '.join(names)} to {UPSTREAM}: change its "
+                "upstream, or they fail until `funker up`"
+            )
+
+    def _list(self) -> list[Service]:
+        with self._engine.errors():
+            return [*self._engine.api.services()]
+
+    def _asleep(self, services: Iterable[Service]) -> dict[str, Service]:
+        return {
+            name: service
+            for service in services
+            if (name := service["Spec"]["Name"]) in self._adoptions
+            and self._adoptions[name].may_sleep
+            and _has_no_replicas(service)
+        }
+
+
+def _has_no_replicas(service: Service) -> bool:
+    return desired_replicas(service["Spec"]) == 0
+
+
+def _has_started(service: Service, tasks: Sequence[Task]) -> bool:
+    """Whether a task runs. Also true for a service that its user has stopped."""
+    is_running = any(is_wanted(task) and state_of(task) == "running" for task in tasks)
+    return is_running or _has_no_replicas(service)
+
+
+def _has_exited(_service: Service, tasks: Sequence[Task]) -> bool:
+    return all(state_of(task) in TERMINAL_STATES for task in tasks)
