@@ -150,9 +150,10 @@ def _check(variables: Mapping[str, str]) -> None:
             raise UsageError(
                 "--with-registry and --registry exclude each other", hint="Choose one registry."
             )
-    if "@" in variables.get("FUNKER_PROMETHEUS", ""):
+    if re.search("[@?]", variables.get("FUNKER_PROMETHEUS", "")):
         raise UsageError(
-            "--prometheus: the URL can't have credentials, because it is stored in plain text",
+            "--prometheus: the URL can't have credentials or a query, because it is stored in "
+            "plain text",
             hint="Use an address that needs none, such as one on the network `funker`.",
         )
     for variable, (pattern, example) in _VALUE_PATTERNS.items():

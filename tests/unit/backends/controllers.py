@@ -53,6 +53,12 @@ from tests.unit.backends.swarm.control_plane.test_secrets import Engine
 _yaml_load = YAML.load
 #: The environment of each process, and other details of its service, by name.
 Details = dict[str, str]
+NETWORKS = [
+    {"Id": "1", "Name": "proxy", "Driver": "overlay"},
+    {"Id": "2", "Name": "edge", "Driver": "overlay"},
+    {"Id": "3", "Name": "ingress", "Driver": "overlay", "Ingress": True},
+    {"Id": "4", "Name": "bridge", "Driver": "bridge"},
+]
 
 
 class Controller(ABC):
@@ -133,6 +139,7 @@ class SwarmController(Controller):
         self.engine.require_manager = dict
         self.engine.services = lambda **_: self.services
         self.engine.nodes = _nothing
+        self.engine.networks = lambda **_: NETWORKS
         self.services: list[dict[str, Any]] = []
 
     def backend(self) -> Backend:

@@ -76,3 +76,13 @@ def test_an_error_can_t_add_lines_or_exceed_the_length_that_discord_accepts() ->
 def test_a_damaged_or_later_state_is_refused(content: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 - the messages differ
         stored_state.decode(content)
+
+
+@pytest.mark.parametrize(
+    ("is_warning", "expected"), [(False, ["Problem: shop_db: Can't start: no node"]), (True, [])]
+)
+def test_an_adopted_service_s_failure_is_a_problem_but_its_warning_isn_t(is_warning, expected):
+    service = FunctionStatus(
+        wanted=1, running=0, problem="no node", warned=is_warning, adopted={"kind": "companion"}
+    )
+    assert lines(Status(RouterStatus(functions={"shop_db": service}))) == expected

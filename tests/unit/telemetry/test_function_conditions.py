@@ -246,3 +246,46 @@ def test_a_missing_image_is_reported_if_a_call_would_need_it(
     fields: dict[str, Any], words: str
 ) -> None:
     assert said(state(**fields), reports=[HealthReport("image", "shop", "node1")])[0] == words
+
+
+WEB = {"adopted": {"kind": "web"}, "http": {"port": 80}}
+WORKER = {"adopted": {"kind": "worker"}}
+COMPANION = {"adopted": {"kind": "companion"}}
+ASLEEP = {"wanted": 0, "running": 0, "scaling": {"min": 0}}
+UNREADY = {"unready": "port 80 is closed", "queued": 1}
+
+
+@pytest.mark.parametrize(
+    ("fields", "words", "level"),
+    [
+        (WEB | ASLEEP, "Asleep. The next request wakes it", "note"),
+        (WORKER | ASLEEP, "Asleep. It wakes when its query is above zero", "note"),
+        (COMPANION | ASLEEP, "Asleep. It wakes with the services that need it", "note"),
+        (WORKER | {"wanted": 0, "running": 0}, "Stopped", "note"),
+        (WORKER | {"starting": 1}, "", ""),
+        (WORKER | {"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
+        (WORKER | {"problem": "no value", "warned": True}, "Warning: no value", "note"),
+        (WEB | UNREADY | {"waiting_s": 5}, "1 call waits", "slow"),
+        (
+            WEB | UNREADY | {"waiting_s": 30},
+            "Can't start: its task isn't ready: port 80 is closed",
+            "bad",
+        ),
+        (
+            WEB | {"queued": 2, "waiting_s": 5, "scaling": {"limit": "max", "max": 1}},
+            "2 calls wait, because funker.scale.max is 1",
+            "slow",
+        ),
+    ],
+)
+def test_an_adopted_service_s_conditions_fit_its_kind(fields, words, level):
+    assert said(state(**fields)) == (words, level)
+
+
+@pytest.mark.parametrize(
+    ("fields", "last_at", "words"),
+    [(WORKER, 0, []), (COMPANION, 0, []), (WEB, 0, []), (WEB, 1, ["No calls for 2 h"])],
+)
+def test_an_adopted_service_is_unused_only_since_a_known_request(fields, last_at, words):
+    conditions = check_unused(state(**fields), last_at, now=8000)
+    assert [condition.says for condition in conditions] == words

@@ -45,10 +45,12 @@ JOBS: Any = {
 }
 
 
-def samples(*, jobs: Any = JOBS, openfaas: bool = False) -> dict[tuple[str, ...], float]:
+def samples(
+    *, status: RouterStatus = STATUS, jobs: Any = JOBS, openfaas: bool = False
+) -> dict[tuple[str, ...], float]:
     """The value of each sample by name and sorted labels."""
     registry = CollectorRegistry()
-    registry.register(RouterCollector(STATUS, FIGURES, jobs=jobs, openfaas=openfaas))
+    registry.register(RouterCollector(status, FIGURES, jobs=jobs, openfaas=openfaas))
     text = generate_latest(registry).decode()
     return {
         (sample.name, *sorted(sample.labels.values())): sample.value
@@ -105,3 +107,11 @@ def test_dashboards_and_alerts_refer_to_existing_metrics(file: str) -> None:
     asked = set(re.findall(r"funker_[a-z_]+", text)) - {"funker_reconciler", "funker_router"}
     assert asked
     assert asked <= {name for name, *_ in samples()}
+
+
+def test_an_adopted_worker_has_running_replicas_and_no_metrics_of_jobs_or_openfaas():
+    worker = FunctionStatus(wanted=3, running=2, starting=3, adopted={"kind": "worker"})
+    values = samples(status=RouterStatus(functions={"add": worker}), openfaas=True)
+    replicas = {key[2]: value for key, value in values.items() if key[0] == "funker_replicas"}
+    assert replicas == {"running": 2, "starting": 1}
+    assert not [key for key in values if key[0].startswith("gateway_") or "jobs" in key[0]]

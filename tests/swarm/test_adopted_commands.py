@@ -1,0 +1,344 @@
+"""What commands and APIs do with adopted services: show them, refuse them, or hand them back."""
+
+from __future__ import annotations
+
+import json
+import os
+import urllib.error
+import urllib.request
+from typing import NamedTuple
+
+import pytest
+from playwright.sync_api import expect
+
+from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL
+from funker.backends.swarm.services.service_reader import unix_time
+from funker.images.languages.language_versions import DEFAULT_BASE
+from tests.command_line import Funker
+from tests.ports import free_port
+from tests.swarm.conftest import task_of
+from tests.swarm.test_dashboard import Gateway
+from tests.waiting import until
+
+BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
+HOST = "wiki.example.com"
+REFUSAL = "is an adopted service, and not a function"
+#: `wiki` and its companion `db` sleep. `broken` can't start. `proxy` isn't adopted.
+STACK = """
+version: "3.8"
+x-service: &service
+  image: ${IMAGE}
+  init: true
+  networks: [proxy]
+services:
+  wiki:
+    <<: *service
+    entrypoint: [python3, -um, http.server, "8000"]
+    environment: {PASSWORD: hunter2}
+    secrets: [password]
+    deploy:
+      endpoint_mode: dnsrr
+      replicas: 0
+      labels:
+        funker.enable: "true"
+        funker.scale.min: 0
+        funker.scale.idle: 5s
+        funker.http.host: wiki.example.com
+        funker.port: 8000
+        funker.needs: db
+  db:
+    <<: *service
+    entrypoint: [sh, -c, "echo db is ready; exec sleep infinity"]
+    tty: true
+    deploy: {endpoint_mode: dnsrr, replicas: 0, labels: {funker.enable: "true"}}
+  broken:
+    <<: *service
+    entrypoint: [/missing]
+    deploy:
+      endpoint_mode: dnsrr
+      restart_policy: {delay: 5s}
+      labels: {funker.enable: "true", funker.scale.mni: 0}
+  proxy:
+    <<: *service
+    entrypoint: [sleep, infinity]
+    environment: {TRAEFIK_PROVIDERS_SWARM_EXPOSEDBYDEFAULT: "false"}
+    deploy: {endpoint_mode: dnsrr}
+networks:
+  proxy: {external: true, name: "${NETWORK}"}
+secrets:
+  password: {external: true, name: "${SECRET}"}
+"""
+GET = f"""
+import urllib.request
+request = urllib.request.Request("http://funker_gateway:8081/", headers={{"host": "{HOST}"}})
+print(urllib.request.urlopen(request, timeout=60).status)
+"""
+
+
+class Stack(NamedTuple):
+    name: str
+    network: str
+    secret: str
+    gateway: Gateway
+    token: str
+    #: What `funker up --proxy-network` has printed.
+    instructions: str
+
+    def __truediv__(self, service):
+        return f"{self.name}_{service}"
+
+
+@pytest.fixture(scope="module")
+def funker():
+    return Funker({**os.environ, "FUNKER_BACKEND": "swarm"})
+
+
+@pytest.fixture(scope="module")
+def stack(engine, funker, module_names, docker_command):
+    name, network, secret, key = map(module_names, ("shop", "proxy", "password", "admin"))
+    engine.networks.create(network, driver="overlay")
+    funker.ok("secret", "create", secret, "-", stdin=b"old")
+    variables = {"IMAGE": BASE, "NETWORK": network, "SECRET": secret}
+    deploy = ("stack", "deploy", "--resolve-image=never", "-c", "-", name)
+    docker_command(*deploy, stdin=STACK, **variables)
+    host, port = engine.info()["Swarm"]["NodeAddr"], free_port()
+    options = ("--http", str(port), "--dashboard-host", host, "--remote-deploy")
+    up = funker.ok("up", "--reset", *options, "--proxy-network", network)
+    token = funker.ok("keys", "create", key, "--call", "*,funker.fleet", "--json").json["token"]
+    yield Stack(name, network, secret, Gateway(f"http://{host}:{port}"), token, up.stderr)
+    docker_command("stack", "rm", name)
+    funker.ok("up", "--reset")
+    funker.ok("keys", "rm", key)
+    funker.ok("down", "-y")
+
+
+@pytest.fixture
+def untouched(engine, stack):
+    """Check that the test doesn't write the sleeping service."""
+    before = engine.api.inspect_service(stack / "wiki")
+    yield
+    assert engine.api.inspect_service(stack / "wiki")["Version"] == before["Version"]
+
+
+def replicas(engine, name):
+    return engine.api.inspect_service(name)["Spec"]["Mode"]["Replicated"]["Replicas"]
+
+
+def gateway_networks(engine):
+    attachments = engine.api.inspect_service("funker_gateway")["Spec"]["TaskTemplate"]["Networks"]
+    return {engine.networks.get(each["Target"]).name for each in attachments}
+
+
+def request(stack, method, path, body=None):
+    """Return the status and the text of the gateway's response."""
+    headers = {"authorization": f"Bearer {stack.token}", "content-type": "application/json"}
+    data = None if body is None else json.dumps(body).encode()
+    sent = urllib.request.Request(stack.gateway.url + path, data, headers, method=method)
+    try:
+        with urllib.request.urlopen(sent, timeout=60) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read().decode()
+
+
+def test_up_joins_the_proxy_s_network_and_says_what_the_proxy_needs(engine, stack):
+    assert gateway_networks(engine) == {"funker", stack.network}
+    assert f"the environment of {stack / 'proxy'}" in stack.instructions
+    assert "funker_gateway:8081/traefik?label=traefik.enable=true\n" in stack.instructions
+
+
+@pytest.mark.parametrize(
+    ("network", "message"),
+    [("nowhere", "there is no network nowhere"), ("host", "isn't an overlay network")],
+)
+def test_up_refuses_an_unusable_network_before_any_change(engine, funker, stack, network, message):
+    before = engine.api.inspect_service("funker_gateway")["Version"]
+    refused = funker("up", "--proxy-network", network, "--access-log")
+    assert (refused.code, message in refused.stderr) == (125, True)
+    assert engine.api.inspect_service("funker_gateway")["Version"] == before
+
+
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [
+        ("call {full}", 127),
+        ("call wiki", 127),
+        ("submit {full}", 127),
+        ("jobs ls {full}", 127),
+        ("jobs run {full}", 127),
+        ("jobs retry --function {full}", 127),
+        ("rm -y {full}", 127),
+        ("rm -y wiki", 127),
+        ("rollback {full}", 127),
+        ("versions {full}", 127),
+        ("diff {full}", 127),
+        ("rebuild {full}", 127),
+        ("scale {full}=2", 127),
+        ("open --no-browser {full}", 127),
+        ("invite ada --call {full}", 127),
+        ("mcp {full}", 127),
+        ("keys rotate {full}", 127),
+        ("deploy {source} {full}", 2),
+        ("deploy --dry-run {source} {full}", 2),
+        ("run {source} -n {full}", 2),
+        ("dev {source} -n {full}", 2),
+    ],
+)
+def test_commands_for_functions_refuse_it(funker, stack, untouched, examples, command, code):
+    words = command.format(full=stack / "wiki", source=examples / "add").split()
+    refused = funker(*words, timeout=60)
+    assert (refused.code, f"{stack / 'wiki'} {REFUSAL}" in refused.stderr) == (code, True), refused
+
+
+@pytest.mark.parametrize(
+    ("count", "flags"),
+    [
+        ("2", "--label-add funker.scale.pinned=true --replicas 2"),
+        ("auto", "--label-rm funker.scale.pinned"),
+    ],
+)
+def test_scale_prints_the_docker_command(funker, stack, count, flags):
+    command = f"docker service update {flags} {stack / 'wiki'}"
+    assert command in " ".join(funker("scale", f"wiki={count}").stderr.split())
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body", "status"),
+    [
+        *(
+            ("POST", "/function/funker.fleet", {"do": do, "name": "NAME"}, 404)
+            for do in ("inspect", "logs", "versions", "rollback", "rm")
+        ),
+        ("POST", "/function/funker.fleet", {"do": "scale", "name": "NAME", "replicas": 1}, 404),
+        ("POST", "/function/NAME", {}, 404),
+        ("GET", "/system/function/NAME", None, 404),
+        ("GET", "/system/logs?name=NAME", None, 404),
+        ("POST", "/system/scale-function/NAME", {"replicas": 1}, 404),
+        ("DELETE", "/system/functions", {"functionName": "NAME"}, 404),
+        ("PUT", "/system/functions", {"service": "NAME", "image": BASE}, 404),
+        ("POST", "/system/functions", {"service": "NAME", "image": BASE}, 400),
+    ],
+)
+def test_apis_for_functions_refuse_it(stack, untouched, method, path, body, status):
+    path, body = json.loads(json.dumps([path, body]).replace("NAME", stack / "wiki"))
+    response = request(stack, method, path, body)
+    assert (response[0], REFUSAL in response[1]) == (status, True), response
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("GET", "/openapi.json", None),
+        ("GET", "/system/functions", None),
+        ("POST", "/function/funker.fleet", {"do": "ls"}),
+        ("POST", "/function/funker.page", {"do": "tools"}),
+    ],
+)
+def test_lists_of_functions_leave_it_out(stack, method, path, body):
+    status, text = request(stack, method, path, body)
+    assert (status, stack.name in text) == (200, False)
+
+
+def test_a_secret_that_it_uses_isn_t_replaced(funker, stack, untouched):
+    refused = funker("secret", "create", "--replace", stack.secret, "-", stdin=b"new")
+    assert (refused.code, f"adopted service {stack / 'wiki'} uses" in refused.stderr) == (2, True)
+
+
+def test_ls_says_what_wakes_each_and_why_one_can_t_start(funker, stack):
+    def statuses():
+        listed = {each["name"]: each for each in funker.ok("ls", "--json").json}
+        return {
+            name: [condition["says"] for condition in listed[stack / name]["troubles"]]
+            for name in ("wiki", "db", "broken")
+        }
+
+    until(lambda: any(text.startswith("Can't start") for text in statuses()["broken"]), within=40)
+    assert statuses()["wiki"] == ["Asleep. The next request wakes it"]
+    assert statuses()["db"] == ["Asleep. It wakes with the services that need it"]
+    table = funker.ok("ls", "-o", "wide")
+    assert HOST in table.stdout
+    assert "adopted: Asleep" in table.stdout
+    assert table.stderr.count("funker.scale.mni") == 1
+
+
+def test_inspect_shows_the_route_but_no_variables(funker, stack):
+    inspected = funker.ok("inspect", "wiki")
+    (details,) = inspected.json
+    adopted = details["adopted"]
+    assert (adopted["hosts"], adopted["needs"]) == ([HOST], [stack / "db"])
+    assert (adopted["route"]["port"], adopted["route"]["networks"]) == (8000, [stack.network])
+    assert (details["warnings"], details["advice"]) == ([], [])
+    assert "hunter2" not in inspected.stdout
+
+
+def test_its_requests_logs_and_replicas_are_shown(engine, funker, stack):
+    assert task_of(engine, stack / "proxy").run(GET) == 200
+    (node,) = funker.ok("nodes", "--json").json
+    assert node["functions"].keys() >= {stack / "wiki", stack / "db"}
+    metrics = request(stack, "GET", "/metrics")[1]
+    assert f'funker_replicas{{function="{stack / "db"}",state="running"}} 1.0' in metrics
+    assert '"GET / HTTP/1.1" 200' in funker.ok("logs", "wiki").stderr
+    assert funker.ok("logs", "db", "--json").json["text"] == "db is ready"
+    (call,) = until(lambda: funker.ok("calls", "wiki", "--json").json)
+    assert (call["function"], call["status"]) == (stack / "wiki", 200)
+
+
+def test_the_dashboard_offers_nothing_that_doesn_t_apply(funker, stack, page):
+    link = funker.ok("open", "--no-browser").stdout.strip()
+    page.goto(link)
+    page.get_by_role("link", name=stack / "wiki").click()
+    expect(page.get_by_text("An adopted web service")).to_be_visible()
+    expect(page.get_by_text(HOST)).to_be_visible()
+    expect(page.get_by_role("heading", name="Latency")).to_be_visible()
+    expect(page.locator("form, textarea")).to_have_count(0)
+    expect(page.get_by_text("HTTP access")).to_have_count(0)
+    page.get_by_role("link", name=stack / "db").click()
+    expect(page.get_by_text("An adopted service that others need")).to_be_visible()
+    expect(page.get_by_role("heading", name="Replicas")).to_be_visible()
+    expect(page.get_by_role("heading", name="Calls")).to_have_count(0)
+    page.goto(f"{link.partition('#')[0]}#/function/{stack / 'broken'}")
+    expect(page.get_by_text(f"docker service ps --no-trunc {stack / 'broken'}")).to_be_visible()
+
+
+@pytest.mark.parametrize(
+    "has_reconciler", [True, pytest.param(False, marks=pytest.mark.release)], ids=["up", "dead"]
+)
+def test_down_wakes_companions_first_whether_the_reconciler_is(
+    engine, funker, stack, has_reconciler
+):
+    wiki, db = stack / "wiki", stack / "db"
+    funker.ok("up")
+    assert stack.network in gateway_networks(engine)
+    until(lambda: replicas(engine, wiki) == replicas(engine, db) == 0, within=90)
+    before = engine.api.inspect_service(wiki)["Spec"]
+    assert f"requests for {wiki} fail" in funker("down").stderr
+    if not has_reconciler:
+        engine.services.get("funker_reconciler").scale(0)
+    down = funker.ok("down", "-y").stdout
+    assert f"woke {db}, {wiki}\n" in down
+    assert f"the proxy still sends requests for {wiki} to funker_gateway:8081" in down
+    after = engine.api.inspect_service(wiki)
+    assert after["Spec"] == {**before, "Mode": {"Replicated": {"Replicas": 1}}}
+    (task,) = engine.api.tasks(filters={"service": db, "desired-state": "running"})
+    assert unix_time(task["Status"]["Timestamp"]) < unix_time(after["UpdatedAt"])
+
+
+@pytest.mark.release
+def test_up_keeps_an_operator_s_network_and_tolerates_a_removed_one(
+    engine, funker, stack, names, docker_command
+):
+    by_hand, removed = names("by-hand"), names("removed")
+    for name in (by_hand, removed):
+        engine.networks.create(name, driver="overlay")
+    funker.ok("up", "--proxy-network", removed)
+    assert gateway_networks(engine) == {"funker", stack.network, removed}
+    funker.ok("down", "-y")
+    engine.networks.get(removed).remove()
+    until(lambda: not engine.networks.list(names=[removed]))
+    assert f"can't join the proxy network {removed}" in funker.ok("up").stderr
+    changes = (f"--network-add={by_hand}", f"--label-add={RELEASE_ALL_LABEL}=true")
+    docker_command("service", "update", "--detach", *changes, "funker_gateway")
+    funker.ok("up", "--proxy-network", "off")
+    assert gateway_networks(engine) == {"funker", by_hand}
+    assert RELEASE_ALL_LABEL not in engine.api.inspect_service("funker_gateway")["Spec"]["Labels"]
