@@ -395,9 +395,9 @@ class Probed(Message, kind="PROBED"):
 
 
 class Provided(Message, kind="PROVIDED"):
-    """A gateway's report that the Traefik at the address `proxy` has fetched routes.
+    """A gateway's report that the Traefik at the address `proxy` has reached it.
 
-    The body has the name of each service with such routes on a line.
+    If Traefik has fetched routes, the body has the name of each of their services on a line.
     """
 
     proxy: str

@@ -299,7 +299,8 @@ class RouterStatus:
     #: Whether the controller enforces `--hide-errors`. Earlier releases ignore its label.
     can_hide_errors: bool = False
     #: The adopted services that a Traefik routes to the gateway, as far as this router has seen.
-    provided: Sequence[str] = ()
+    #: Each has the time since that Traefik last reached a gateway.
+    provided: Mapping[str, float] = field(default_factory=dict)
     #: The functions of each environment, as `Environment` JSON. Sent only to the job service.
     environments: list[Mapping[str, Any]] = field(default_factory=list)
     functions: dict[str, FunctionStatus] = field(default_factory=dict)
@@ -334,7 +335,6 @@ class RouterStatus:
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
         status = cls(**_known_fields(cls, fields))
         status.functions = functions_from_json(fields.get("functions") or {})
-        status.provided = tuple(status.provided)
         status.facts = [HealthReport.from_json(report) for report in fields.get("facts") or ()]
         return status
 

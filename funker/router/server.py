@@ -424,7 +424,9 @@ class RouterServer:
                     function_status.circle = tuple(
                         name for name in function_status.circle if may_see(name)
                     )
-                status.provided = [*filter(may_see, status.provided)]
+                status.provided = {
+                    name: age for name, age in status.provided.items() if may_see(name)
+                }
                 # Reports without a function are visible only to keys that may call all functions.
                 status.facts = [report for report in status.facts if may_see(report.function)]
                 return status.to_json()

@@ -62,7 +62,7 @@ def loaded_version(head: Head) -> str:
 
 def document_for(selection: Selection, directory: Directory, signer: Signer) -> Document:
     services = [
-        ProvidedService(name, upstream.port, upstream.routes, signer.header_value(name))
+        ProvidedService(name, upstream.port, upstream.routes, signer.header_value(name, upstream))
         for name in sorted(directory.services_for(selection.proxy))
         if (upstream := directory.upstreams[name]).routes
         and all(has_label(upstream.selectors, label) for label in selection.labels)

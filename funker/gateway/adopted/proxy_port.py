@@ -37,7 +37,7 @@ MAX_CACHED_DOCUMENTS = 64
 
 _UNAVAILABLE = text_response(503, "No router responds.", [(b"retry-after", b"1")])
 _NO_SERVICE = text_response(
-    404, "No adopted service on this network has this host name. `funker ls` shows why."
+    404, "No adopted service has this route, or the proxy's routes are outdated. See `funker ls`."
 )
 _NO_TOKEN = text_response(
     401,
@@ -73,13 +73,14 @@ class ProxyPort:
 
     def _update(self, upstreams: dict[str, Upstream]) -> None:
         if upstreams != self.directory.upstreams:
-            self.directory = Directory(upstreams, self._signer)
+            self.directory = self.directory.followed_by(upstreams, time.monotonic())
             self._documents.clear()
         self._is_loaded.set()
 
     def on_tick(self, now: float) -> None:
         if self._router.is_attached:
             self._attached_at = now
+        self.directory.expire_headers(now)
 
     def target(self, head: Head) -> Target | None:
         if not (name := self.directory.service(head)):
@@ -125,6 +126,8 @@ class ProxyPort:
             document = self._document(Selection.read(head))
             if version == document.version:
                 self._report(head, document, is_loaded=True)
+            else:
+                self._router.report(Provided(proxy=head.client))
         return text_response(200, "ok")
 
     async def _document_response(self, head: Head) -> Response:

@@ -2,7 +2,7 @@
 
 Floors keep a service from scaling down. It has one while
 
-- its route isn't known to lead to the gateway,
+- its route isn't known to lead to the gateway, or Traefik may have failed over to its tasks,
 - a service that needs it is awake,
 - its query has a positive value, or has no value.
 
@@ -40,6 +40,8 @@ from funker.reconciler.commands import Command, SetReplicas
 COMPANION_TIMEOUT_S = 300.0
 #: Seconds for which a problem must last to be reported. Until then, it is part of a normal start.
 REPORT_AFTER_S = 15.0
+#: A Traefik that has been silent for this many seconds has missed a health check of the gateway.
+FAILOVER_AFTER_S = 4.0
 #: Above any valid maximum. Keeps a huge value of a query from overflowing.
 _MAX_REPLICAS = 100_000
 
@@ -67,7 +69,7 @@ class Supervisor:
         #: By name. A service comes before those that it needs.
         self._states: dict[str, _State] = {}
         self._dependents: dict[str, list[str]] = {}
-        self._provided: frozenset[str] = frozenset()
+        self._provided: Mapping[str, float] = {}
         #: Whether the router is too new to know what Traefik has loaded.
         self._is_router_new = True
         #: The latest reading of each query.
@@ -101,7 +103,7 @@ class Supervisor:
 
     def on_status(self, router: RouterStatus, now: float) -> list[str]:
         """Record the reply to a snapshot. Return the services whose problem has changed."""
-        self._provided = frozenset(router.provided)
+        self._provided = router.provided
         self._is_router_new = router.uptime_s < PROVIDER_TIMEOUT_S
         changed = []
         for name, state in self._states.items():
@@ -153,6 +155,8 @@ class Supervisor:
             replicas = min(current, 1) if settings.metric else current
             reason = "its requests may bypass the gateway"
             yield Floor(replicas if self._is_router_new else max(replicas, 1), reason)
+        elif self._provided.get(name, 0.0) > FAILOVER_AFTER_S:
+            yield Floor(current, "Traefik doesn't reach the gateway")
         if (metric := settings.metric) is not None:
             value = self._reading(metric.query, now).value
             if value is None:

@@ -330,12 +330,8 @@ class Router:
             case Probed(task=task, problem=problem) if self.access.acts_as_gateway(peer):
                 self._stand_ins.on_probed(task, problem)
                 self.long_polls.changed(PROBES_QUERY, "")
-            case Provided(proxy=proxy, body=body) if self.access.acts_as_gateway(peer):
-                services = (body or b"").decode(errors="replace").split()
-                if message.loaded:
-                    self.providers.on_loaded(proxy, services, now)
-                else:
-                    self.providers.on_fetched(proxy, services)
+            case Provided() if self.access.acts_as_gateway(peer):
+                self.providers.on_report(message, now)
             case Output(id=id, text=text):
                 self._calls.actions.append(LogOutput(peer, id, text))
             case _:

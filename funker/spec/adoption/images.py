@@ -7,12 +7,12 @@ import re
 from funker.spec.adoption.service import ServiceDescription
 
 #: The images of servers that exist to store data.
-DATABASES = frozenset(
-    "postgres postgresql postgis pgvector pgvecto-rs pgautoupgrade timescaledb timescaledb-ha "
-    "mysql mysql-server mariadb percona percona-server mongo mongodb couchdb cassandra clickhouse "
-    "clickhouse-server influxdb neo4j elasticsearch opensearch meilisearch typesense solr qdrant "
-    "rabbitmq".split()
-)
+DATABASES = (
+    "cassandra", "clickhouse", "clickhouse-server", "couchdb", "elasticsearch", "influxdb",
+    "mariadb", "meilisearch", "mongo", "mongodb", "mysql", "mysql-server", "neo4j", "opensearch",
+    "percona", "percona-server", "pgautoupgrade", "pgvecto-rs", "pgvector", "postgis", "postgres",
+    "postgresql", "qdrant", "rabbitmq", "solr", "timescaledb", "timescaledb-ha", "typesense",
+)  # fmt: skip
 #: With these names, the image's owner says what it is.
 _GENERIC_IMAGES = ("server", "core", "app")
 #: Matches the mounts of a database that hold something other than its data.

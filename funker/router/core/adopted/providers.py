@@ -7,33 +7,41 @@ without it, or falls silent.
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import NamedTuple
+from dataclasses import dataclass
 
+from funker.protocol.messages import Provided
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
 
 
-class _Loaded(NamedTuple):
-    at: float
-    services: frozenset[str]
+@dataclass(slots=True)
+class _Traefik:
+    services: set[str]
+    loaded_at: float
+    #: When it last reached a gateway, with any routes.
+    seen_at: float
 
 
 class Providers:
     def __init__(self) -> None:
-        #: By the address of each Traefik.
-        self._loaded: dict[str, _Loaded] = {}
+        self._by_address: dict[str, _Traefik] = {}
 
-    def on_loaded(self, proxy: str, services: Collection[str], now: float) -> None:
-        self._loaded[proxy] = _Loaded(now, frozenset(services))
+    def on_report(self, report: Provided, now: float) -> None:
+        services = (report.body or b"").decode(errors="replace").split()
+        if report.loaded:
+            self._by_address[report.proxy] = _Traefik({*services}, loaded_at=now, seen_at=now)
+        elif (traefik := self._by_address.get(report.proxy)) is not None:
+            traefik.seen_at = now
+            if report.body is not None:
+                traefik.services.intersection_update(services)
 
-    def on_fetched(self, proxy: str, services: Collection[str]) -> None:
-        if (loaded := self._loaded.get(proxy)) is not None:
-            self._loaded[proxy] = loaded._replace(services=loaded.services.intersection(services))
-
-    def provided(self, now: float) -> list[str]:
-        self._loaded = {
-            proxy: loaded
-            for proxy, loaded in self._loaded.items()
-            if now < loaded.at + PROVIDER_TIMEOUT_S
+    def provided(self, now: float) -> dict[str, float]:
+        """Return the services, each with the longest silence of its Traefiks in seconds."""
+        self._by_address = {
+            address: traefik
+            for address, traefik in self._by_address.items()
+            if now < traefik.loaded_at + PROVIDER_TIMEOUT_S
         }
-        return sorted({name for loaded in self._loaded.values() for name in loaded.services})
+        silences: dict[str, float] = {}
+        for traefik in sorted(self._by_address.values(), key=lambda traefik: -traefik.seen_at):
+            silences |= dict.fromkeys(traefik.services, round(now - traefik.seen_at, 1))
+        return silences

@@ -11,7 +11,7 @@ from funker.gateway.request.adopted_request import AdoptedRequest
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.routes import Target
 from funker.protocol.status import FunctionStatus
-from funker.protocol.upstreams import Upstream
+from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, Upstream
 
 SIGNER = Signer(b"secret")
 PROXY = "10.0.1.2"
@@ -29,6 +29,10 @@ UPSTREAMS = {
 DIRECTORY = Directory(UPSTREAMS, SIGNER)
 
 
+def signed(name, signer=SIGNER):
+    return signer.header_value(name, UPSTREAMS[name])
+
+
 def head(client=PROXY, query="", **headers):
     pairs = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
     return Head("GET", b"/", query.encode(), pairs, client)
@@ -37,13 +41,13 @@ def head(client=PROXY, query="", **headers):
 @pytest.mark.parametrize(
     ("request_head", "service"),
     [
-        (head(funker_service=SIGNER.header_value("wiki"), host="blog.example.com"), "wiki"),
+        (head(funker_service=signed("wiki"), host="blog.example.com"), "wiki"),
         (head(host="Blog.example.com:443"), "blog"),
         (head(f"::ffff:{PROXY}", host="blog.example.com"), "blog"),
         (head(funker_service="wiki", host="blog.example.com"), "blog"),
-        (head(funker_service=Signer(b"other").header_value("wiki")), ""),
-        (head(funker_service=SIGNER.header_value("notes").replace("notes", "wiki")), ""),
-        (head(funker_service=SIGNER.header_value("elsewhere")), ""),
+        (head(funker_service=signed("wiki", Signer(b"other"))), ""),
+        (head(funker_service=signed("notes").replace("notes", "wiki")), ""),
+        (head(funker_service=signed("elsewhere")), ""),
         (head(host="wiki"), ""),
         (head("10.213.0.7", host="blog.example.com"), ""),
         (head("", host="blog.example.com"), ""),
@@ -51,6 +55,17 @@ def head(client=PROXY, query="", **headers):
 )
 def test_a_signed_header_or_a_claimed_host_selects_a_service_on_the_network(request_head, service):
     assert DIRECTORY.service(request_head) == service
+
+
+def test_a_copy_of_routes_that_have_changed_works_only_while_traefik_catches_up():
+    with_login = {**ROUTES, "middlewares": {"login": {"basicAuth": {"users": ["ada:x"]}}}}
+    upstreams = {**UPSTREAMS, "wiki": UPSTREAMS["wiki"]._replace(routes=with_login)}
+    directory = DIRECTORY.followed_by(upstreams, 0).followed_by(upstreams, 30)
+    outdated = head(funker_service=signed("wiki"))
+    assert directory.service(outdated) == "wiki"
+    directory.expire_headers(PROVIDER_TIMEOUT_S)
+    assert directory.service(outdated) == ""
+    assert directory.service(head(funker_service=signed("notes"))) == "notes"
 
 
 def test_the_service_sees_the_proxy_s_headers_unchanged():
@@ -64,7 +79,7 @@ def test_the_service_sees_the_proxy_s_headers_unchanged():
         "traceparent": "00-1",
     }
     target = Target("wiki", "/", own_host=True, is_adopted=True)
-    sent = head(funker_service=SIGNER.header_value("wiki"), connection="close", **passed)
+    sent = head(funker_service=signed("wiki"), connection="close", **passed)
     request = AdoptedRequest(sent, target, 0, FunctionCache().function_for(target))
     assert request.function_headers() == head(**passed).headers
     assert request.client_timeout() is None
@@ -75,7 +90,7 @@ def test_the_public_port_knows_nothing_of_an_adopted_service(host, path):
     cache = FunctionCache()
     cache.update({"wiki": FunctionStatus(http={"port": 80}, adopted={"kind": "web"})})
     function = cache.function_for(cache.target(head(host=host).headers, path))
-    assert not (function.is_listed or function.is_proxied)
+    assert (function.is_listed, function.is_proxied) == (False, False)
 
 
 def document(query="", directory=DIRECTORY):

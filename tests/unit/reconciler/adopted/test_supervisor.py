@@ -38,7 +38,7 @@ class Swarm:
         self.state = {name: {} for name in adoptions}
         self.load = {name: {} for name in adoptions}
         self.template = "first"
-        self.router = {"epoch": "one", "uptime_s": 600, "provided": [*adoptions]}
+        self.router = {"epoch": "one", "uptime_s": 600, "provided": dict.fromkeys(adoptions, 1)}
         self.stuck = set()
         self.is_probe_passing = True
         self.query_value = None
@@ -119,7 +119,7 @@ def test_an_idle_service_drains_sleeps_and_wakes_for_a_request():
 
 def test_a_service_whose_routes_traefik_lacks_stays_awake_and_says_why():
     swarm = Swarm(web=WEB)
-    swarm.router["provided"] = []
+    swarm.router["provided"] = {}
     assert swarm.run(100).writes == []
     assert "Traefik hasn't loaded" in swarm.entries["web"]["problem"]
     assert swarm.entries["web"]["warned"]
@@ -139,8 +139,17 @@ def test_a_sleeping_service_wakes_if_its_routes_are_gone_but_not_for_a_new_route
     uptime_s, replicas
 ):
     swarm = Swarm(web=WEB).run(60)
-    swarm.router |= {"uptime_s": uptime_s, "provided": []}
+    swarm.router |= {"uptime_s": uptime_s, "provided": {}}
     assert swarm.run(10).counts == {"web": replicas}
+
+
+def test_a_service_stays_awake_while_traefik_may_send_straight_to_its_tasks():
+    swarm = Swarm(web=WEB).run(3)
+    swarm.router["provided"] = {"web": 5}
+    assert swarm.run(50).writes == []
+    swarm.router["provided"] = {"web": 1}
+    assert swarm.run(4).writes == [], "the idle time begins again"
+    assert swarm.run(4).counts == {"web": 0}
 
 
 def scaled_out():

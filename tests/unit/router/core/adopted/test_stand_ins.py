@@ -212,7 +212,7 @@ def test_no_replica_can_join_under_its_name_and_only_gateways_report():
     ready = {"function": "wiki", "replica": "wiki.9", "session": "aa" * 16}
     ((_, error),) = router.hears(CLIENT, Ready(**ready))
     assert isinstance(error, Error)
-    assert (router.wiki.replicas, router.dispatch.providers.provided(router.now)) == ([], [])
+    assert (router.wiki.replicas, router.dispatch.providers.provided(router.now)) == ([], {})
 
 
 def test_a_service_is_provided_from_loading_its_routes_until_they_are_gone_or_traefik_is():
@@ -222,11 +222,14 @@ def test_a_service_is_provided_from_loading_its_routes_until_they_are_gone_or_tr
         router.hears(GATEWAY, Provided(proxy="10.0.1.2", loaded=loaded, body=services))
         return router.dispatch.providers.provided(router.now)
 
-    assert provided_after(b"a\nb", loaded=False) == []
-    assert provided_after(b"a\nb", loaded=True) == ["a", "b"]
-    assert provided_after(b"b\nc", loaded=False) == ["b"]
+    assert provided_after(b"a\nb", loaded=False) == {}
+    assert provided_after(b"a\nb", loaded=True) == {"a": 0, "b": 0}
+    router.now += 10
+    assert router.dispatch.providers.provided(router.now) == {"a": 10, "b": 10}
+    assert provided_after(None, loaded=False) == {"a": 0, "b": 0}
+    assert provided_after(b"b\nc", loaded=False) == {"b": 0}
     router.now += PROVIDER_TIMEOUT_S
-    assert provided_after(b"b\nc", loaded=False) == []
+    assert provided_after(b"b\nc", loaded=False) == {}
 
 
 @pytest.mark.parametrize(
