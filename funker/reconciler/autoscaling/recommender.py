@@ -354,7 +354,7 @@ def _limit(
             limit = "engine"
         elif stats.is_cpu_saturated:
             limit = "machine"
-        elif desired >= policy.max:
+        elif desired >= policy.max and stats.ready:  # otherwise calls wait for a cold start
             limit = "max"
     if limit:
         if now - history.limited_at > MAX_SATURATION_GAP_S:

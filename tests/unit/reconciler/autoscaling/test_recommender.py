@@ -234,6 +234,11 @@ def test_the_maximum_is_said_to_be_the_limit_while_calls_wait() -> None:
     assert not watched.sees(1).saturated
 
 
+def test_the_maximum_is_not_the_limit_during_a_slow_cold_start() -> None:
+    watched = Watched(ScalePolicy(min=0, max=1), wanted=1)
+    assert not watched.sees(2 * SATURATED_AFTER_S, waiting=2, ready=0).saturated
+
+
 def test_the_machine_is_said_to_be_the_limit_when_calls_keep_all_cores_busy() -> None:
     watched = Watched(ScalePolicy(min=1, max=4), wanted=4)
     found = watched.sees(SATURATED_AFTER_S + 1, waiting=5, inflight=4, cores=2, cores_per_call=0.45)
