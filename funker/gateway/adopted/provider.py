@@ -7,7 +7,7 @@ tells any gateway which routes that Traefik has loaded.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
@@ -40,7 +40,8 @@ class Selection(NamedTuple):
 
 
 class Document(NamedTuple):
-    services: Sequence[str]
+    #: By name.
+    services: Mapping[str, ProvidedService]
     version: str
     body: bytes
 
@@ -75,7 +76,8 @@ def document_for(selection: Selection, directory: Directory, signer: Signer) -> 
         gateway_url=f"http://{selection.authority}",
         health_path=f"{HEALTH_PATH}?{urlencode(parameters)}",
     )
-    return Document([service.name for service in services], version, json.dumps(document).encode())
+    by_name = {service.name: service for service in services}
+    return Document(by_name, version, json.dumps(document).encode())
 
 
 def _parameters(head: Head) -> list[tuple[str, str]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Iterable, Mapping
 
 from funker.client.transport.event_loop import MIN_STATUS_INTERVAL_S, LoopTransport
 from funker.gateway.adopted import provider
@@ -26,6 +27,7 @@ from funker.protocol.errors import CallError, Unauthorized
 from funker.protocol.key_permissions import TRAEFIK
 from funker.protocol.messages import Provided
 from funker.protocol.upstreams import UPSTREAMS_QUERY, Upstream
+from funker.spec.adoption.traefik.provider import ProvidedService
 
 #: How long a request waits for a new gateway's first list of services. It outlasts a failover.
 FIRST_LIST_TIMEOUT_S = 10.0
@@ -34,6 +36,8 @@ FIRST_LIST_TIMEOUT_S = 10.0
 ROUTERLESS_TIMEOUT_S = 5.0
 #: The number of documents to cache, which is one for each Traefik.
 MAX_CACHED_DOCUMENTS = 64
+#: The number of recent documents whose health checks still count.
+MAX_KNOWN_VERSIONS = 64
 
 _UNAVAILABLE = text_response(503, "No router responds.", [(b"retry-after", b"1")])
 _NO_SERVICE = text_response(
@@ -58,6 +62,8 @@ class ProxyPort:
         self.directory = Directory({}, signer)
         self._is_loaded = asyncio.Event()
         self._documents: dict[Selection, Document] = {}
+        #: The services of recent documents, by version, oldest first.
+        self._versions: dict[str, Mapping[str, ProvidedService]] = {}
         self._attached_at = time.monotonic()
         #: Set when the gateway begins to shut down.
         self.is_closing = False
@@ -123,9 +129,11 @@ class ProxyPort:
         if self.is_closing or time.monotonic() > self._attached_at + ROUTERLESS_TIMEOUT_S:
             return _UNAVAILABLE
         if version := provider.loaded_version(head):
-            document = self._document(Selection.read(head))
-            if version == document.version:
-                self._report(head, document, is_loaded=True)
+            # While services come and go, Traefik's document is never the current one.
+            current = self._document(Selection.read(head)).services
+            loaded = self._versions.get(version, {})
+            if unchanged := [name for name in loaded if loaded[name] == current.get(name)]:
+                self._report(head, unchanged, is_loaded=True)
             else:
                 self._router.report(Provided(proxy=head.client))
         return text_response(200, "ok")
@@ -146,7 +154,7 @@ class ProxyPort:
         if parameter := provider.unknown_parameter(head):
             return text_response(400, f"Unknown parameter {parameter}. Write label=KEY=VALUE.")
         document = self._document(Selection.read(head))
-        self._report(head, document, is_loaded=False)
+        self._report(head, document.services, is_loaded=False)
         return text_response(200, document.body.decode(), content_type=JSON)
 
     def _document(self, selection: Selection) -> Document:
@@ -155,8 +163,12 @@ class ProxyPort:
                 self._documents.clear()
             document = provider.document_for(selection, self.directory, self._signer)
             self._documents[selection] = document
+            self._versions.pop(document.version, None)
+            self._versions[document.version] = document.services
+            if len(self._versions) > MAX_KNOWN_VERSIONS:
+                del self._versions[next(iter(self._versions))]
         return document
 
-    def _report(self, head: Head, document: Document, *, is_loaded: bool) -> None:
-        services = "\n".join(document.services).encode()
-        self._router.report(Provided(proxy=head.client, loaded=is_loaded, body=services))
+    def _report(self, head: Head, services: Iterable[str], *, is_loaded: bool) -> None:
+        body = "\n".join(services).encode()
+        self._router.report(Provided(proxy=head.client, loaded=is_loaded, body=body))

@@ -108,7 +108,7 @@ def document(query="", directory=DIRECTORY):
     ],
 )
 def test_traefik_gets_the_routes_of_its_network_that_have_its_labels(query, services):
-    assert document(query).services == services
+    assert [*document(query).services] == services
 
 
 @pytest.mark.parametrize("query", ["labels=zone=public", "label=zone", "constraints=x"])
