@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from funker.backends.errors import BackendError
-from funker.backends.proxy_setup import UPSTREAM, is_traefik
+from funker.backends.proxy_setup import UPSTREAM
 from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, START_TIMEOUT_S
@@ -25,6 +25,7 @@ from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus
 from funker.spec.adoption.settings import Adoption, read_adoptions
+from funker.spec.adoption.traefik.instances import is_traefik
 
 #: Timeout for the controller to wake all services and withdraw their routes.
 RELEASE_TIMEOUT_S = START_TIMEOUT_S + 30.0
