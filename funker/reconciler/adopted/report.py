@@ -13,20 +13,17 @@ def snapshot_fields(
     service: AdoptedService, *, draining: Container[str], has_routes: bool, is_stale: bool
 ) -> dict[str, Any]:
     """Return the fields that a function's entry lacks. `draining` has task IDs."""
-    settings = service.settings
-    web = settings.web
-    hosts = web.hosts if web else ()
-    summary = {"kind": settings.kind, "hosts": [*hosts], "needs": [*settings.companions]}
+    web = service.settings.web
     if web is None:
-        return {"adopted": summary}
+        return {"adopted": service.summary()}
     upstream = Upstream(
         port=web.port,
         subnets=service.subnets,
-        hosts=hosts if web.is_routed_by_host else (),
+        hosts=web.hosts if web.is_routed_by_host else (),
         routes=web.routes if web.routes and has_routes else {},
         selectors=web.selectors,
         health_path=web.health_path,
-        health_host=next(iter(hosts), ""),
+        health_host=next(iter(web.hosts), ""),
         slots=web.slots or 0,
         timeout_s=float(web.timeout_s or 0),
     )
@@ -43,4 +40,5 @@ def snapshot_fields(
         for task in service.tasks
         if task.address and task.is_up
     ]
-    return {"adopted": summary, "upstream": UpstreamReport(upstream, tasks, is_stale).to_json()}
+    report = UpstreamReport(upstream, tasks, is_stale)
+    return {"adopted": service.summary(), "upstream": report.to_json()}
