@@ -72,7 +72,7 @@ def upgrade(
     report: Report,
     name: str,
     manager: docker.DockerClient,
-    up: Callable[[], None],
+    up: Callable[[], object],
     closed_target: Target | None,
 ) -> None:
     hosts = node_addresses(manager)

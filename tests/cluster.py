@@ -36,6 +36,11 @@ class Cluster:
         """HOST:PORT of a registry for all nodes."""
         return self.env["FUNKER_LAB_REGISTRY"]
 
+    def read_env(self) -> None:
+        """Fill `env` with the variables of the running lab."""
+        exports = shlex.split(self.lab("env").replace("export ", ""))
+        self.env.update(pair.split("=", 1) for pair in exports)
+
     def lab(self, *arguments: str) -> str:
         """Run `scripts/lab ARGUMENTS` on this cluster, and return the standard output."""
         done = subprocess.run(
@@ -84,8 +89,7 @@ def new_lab(*, nodes: int, registry: bool = False) -> Iterator[Cluster]:
             cluster.lab("up", "--nodes", str(nodes), "--private-engine")
             if registry:
                 cluster.lab("registry")
-            exports = shlex.split(cluster.lab("env").replace("export ", ""))
-            cluster.env.update(pair.split("=", 1) for pair in exports)
+            cluster.read_env()
             yield cluster
         finally:
             cluster.lab("down")

@@ -31,8 +31,8 @@ def unpacked(release: str, place: Path) -> Path:
     return place
 
 
-def funker(source: Path, environ: Mapping[str, str], *words: str) -> None:
-    """Run a command of the release in the directory `source`."""
+def funker(source: Path, environ: Mapping[str, str], *words: str) -> str:
+    """Run a command of the release in the directory `source`, and return its standard output."""
     done = subprocess.run(
         [sys.executable, "-m", "funker.cli.main", *words],
         cwd=source,
@@ -44,3 +44,4 @@ def funker(source: Path, environ: Mapping[str, str], *words: str) -> None:
     )
     if done.returncode:
         raise RuntimeError(f"funker {' '.join(words)} failed:\n{done.stderr}")
+    return done.stdout

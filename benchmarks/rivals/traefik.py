@@ -10,6 +10,7 @@ from pathlib import Path
 from benchmarks.rig.processes import responds, running
 from benchmarks.rivals import installed
 
+OFFLINE_OPTIONS = ("--global.checknewversion=false", "--global.sendanonymoususage=false")
 _ROUTES = """
 http:
   routers:
@@ -28,8 +29,7 @@ def options(address: str, routes_file: str) -> list[str]:
     return [
         f"--entrypoints.web.address={address}",
         f"--providers.file.filename={routes_file}",
-        "--global.checknewversion=false",
-        "--global.sendanonymoususage=false",
+        *OFFLINE_OPTIONS,
     ]
 
 

@@ -5,8 +5,13 @@ from __future__ import annotations
 import docker
 import pytest
 
+from benchmarks.adopted import rate, wake_up
+from benchmarks.adopted.rig import proxied_swarm
+from benchmarks.report import Report
 from benchmarks.rig.load import offer
 from benchmarks.rig.swarm import Rig
+from benchmarks.rivals import installed
+from tests.cluster import another_lab
 
 pytestmark = pytest.mark.release
 
@@ -25,3 +30,18 @@ def test_a_benchmark_calls_its_function_through_a_router_of_its_own(
         mine = {"name": rig.full_name("")}
         assert engine.services.list(filters=mine)
     assert not engine.services.list(filters=mine)
+
+
+@pytest.mark.skipif(not installed.has_traefik(), reason="needs micromamba or Traefik")
+def test_the_benchmark_of_adopted_services_measures_both_sides_and_cleans_up(
+    engine: docker.DockerClient,
+) -> None:
+    report = Report("adopted")
+    with another_lab(engine, nodes=2, registry=True) as cluster:
+        with proxied_swarm(cluster) as swarm:
+            wake_up.measure(report, swarm, turns=1)
+            rate.measure(report, swarm, turns=1)
+        assert not swarm.engines[0].services.list()
+        swarm.engines[0].close()
+    assert len(report.figures) == 2 * len(wake_up.CASES) + 1
+    assert all(figure.value and figure.floor for figure in report.figures)

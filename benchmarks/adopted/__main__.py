@@ -1,0 +1,36 @@
+"""Measures adopted services on a swarm of two nodes, behind Traefik. Needs root.
+
+`--only` selects one part. The docstring of each part's module describes what it measures.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from functools import partial
+
+from benchmarks.adopted import idle, rate, stops, wake_up
+from benchmarks.adopted.rig import ProxiedSwarm, proxied_swarm, two_node_lab
+from benchmarks.report import Report, main
+from benchmarks.rig import publishing
+
+PARTS = ("wake-up", "idle", "stops", "rate")
+
+
+def measure(report: Report, *, only: str, turns: int, window: float) -> None:
+    print(publishing.machine(), flush=True)
+    parts: dict[str, Callable[[Report, ProxiedSwarm], None]] = {
+        "wake-up": partial(wake_up.measure, turns=turns),
+        "idle": partial(idle.measure, window_s=window),
+        "stops": stops.measure,
+        "rate": partial(rate.measure, turns=turns),
+    }
+    with two_node_lab() as cluster, proxied_swarm(cluster) as swarm:
+        for name in PARTS if only == "all" else [only]:
+            parts[name](report, swarm)
+            report.add(f"{name}: load average", os.getloadavg()[0], "in the last minute")
+            swarm.remove_services()
+
+
+if __name__ == "__main__":
+    main("adopted", measure, only=("all", *PARTS), turns=5, window=idle.WINDOW_S)
