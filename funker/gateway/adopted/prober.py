@@ -21,9 +21,15 @@ from funker.protocol.upstreams import PROBES_QUERY, ProbeTarget, Upstream
 DEFAULT_PATH = "/_/health"
 #: Without a health path, these statuses mean that a proxy in the container lacks its backend.
 _STARTING_STATUSES = (502, 503, 504)
-#: The first probe of a `starting` task waits this long, which is about the time to create its
-#: network interface. After an unanswered ARP request, Linux sends the next only a second later.
-INTERFACE_DELAY_S = 0.5
+#: The first probe of a `starting` task waits at least this long for its network interface, which an
+#: idle node creates in 0.2 to 0.3 s. After an unanswered ARP request, Linux sends the next only a
+#: second later, and changing that takes NET_ADMIN.
+INTERFACE_DELAY_S = 0.35
+#: On slower nodes, each service's delay adapts by these factors, up to this limit.
+_DELAY_INCREASE = 1.5
+_DELAY_DECREASE = 0.85
+MAX_INTERFACE_DELAY_S = 2.0
+_UNREACHABLE = "the gateway can't reach its port"
 #: Probes get rarer, and wait longer for a connection, in proportion to the time since the first.
 _BACKOFF_RATIO = 0.02
 MIN_INTERVAL_S = 0.02
@@ -49,6 +55,8 @@ class Prober:
         #: The router's latest list, and the loop for each of its tasks, by task ID.
         self._targets: dict[str, ProbeTarget] = {}
         self._loops: dict[str, asyncio.Task[None]] = {}
+        #: The delay of the first probe, by service.
+        self._delays_s: dict[str, float] = {}
 
     async def run(self) -> None:
         """Probe the tasks that the router lists, until the connection to it is closed."""
@@ -69,10 +77,10 @@ class Prober:
 
     async def _probe_repeatedly(self, task: str) -> None:
         started_at = time.monotonic()
-        while (
-            not self._targets[task].is_running and time.monotonic() < started_at + INTERFACE_DELAY_S
-        ):
+        delay_s = self._delays_s.get(self._targets[task].function, INTERFACE_DELAY_S)
+        while not self._targets[task].is_running and time.monotonic() < started_at + delay_s:
             await asyncio.sleep(MIN_INTERVAL_S)
+        is_first = True
         reported = ""
         while True:
             target = self._targets[task]
@@ -80,11 +88,31 @@ class Prober:
             interval_s = min(max(MIN_INTERVAL_S, elapsed_s * _BACKOFF_RATIO), MAX_INTERVAL_S)
             if (upstream := self._upstreams().get(target.function)) is not None:
                 problem = await probe(target, upstream, MIN_CONNECT_TIMEOUT_S + 2 * interval_s)
+                if is_first and not (target.is_running or target.is_stale):
+                    self._record_delay(target.function, next_interface_delay(delay_s, problem))
+                is_first = False
                 if not problem or (problem != reported and elapsed_s > REPORT_AFTER_S):
                     self._router.report(Probed(task=task, problem=problem))
                     reported = problem
                 interval_s = interval_s if problem else REPEAT_INTERVAL_S
             await asyncio.sleep(interval_s)
+
+    def _record_delay(self, service: str, delay_s: float) -> None:
+        self._delays_s[service] = delay_s
+        for removed in self._delays_s.keys() - self._upstreams().keys():
+            del self._delays_s[removed]
+
+
+def next_interface_delay(delay_s: float, problem: str) -> float:
+    """Return the delay for a service's next task, given the result of a first probe.
+
+    The best time for that probe is after the interface is up, and before the server is ready.
+    """
+    if problem.startswith(_UNREACHABLE):
+        return min(delay_s * _DELAY_INCREASE, MAX_INTERFACE_DELAY_S)
+    if problem:
+        return delay_s
+    return max(delay_s * _DELAY_DECREASE, INTERFACE_DELAY_S)
 
 
 async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
@@ -101,7 +129,7 @@ async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: floa
     except ConnectionRefusedError:
         return f"nothing listens on its port {upstream.port}"
     except OSError:
-        return f"the gateway can't reach its port {upstream.port}"
+        return f"{_UNREACHABLE} {upstream.port}"
     try:
         writer.write(f"GET {path} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
         async with asyncio.timeout(RESPONSE_TIMEOUT_S):
