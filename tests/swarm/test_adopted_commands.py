@@ -104,12 +104,14 @@ def stack(engine, funker, module_names, docker_command):
     host, port = engine.info()["Swarm"]["NodeAddr"], free_port()
     options = ("--http", str(port), "--dashboard-host", host, "--remote-deploy")
     up = funker.ok("up", "--reset", *options, "--proxy-network", network)
+    earlier_keys = key_names(funker)
     token = funker.ok("keys", "create", key, "--call", "*,funker.fleet", "--json").json["token"]
     yield Stack(name, network, secret, Gateway(f"http://{host}:{port}"), token, up.stderr)
     docker_command("stack", "rm", name)
     funker.ok("up", "--reset")
-    funker.ok("keys", "rm", key)
-    funker.ok("down", "-y")
+    for created in key_names(funker) - earlier_keys:  # `funker open` creates one, too
+        funker.ok("keys", "rm", created)
+    assert "the keys stay" not in funker.ok("down", "-y").stdout
 
 
 @pytest.fixture
@@ -118,6 +120,10 @@ def untouched(engine, stack):
     before = engine.api.inspect_service(stack / "wiki")
     yield
     assert engine.api.inspect_service(stack / "wiki")["Version"] == before["Version"]
+
+
+def key_names(funker):
+    return {key["name"] for key in funker.ok("keys", "ls", "--json").json}
 
 
 def replicas(engine, name):
@@ -243,6 +249,13 @@ def test_lists_of_functions_leave_it_out(stack, method, path, body):
 def test_a_secret_that_it_uses_isn_t_replaced(funker, stack, untouched):
     refused = funker("secret", "create", "--replace", stack.secret, "-", stdin=b"new")
     assert (refused.code, f"adopted service {stack / 'wiki'} uses" in refused.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(("command", "is_offered"), [("logs", True), ("rm", False)])
+def test_only_commands_that_accept_it_complete_its_name(funker, stack, command, is_offered):
+    shell = {"_FUNKER_COMPLETE": "complete_bash", "COMP_WORDS": f"funker {command} shop"}
+    offered = funker(env={**shell, "COMP_CWORD": "2"}).stdout.split()
+    assert (stack / "wiki" in offered) == is_offered
 
 
 def test_ls_says_what_wakes_each_and_why_one_can_t_start(funker, stack):
