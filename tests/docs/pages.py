@@ -46,6 +46,7 @@ NEEDS = {
     "index": "It takes packages or images from an index.",
     "host": "It speaks to a host that is an example.",
     "client": "It takes a program that isn't part of this project.",
+    "stack": "It is a part of the reader's stack. test_label_examples.py checks its labels.",
 }
 
 _BLOCK = re.compile(r"^( *)```(\w*)(?: +needs=(\w+))?\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)

@@ -27,6 +27,8 @@ _hosts_in_text = re.compile(
 _hosts_in_options = re.compile(
     rf"(?:(?<!\S)-h ?|(?:host|server)=|-host ){_NAME}(?![\w:/])", re.IGNORECASE
 ).findall
+#: Finds the service in `tasks.service`.
+_task_lookups = re.compile(r"\btasks\.([\w-]+|\{\{\.Service\.Name\}\})").findall
 #: Matches variables whose whole value is a host name, or a list of them.
 _is_host_variable = re.compile(
     r"HOST|SERVER|ADDR|ENDPOINT|UPSTREAM|_UR[LI]$|^(?:REDIS|MEMCACHED?)$", re.IGNORECASE
@@ -159,12 +161,15 @@ def _forward_auth_hosts(service: ServiceDescription) -> Iterator[str]:
                 yield in_url or with_port
 
 
+def looks_up_peers(service: ServiceDescription) -> bool:
+    """Whether it names `tasks.NAME` of itself, which is how the members of a cluster meet."""
+    own_names = {service.name, *service.aliases, "{{.Service.Name}}"}
+    return any(not own_names.isdisjoint(_task_lookups(text)) for _, text in _texts(service))
+
+
 def mentioned_hosts(service: ServiceDescription) -> Iterator[tuple[str, str]]:
     """Yield the host names in a service's variables and command, each with its place."""
-    command = " ".join(word for word in service.arguments if len(word) <= _MAX_VALUE_CHARS)
-    variables = [item for item in service.environment.items() if len(item[1]) <= _MAX_VALUE_CHARS]
-    for place, template in (*variables, (COMMAND, command)):
-        text = _STACK_TEMPLATE.sub(lambda _: service.stack, template)
+    for place, text in _texts(service):
         if _is_host_variable(place):
             for host in text.split(","):
                 yield host.strip().removeprefix("tasks."), place
@@ -172,3 +177,11 @@ def mentioned_hosts(service: ServiceDescription) -> Iterator[tuple[str, str]]:
             yield host, place
         for in_url, with_port in _hosts_in_text(text):
             yield in_url or with_port, place
+
+
+def _texts(service: ServiceDescription) -> Iterator[tuple[str, str]]:
+    """Yield the name and the value of each variable, and then the command."""
+    command = " ".join(word for word in service.arguments if len(word) <= _MAX_VALUE_CHARS)
+    variables = [item for item in service.environment.items() if len(item[1]) <= _MAX_VALUE_CHARS]
+    for place, template in (*variables, (COMMAND, command)):
+        yield place, _STACK_TEMPLATE.sub(lambda _: service.stack, template)

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from funker.spec.adoption import labels as label
-from funker.spec.adoption.dependencies import Dependencies
+from funker.spec.adoption.dependencies import Dependencies, looks_up_peers
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.images import DATABASES, has_data_mount, image_name
 from funker.spec.adoption.labels import AdoptionLabels, Metric, read_labels
@@ -277,6 +277,18 @@ class _Reader:
         elif self._kind == "companion" and service.has_several_replicas and not has_count:
             problem = "it has several replicas, and would wake with one"
             yield Finding(problem, f"Set the label {label.MAX} to their number")
+        elif not self.labels.scale.get("min") and (evidence := self._cluster_evidence):
+            yield Finding(
+                f"{evidence}, so it may be a cluster that needs all of them",
+                f"Set the label {label.MIN} to the number that it needs",
+            )
+
+    @property
+    def _cluster_evidence(self) -> str:
+        """Why its replicas don't seem to be interchangeable, or ""."""
+        if any(".Task.Slot" in mount.source for mount in self.service.mounts):
+            return "its replicas have a volume each"
+        return "its replicas look each other up" if looks_up_peers(self.service) else ""
 
     def _sleep_obstacles(self) -> Iterator[Finding]:
         """Yield the reasons why the service must keep at least one replica."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from funker.backends.proxy_setup import ENDPOINT, endpoint_url, instructions
+from funker.backends.proxy_setup import ENDPOINT, instructions
 from funker.spec.adoption.service import ServiceDescription
 
 
@@ -33,7 +33,8 @@ def traefik(*arguments, name="traefik", network="proxy", **environment):
     ],
 )
 def test_the_url_selects_the_services_that_traefik_routes_to(service, query):
-    assert endpoint_url(service) == ENDPOINT + query
+    lines = instructions([service], ["proxy"])
+    assert any(line.endswith(f"=http://{ENDPOINT}{query}") for line in lines)
 
 
 @pytest.mark.parametrize(
@@ -45,7 +46,11 @@ def test_the_url_selects_the_services_that_traefik_routes_to(service, query):
         ([], "the upstream funker_gateway:8081"),
         ([traefik("--providers.swarm", name="edge")], "the arguments of edge:"),
         ([traefik("--providers.swarm", network="other")], "the arguments of Traefik:"),
-        ([traefik(TRAEFIK_PROVIDERS_SWARM="true")], f"TRAEFIK_PROVIDERS_HTTP_ENDPOINT={ENDPOINT}"),
+        ([traefik(TRAEFIK_PROVIDERS_SWARM="true")], "TRAEFIK_PROVIDERS_HTTP_ENDPOINT=http://"),
+        (
+            [ServiceDescription(name="edge", image="traefik:v2.11", networks=("proxy",))],
+            f"--providers.http.endpoint=http://traefik:TOKEN@{ENDPOINT}\n",
+        ),
         ([traefik("--providers.swarm.constraints=!Label(`a`,`1`)")], "ignores the constraints"),
     ],
 )

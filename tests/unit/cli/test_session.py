@@ -154,7 +154,11 @@ def test_only_the_session_knows_one_backend_from_another() -> None:
             continue
         if found := _knowledge(path.read_text()):
             knowing[name] = found
-    assert knowing == {}
+    # These name no backend, but a provider of Traefik and a volume driver of Docker.
+    assert knowing == {
+        "spec/adoption/traefik/service_labels.py": ["swarm"],
+        "spec/attachments.py": ["local"],
+    }
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,9 @@ from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.traefik.index import LabelIndex
 from funker.spec.adoption.traefik.label_tree import BOOLEANS
 from funker.spec.adoption.traefik.service_labels import (
+    DOCKER_PROVIDER,
     GATEWAY_URL,
+    SWARM_PROVIDER,
     LoadBalancer,
     ServiceLabels,
     names_gateway,
@@ -49,7 +51,7 @@ def sleep_obstacles(
         return
     if service.leads_to_gateway:
         # Traefik ignores a service that has labels with both prefixes.
-        prefix = "docker" if service.root.find("docker") else "swarm"
+        prefix = DOCKER_PROVIDER if service.root.find(DOCKER_PROVIDER) else SWARM_PROVIDER
         yield Finding(
             "Traefik drops its routers while it has no tasks",
             f"Add the label traefik.{prefix}.lbswarm=true",
@@ -85,7 +87,9 @@ def _router_obstacles(service: ServiceLabels) -> Iterator[Finding]:
     protocols = [protocol for protocol in ("tcp", "udp") if service.root.find(protocol)]
     for protocol in protocols:
         yield Finding(f"it has Traefik labels for {protocol.upper()}, which bypasses the gateway")
-    if not service.routers and not protocols:
+    if not service.routers and service.root.find("frontend"):
+        yield Finding("its labels are for Traefik 1", "Upgrade to Traefik 2.11 or later")
+    elif not service.routers and not protocols:
         yield Finding(
             "it has no Traefik router with a rule, and Funker doesn't know Traefik's default rule",
             "Add a label like traefik.http.routers.NAME.rule=Host(`app.example.com`)",
@@ -159,7 +163,7 @@ def _host_routing_obstacles(service: ServiceLabels, index: LabelIndex) -> Iterat
                 f"its router {router.name} matches hosts that its rule doesn't name",
                 f"Require Host(`...`) in each alternative of the rule, or {use_provider}",
             )
-    if service.root.find("docker") and service.root.find("swarm"):
+    if service.root.find(DOCKER_PROVIDER) and service.root.find(SWARM_PROVIDER):
         yield Finding(
             "Traefik ignores it, because it has both traefik.docker and traefik.swarm labels",
             "Rename the traefik.docker labels to traefik.swarm",

@@ -17,6 +17,9 @@ from funker.spec.adoption.traefik.rules import Rule, parse_rule
 from funker.spec.parse.values import is_port
 
 GATEWAY_URL = f"http://funker_gateway:{PROXY_PORT}"
+#: The provider for swarm services in Traefik 2, and in Traefik 3. Each has labels of its own.
+DOCKER_PROVIDER = "docker"
+SWARM_PROVIDER = "swarm"
 
 #: Whether a URL starts with one of the gateway's names, whatever the port.
 names_gateway = re.compile(r"https?://(tasks\.)?funker[-_]gateway\b").match
@@ -26,8 +29,7 @@ _is_proxy_port = re.compile(rf"http://(tasks\.)?funker[-_]gateway:{PROXY_PORT}/?
 def label_name(reference: str) -> str | None:
     """Return the name that a reference has in labels, or None if it is another provider's."""
     name, at, provider = reference.partition("@")
-    # The provider for swarm services is `docker` in Traefik 2, and `swarm` in Traefik 3.
-    return name if not at or provider in ("docker", "swarm") else None
+    return name if not at or provider in (DOCKER_PROVIDER, SWARM_PROVIDER) else None
 
 
 class LoadBalancer:
@@ -98,7 +100,8 @@ class ServiceLabels:
 
     @property
     def is_routed(self) -> bool:
-        return self.is_enabled and bool(self.root.children.keys() - {"docker", "swarm"})
+        sections = self.root.children.keys() - {DOCKER_PROVIDER, SWARM_PROVIDER}
+        return self.is_enabled and bool(sections)
 
     @cached_property
     def used_balancers(self) -> list[LoadBalancer]:

@@ -80,6 +80,9 @@ def test_a_mount_lowers_the_default_maximum(mount, labels, expected):
         (web(is_replicated=False), "isn't `replicated`"),
         (web(networks=("other",)), "funker up --proxy-network other"),
         (web(networks=()), "no overlay network"),
+        (web(mounts=(DataMount("/data", "data_{{.Task.Slot}}"),)), "a volume each"),
+        (web(arguments=("-retry-join=tasks.web",)), "look each other up"),
+        (web(environment={"PEERS": "tasks.{{.Service.Name}}:7946"}), "look each other up"),
         (web({"traefik.tcp.routers.ssh.rule": "HostSNI(`*`)"}), "TCP"),
         (web({"funker.enable": "ture"}), "neither true nor false"),
         (web({"funker.scale.idle": "soon"}), "label funker.scale.idle"),
@@ -99,6 +102,11 @@ def test_the_count_is_left_alone_if_the_load_is_unknown_or_a_label_is_invalid(de
     result = adoption(description)
     assert result.scale is None
     assert reason in obstacles(result)
+
+
+def test_a_cluster_scales_above_the_minimum_that_its_labels_state():
+    cluster = web({"funker.scale.min": "3"}, arguments=("-retry-join=tasks.web",))
+    assert limits(adoption(cluster)) == (3, 20)
 
 
 @pytest.mark.parametrize(

@@ -174,6 +174,7 @@ def test_labels_that_cannot_be_copied_whole_are_an_obstacle(lines, expected):
     ("wiki", "expected"),
     [
         (labels("traefik.enable=true"), "default rule"),
+        (labels("traefik.frontend.rule=Host:a.example.com", "traefik.port=80"), "Traefik 1"),
         (labels("routers.wiki.rule=Host(`a`)"), "no port"),
     ],
 )
