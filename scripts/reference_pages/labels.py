@@ -75,7 +75,8 @@ def page() -> str:
             ),
         ),
         "## Adopted services",
-        "A service with `funker.enable` is [adopted](../guides/adopt.md), and has only these labels.",
+        "A service with `funker.enable` is [adopted](../guides/adopt.md), and has only these "
+        "labels.",
         markdown.table(
             ("Label", "Meaning", "Default"),
             (

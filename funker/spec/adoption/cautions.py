@@ -9,7 +9,7 @@ from funker.names.lookup import short
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.images import has_data_mount
 from funker.spec.adoption.inventory import InventoryItem
-from funker.spec.adoption.roles import STORES, Role, background_work
+from funker.spec.adoption.roles import STORES, Role, background_work, is_backend
 
 #: Matches the options with which Redis is only a cache.
 _has_cache_options = re.compile(r"--maxmemory-policy[ =]allkeys").search
@@ -28,7 +28,7 @@ def find_cautions(item: InventoryItem, role: Role) -> Iterator[Finding]:
         problem = f"its image has a VOLUME at {', '.join(unmounted)}, which each sleep empties"
         yield Finding(problem, "Mount a named volume there first")
     public_networks = [name for name in service.networks if name not in item.private_networks]
-    if role in STORES and public_networks:
+    if (role in STORES or is_backend(item)) and public_networks:
         problem = f"other stacks can reach it on {public_networks[0]}, and wouldn't wake it"
         yield Finding(problem, "Check that none uses it")
     if work := background_work(item):

@@ -23,9 +23,9 @@ _NAME = r"(?:tasks\.)?([a-z0-9][\w.-]*)"
 _hosts_in_text = re.compile(
     rf"(?:://(?:[^/\s]*@)?{_NAME})|(?:(?<![\w.:/-]){_NAME}:\d{{2,5}}(?![\w.:@-]))", re.IGNORECASE
 ).findall
-#: Finds the host in `-h host`, `--db-host=host` and a connection string's `host=host`.
+#: Finds the host in `-h host`, `--db-host=host`, `host=host` and YAML's `host: host`.
 _hosts_in_options = re.compile(
-    rf"(?:(?<!\S)-h ?|(?:host|server)=|-host ){_NAME}(?![\w:/])", re.IGNORECASE
+    rf"(?:(?<!\S)-h ?|(?:host|server)=|-host |host: ){_NAME}(?![\w:/])", re.IGNORECASE
 ).findall
 #: Finds the service in `tasks.service`.
 _task_lookups = re.compile(r"\btasks\.([\w-]+|\{\{\.Service\.Name\}\})").findall

@@ -62,6 +62,10 @@ _BACKGROUND_WORK = {
     "background jobs": "nextcloud immich-server gitlab-ce gitlab-ee jenkins discourse",
     "mail campaigns": "listmonk mautic keila mailtrain",
 }
+#: Apps that other services connect to, although they also have a web interface.
+_BACKEND_IMAGES = (
+    "mailhog mailpit maildev loki mimir tempo jaeger zipkin pushgateway minio ollama gotenberg"
+)
 
 
 def _word_search(words: str) -> re.Pattern[str]:
@@ -69,6 +73,7 @@ def _word_search(words: str) -> re.Pattern[str]:
 
 
 _BACKGROUND_PATTERNS = {work: _word_search(words) for work, words in _BACKGROUND_WORK.items()}
+_BACKEND_IMAGE = _word_search(_BACKEND_IMAGES)
 _ONE_SHOT_NAME = _word_search("init setup migrate migrations? seed")
 _SCHEDULER_WORD = _word_search("cron crond cronjob scheduler beat backups? schedule:work")
 _WORKER_NAME = _word_search("workers? sidekiq celery consumer queue horizon runner")
@@ -107,6 +112,10 @@ def role_of(item: InventoryItem, *, is_web: bool) -> Role:
 
 def is_shell(item: InventoryItem) -> bool:
     return image_name(item.description.image) in _SHELL_IMAGES
+
+
+def is_backend(item: InventoryItem) -> bool:
+    return bool(_BACKEND_IMAGE.search(image_name(item.description.image)))
 
 
 def background_work(item: InventoryItem) -> str:

@@ -39,13 +39,16 @@ _POLL_INTERVAL_S = 0.5
 
 
 @contextlib.contextmanager
-def handed_back(engine: Engine, services: Iterable[Service]) -> Iterator[list[str]]:
+def handed_back(
+    engine: Engine, services: Iterable[Service], *, has_proxy_network: bool
+) -> Iterator[list[str]]:
     """Hand back the adopted ones among `services`, around a block that removes the controller.
 
     Yields a list that has lines for the user after the block.
     """
     lines: list[str] = []
-    if not any(map(is_adopted_service, services)):
+    # A proxy may still have the routes of a service whose labels were just removed.
+    if not (has_proxy_network or any(map(is_adopted_service, services))):
         yield lines
         return
     hand_back = _HandBack(engine)

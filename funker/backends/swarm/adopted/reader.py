@@ -162,7 +162,10 @@ def adopted_function(
     is_paused = adoption.scale is not None and is_locked(service) and _is_paused(service)
     findings = (*adoption.obstacles, *adoption.warnings, *[_PAUSED_UPDATE] * is_paused)
     warnings = tuple(map(str, findings))
-    has_missing = running < wanted and any(map(is_wanted, tasks))
+    # During a wake-up, the only tasks may be those that the last sleep is still removing.
+    is_scheduled = any(task.get("DesiredState") != "remove" for task in tasks)
+    problem = missing_replicas_reason(spec, tasks) if running < wanted and is_scheduled else ""
+    is_failing = problem and (crash_loop_reason(tasks) or not any(map(is_wanted, tasks)))
     return DeployedFunction(
         spec=FunctionSettings(
             name=spec["Name"],
@@ -184,9 +187,8 @@ def adopted_function(
         template=template_of(spec),
         updating=is_updating(service),
         warnings=warnings,
-        problem=(missing_replicas_reason(spec, tasks) if has_missing else "")
-        or "; ".join(warnings),
-        failing=crash_loop_reason(tasks) if has_missing else "",
+        problem=problem or "; ".join(warnings),
+        failing=problem if is_failing else "",
         adopted=AdoptedService(
             settings=adoption,
             subnets=layout.subnets(web.networks) if web else (),

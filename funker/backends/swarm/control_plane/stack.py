@@ -209,7 +209,11 @@ def down(engine: Engine) -> list[str]:
         saved_settings.save(
             engine, {"settings": without_defaults(previous_settings(engine, all_services))}
         )
-    with handed_back(engine, existing) as adopted_lines, ThreadPoolExecutor() as pool:
+    has_proxy_network = any(proxy_networks.ids_in(service["Spec"]) for service in to_remove)
+    with (
+        handed_back(engine, existing, has_proxy_network=has_proxy_network) as adopted_lines,
+        ThreadPoolExecutor() as pool,
+    ):
         if names:
             report_progress(f"removing the services {', '.join(names)}")
         # In parallel, because each removal waits 2 s between the DNS update and the signal.

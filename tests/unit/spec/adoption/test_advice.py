@@ -189,6 +189,7 @@ def test_a_service_that_must_stay_awake_gets_the_reason(advice_for, service, oth
         (REDIS | {"command": "redis-server --maxmemory-policy allkeys-lru"}, ""),
         ({"image": "memcached"}, ""),
         (web("it", image="docker.n8n.io/n8nio/n8n:1"), "pauses its scheduled workflows"),
+        (web("it", image="mailhog/mailhog"), "other stacks can reach it on proxy"),
         (web("it", image="traefik/whoami"), ""),
         (web("it", labels=["funker.enable=true"]), "no effect outside `deploy:`"),
     ],

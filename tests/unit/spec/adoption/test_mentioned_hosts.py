@@ -29,6 +29,7 @@ def callees(caller, *others):
         ("DSN", "Server=db;Database=app", True),
         ("DSN", "app:secret@tcp(db:3306)/app", True),
         ("DB_HOST", '{{ index .Service.Labels "com.docker.stack.namespace" }}_db', True),
+        ("CONFIG", "database:\n  host: db\n  port: 5432", True),
         ("DB_NAME", "db", False),
         ("DSN", "postgres://db:secret@example.com/db", False),
         ("DB_HOST", "db.example.com", False),

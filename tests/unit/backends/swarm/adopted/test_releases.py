@@ -103,3 +103,18 @@ def test_a_release_of_all_services_lasts_until_it_is_undone():
 )
 def test_an_unfinished_update_locks_the_replica_count(state, replicas, expected):
     assert is_locked({"Spec": spec({}, replicas), "UpdateStatus": {"State": state}}) == expected
+
+
+@pytest.mark.parametrize(
+    ("desired", "state", "problem"),
+    [
+        ("shutdown", "failed", "1 replica has ended, and the restart policy starts none: exit 1"),
+        ("remove", "running", ""),
+    ],
+)
+def test_a_service_that_the_swarm_has_given_up_on_is_failing(desired, state, problem):
+    created = "2026-01-01T00:00:00Z"
+    status = {"State": state, "Err": "exit 1", "Timestamp": created}
+    tasks = [RUNNING | {"CreatedAt": created, "DesiredState": desired, "Status": status}]
+    function = observe(Releases(), 0, SLEEPS, 1, tasks=tasks)
+    assert (function.problem, function.failing) == (problem, problem)
