@@ -6,8 +6,9 @@
 `steady` sends a mix at a fixed rate until FILE is removed. `once` sends so many requests of this
 duration, all at once. Both create FILE when they begin.
 
-Prints {host: {outcome: count}}. An outcome is "200 " and the server's peer, another status, or the
-name of an error. No request is repeated, and none waits for an earlier one.
+Prints {host: {outcome: count}}. An outcome is the name of an error, or a status with the start of
+the body. That is the server's peer after a success, and otherwise shows which proxy has responded.
+No request is repeated, and none waits for an earlier one.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ DURATIONS_S = (0.2, 1.0, 5.0)
 #: Requests per second for each host.
 RATE = 5
 TIMEOUT_S = 60.0
+MAX_BODY_BYTES = 100
 #: Enough for all requests in flight, even if many of them hang.
 MAX_THREADS = 4000
 
@@ -56,7 +58,7 @@ def post(proxy: str, host: str, seconds: float) -> str:
             body = response.read()
         except (OSError, http.client.HTTPException) as error:
             return type(error).__name__
-    return f"200 {body.decode()}" if response.status == 200 else str(response.status)
+    return f"{response.status} {body[:MAX_BODY_BYTES].decode(errors='replace').strip()}"
 
 
 def main(mode: str, proxy: str, file: str, *arguments: str) -> None:

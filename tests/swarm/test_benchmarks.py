@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import docker
 import pytest
 
@@ -41,7 +43,7 @@ def test_the_benchmark_of_adopted_services_measures_both_sides_and_cleans_up(
         with proxied_swarm(cluster) as swarm:
             wake_up.measure(report, swarm, turns=1)
             rate.measure(report, swarm, turns=1)
-        assert not swarm.engines[0].services.list()
-        swarm.engines[0].close()
+        with closing(docker.DockerClient(cluster.hosts[0])) as manager:
+            assert not manager.services.list()
     assert len(report.figures) == 2 * len(wake_up.CASES) + 1
     assert all(figure.value and figure.floor for figure in report.figures)
