@@ -21,8 +21,11 @@ from typing import NamedTuple
 from funker.gateway.http.parser import Head
 from funker.gateway.request.adopted_request import SERVICE_HEADER_NAME
 from funker.gateway.request.routes import host_of
-from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, Upstream
+from funker.protocol.upstreams import Upstream
 
+#: How long a copy of routes works after they have changed. Traefik polls the gateway every 5 s, and
+#: would need up to 15 s to see the same change in a service's labels.
+OUTDATED_ROUTES_TIMEOUT_S = 20.0
 #: Length of a signature, in hex digits.
 _SIGNATURE_CHARS = 32
 #: The number of proxy addresses whose services are cached.
@@ -74,13 +77,16 @@ class Directory:
         """Return the next version, which accepts this one's headers while Traefik catches up."""
         directory = Directory(upstreams, self._signer)
         for value, (service, expires_at) in self._headers.items():
-            retired = _Header(service, min(expires_at, now + PROVIDER_TIMEOUT_S))
+            retired = _Header(service, min(expires_at, now + OUTDATED_ROUTES_TIMEOUT_S))
             directory._headers.setdefault(value, retired)
         return directory
 
     def expire_headers(self, now: float) -> None:
         for value in [value for value, header in self._headers.items() if now >= header.expires_at]:
             del self._headers[value]
+
+    def accepts(self, header_value: str) -> bool:
+        return header_value.encode() in self._headers
 
     def service(self, head: Head) -> str:
         """Return the name of the request's service, or ""."""

@@ -136,6 +136,9 @@ class ProxyPort:
                 self._report(head, unchanged, is_loaded=True)
             else:
                 self._router.report(Provided(proxy=head.client))
+            usable = [name for name in loaded if self.directory.accepts(loaded[name].header_value)]
+            if len(usable) < len(loaded):
+                self._report(head, usable, is_loaded=False)
         return text_response(200, "ok")
 
     async def _document_response(self, head: Head) -> Response:

@@ -56,9 +56,11 @@ class _State:
     #: When a wake-up was first held back. It goes on even if the request gives up meanwhile.
     waking_since: float | None = None
     drain: Drain | None = None
-    #: The reported problem, and since when there has been any.
+    #: The reported problem.
     problem: str = ""
-    problem_since: float = math.inf
+    #: The current problem without its details, and when it began.
+    problem_kind: str = ""
+    problem_since: float = 0.0
 
 
 class Supervisor:
@@ -110,7 +112,9 @@ class Supervisor:
             status = state.status = router.functions.get(name, FunctionStatus())
             state.is_verified = state.is_verified or bool(status.free or status.busy)
             problem = next(self._problems(state, now), "")
-            state.problem_since = min(state.problem_since, now) if problem else math.inf
+            if (kind := problem.partition(":")[0]) != state.problem_kind:
+                state.problem_kind = kind
+                state.problem_since = now
             problem = problem if now >= state.problem_since + REPORT_AFTER_S else ""
             if problem != state.problem:
                 state.problem = problem
@@ -193,8 +197,9 @@ class Supervisor:
         is_expected = state.is_verified and not state.service.is_withdrawn
         if is_expected and not self._leads_to_gateway(state):
             yield (
-                "Traefik hasn't loaded its routes from the gateway, so it stays awake. Give "
-                "Traefik the options that `funker adopt` prints, and see Traefik's log"
+                "Traefik hasn't loaded its routes from the gateway: it stays awake, and outdated "
+                "routes get 404. Give Traefik the options that `funker adopt` prints, with a valid "
+                "token, and see Traefik's log"
             )
 
     # Commands

@@ -99,6 +99,28 @@ def has_enable_label(labels: Mapping[str, str]) -> bool:
     return labels.get(ENABLE, "").strip().lower() not in _FALSE
 
 
+def is_enable_label(name: str) -> bool:
+    """Whether a name is `funker.enable`, or a common misspelling of it."""
+    return name.strip().lower() in (ENABLE, f"{ENABLE}d")
+
+
+def misspelled_enable_label(labels: Mapping[str, str]) -> str:
+    """Return a label such as `funker.enabled` that stands in for `funker.enable`, or ""."""
+    if ENABLE in labels:
+        return ""
+    names = filter(is_enable_label, labels)
+    return next((name for name in names if labels[name].strip().lower() not in _FALSE), "")
+
+
+def asks_for_adoption(labels: Mapping[str, str], container_labels: Mapping[str, str]) -> bool:
+    """Whether the user has tried to adopt a service, even if the label has no effect."""
+    return (
+        has_enable_label(labels)
+        or has_enable_label(container_labels)
+        or bool(misspelled_enable_label(labels))
+    )
+
+
 def is_enabled(labels: Mapping[str, str]) -> bool:
     return labels.get(ENABLE, "").strip().lower() in _TRUE
 

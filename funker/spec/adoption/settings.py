@@ -79,8 +79,7 @@ class Adoption:
 
 
 def is_adopted(service: ServiceDescription) -> bool:
-    """Whether the user has tried to adopt the service, even if the label has no effect."""
-    return any(map(label.has_enable_label, (service.labels, service.container_labels)))
+    return label.asks_for_adoption(service.labels, service.container_labels)
 
 
 def read_adoptions(
@@ -116,7 +115,9 @@ def traefik_labels(services: Collection[ServiceDescription]) -> TraefikLabels:
 
 def _why_not_enabled(service: ServiceDescription) -> Iterator[Finding]:
     yield from read_labels(service.labels).errors
-    if not label.has_enable_label(service.labels):
+    if misspelled := label.misspelled_enable_label(service.labels):
+        yield Finding(f"label {misspelled} is misspelled", f"Write it as {label.ENABLE}")
+    elif not label.has_enable_label(service.labels):
         problem = f"{label.ENABLE} is a label of its containers, and not of the service"
         yield Finding(problem, "Move Funker's labels under `deploy:`")
 

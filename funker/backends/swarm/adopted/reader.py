@@ -35,7 +35,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.stack_versions import template_of
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.labels import ENABLE, STICKY
+from funker.spec.adoption.labels import is_enable_label, STICKY
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.settings import Adoption
 from funker.spec.attachments import is_shared_volume
@@ -110,7 +110,9 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
     )
     if is_adoptable(service):
         return description
-    labels = {name: value for name, value in description.labels.items() if name != ENABLE}
+    labels = {
+        name: value for name, value in description.labels.items() if not is_enable_label(name)
+    }
     return replace(description, labels=labels, container_labels={})
 
 

@@ -15,7 +15,7 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.tasks import serving_node
-from funker.spec.adoption.labels import has_enable_label
+from funker.spec.adoption.labels import asks_for_adoption
 
 #: The container label whose value is the name of a controller component, such as `router`.
 COMPONENT_LABEL = "funker.control"
@@ -46,8 +46,7 @@ def is_adopted_service(service: Service) -> bool:
     """Whether `Backend.adopted` lists the service."""
     if is_function(service) or component_of(service):
         return False
-    container_labels = container_of(service).get("Labels") or {}
-    return has_enable_label(labels_of(service)) or has_enable_label(container_labels)
+    return asks_for_adoption(labels_of(service), container_of(service).get("Labels") or {})
 
 
 def registry(engine: Engine) -> str:

@@ -5,13 +5,13 @@ import json
 import pytest
 
 from funker.gateway.adopted import provider
-from funker.gateway.adopted.directory import Directory, Signer
+from funker.gateway.adopted.directory import OUTDATED_ROUTES_TIMEOUT_S, Directory, Signer
 from funker.gateway.http.parser import Head
 from funker.gateway.request.adopted_request import AdoptedRequest
 from funker.gateway.request.function_cache import FunctionCache
 from funker.gateway.request.routes import Target
 from funker.protocol.status import FunctionStatus
-from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, Upstream
+from funker.protocol.upstreams import Upstream
 
 SIGNER = Signer(b"secret")
 PROXY = "10.0.1.2"
@@ -60,10 +60,10 @@ def test_a_signed_header_or_a_claimed_host_selects_a_service_on_the_network(requ
 def test_a_copy_of_routes_that_have_changed_works_only_while_traefik_catches_up():
     with_login = {**ROUTES, "middlewares": {"login": {"basicAuth": {"users": ["ada:x"]}}}}
     upstreams = {**UPSTREAMS, "wiki": UPSTREAMS["wiki"]._replace(routes=with_login)}
-    directory = DIRECTORY.followed_by(upstreams, 0).followed_by(upstreams, 30)
+    directory = DIRECTORY.followed_by(upstreams, 0).followed_by(upstreams, 10)
     outdated = head(funker_service=signed("wiki"))
     assert directory.service(outdated) == "wiki"
-    directory.expire_headers(PROVIDER_TIMEOUT_S)
+    directory.expire_headers(OUTDATED_ROUTES_TIMEOUT_S)
     assert directory.service(outdated) == ""
     assert directory.service(head(funker_service=signed("notes"))) == "notes"
 

@@ -1,10 +1,11 @@
 """Which services count as routed to the gateway while Traefik's document keeps changing."""
 
 import json
+import time
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
-from funker.gateway.adopted.directory import Signer
+from funker.gateway.adopted.directory import OUTDATED_ROUTES_TIMEOUT_S, Signer
 from funker.gateway.adopted.provider import Selection
 from funker.gateway.adopted.proxy_port import ProxyPort
 from funker.gateway.http.parser import Head
@@ -31,6 +32,9 @@ class Controller:
         document = json.loads(self._port._document(Selection.read(TRAEFIK)).body)
         balancer = document["http"]["services"]["funker-gateway"]["loadBalancer"]
         return TRAEFIK._replace(query=urlsplit(balancer["healthCheck"]["path"]).query.encode())
+
+    def expire_outdated_routes(self):
+        self._port.directory.expire_headers(time.monotonic() + OUTDATED_ROUTES_TIMEOUT_S)
 
     def provided_after(self, health_check):
         self._port._health_response(health_check)
@@ -60,6 +64,15 @@ def test_a_changed_service_counts_only_until_traefik_should_have_loaded_the_chan
     controller.now += 1
     assert controller.provided_after(earlier) == ["same"]
     assert controller.provided_after(later) == ["changed", "same"]
+
+
+def test_a_service_stops_counting_once_the_gateway_refuses_traefik_s_copy():
+    controller = Controller()
+    earlier = controller.set_rules(same="a", changed="b")
+    controller.provided_after(earlier)
+    controller.set_rules(same="a", changed="B")
+    controller.expire_outdated_routes()
+    assert controller.provided_after(earlier) == ["same"]
 
 
 def test_an_unknown_version_confirms_nothing():

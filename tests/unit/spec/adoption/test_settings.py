@@ -94,6 +94,8 @@ def test_a_mount_lowers_the_default_maximum(mount, labels, expected):
         (web({**QUERY, "funker.scale.target": "nan"}), "isn't a positive number"),
         (web({**QUERY, "funker.scale.query": "x" * 5000}), "more than 4096"),
         (service("web", SLEEPS), "no Traefik router"),
+        (service("web", {**ROUTER, "funker.enabled": "true"}), "Write it as funker.enable"),
+        (service("web", {**ROUTER, "Funker.Enable": "true"}), "Write it as funker.enable"),
         (service("web", {**SLEEPS, "funker.http.host": "a.example.com"}), "port is unknown"),
         (service("web", ROUTER, container_labels=SLEEPS), "under `deploy:`"),
     ],
