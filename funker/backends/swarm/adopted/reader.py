@@ -35,7 +35,7 @@ from funker.backends.swarm.services.tasks import (
 )
 from funker.backends.swarm.stack_versions import template_of
 from funker.spec.adoption.finding import Finding
-from funker.spec.adoption.labels import is_enable_label, STICKY
+from funker.spec.adoption.labels import STICKY, is_enable_label
 from funker.spec.adoption.service import DataMount, ServiceDescription
 from funker.spec.adoption.settings import Adoption
 from funker.spec.attachments import is_shared_volume
