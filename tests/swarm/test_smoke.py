@@ -40,6 +40,13 @@ if "BROKEN" in os.environ:
     sys.exit("this version is broken")
 ThreadingHTTPServer(("", 3000), Handler).serve_forever()
 """
+#: Sends a request to the gateway's proxy port, as a reverse proxy does.
+PROXY = """
+from urllib.request import Request, urlopen
+
+request = Request("http://funker_gateway:8081/", headers={"Host": "wiki.example.com"})
+print(urlopen(request, timeout=90).read().decode())
+"""
 HANDLER = """
 import socket
 import funker
@@ -174,6 +181,38 @@ def test_a_job_resumes_in_a_new_container_without_repeating_its_step(
     result = funker.ok("jobs", "result", job).json
     assert result["approved"] is True
     assert result["charged_in"] != result["ended_in"]
+
+
+def test_labels_make_an_ordinary_service_sleep_until_a_proxy_sends_a_request(
+    engine: DockerClient, url: str, name: str
+) -> None:
+    # By its ID, or the engine would try to pull it.
+    base = engine.images.get(os.environ.get("FUNKER_BASE") or DEFAULT_BASE).id
+    labels = {
+        "funker.enable": "true",
+        "funker.scale.min": "0",
+        "funker.scale.idle": "1s",
+        "funker.http.host": "wiki.example.com",
+        "funker.port": "3000",
+    }
+    command = ["python3", "-c", SERVER]
+    service = engine.services.create(
+        base, command, name=name, labels=labels, networks=["funker"], init=True
+    )
+
+    def is_asleep() -> bool:
+        mode = engine.api.inspect_service(service.id)["Spec"]["Mode"]
+        return not mode["Replicated"]["Replicas"] and not replicas(engine, name)
+
+    until(is_asleep, "the service's sleep")
+    latest = engine.api.inspect_service(service.id)
+    longer = {**labels, "funker.scale.idle": "1m"}  # so that it is still awake after the request
+    version = latest["Version"]["Index"]
+    engine.api.update_service(service.id, version, labels=longer, fetch_current_spec=True)
+    proxy = ["python3", "-c", PROXY]
+    response = engine.containers.run(base, proxy, network="funker", remove=True)
+    (task,) = service.tasks({"desired-state": "running"})
+    assert response.decode().strip() == task["Status"]["ContainerStatus"]["ContainerID"][:12]
 
 
 @pytest.mark.usefixtures("deploy_shop")
