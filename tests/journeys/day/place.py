@@ -26,6 +26,7 @@ from tests.faults.swarm_ground import SwarmGround, share_management
 from tests.journeys.conftest import Home
 from tests.notification_servers import Webhook, address_for_containers, webhook
 from tests.ports import free_port
+from tests.swarm import adopted_stacks
 
 #: Seconds for which a client looks for a gateway.
 GATEWAY_TIMEOUT_S = 60.0
@@ -47,10 +48,13 @@ class Place(Home):
         self.sources.mkdir()
         self.backups = ground.directory / "backups"
         self.backup_key = ground.directory / "backup.key"
-        backup_options = self._prepare_backups() if isinstance(ground, LocalGround) else ()
+        #: Removes what users have created without Funker.
+        self.cleanups = contextlib.ExitStack()
+        is_local = isinstance(ground, LocalGround)
+        backend_options = self._prepare_backups() if is_local else self._prepare_proxy_network()
         # The access log shows whether a request without a response has reached a gateway.
         options = ("--http", str(free_port()), "--access-log", "--notify", webhook.url)
-        self.funker.ok("up", *options, *backup_options)
+        self.funker.ok("up", *options, *backend_options)
         self._address = ("127.0.0.1", 0)
         #: Options of `funker deploy` for functions that write into the ledger.
         self.noted: tuple[str, ...] = ("-e", f"LEDGER={ground.seen_at}")
@@ -70,6 +74,15 @@ class Place(Home):
             *("--backup-schedule", f"@every {BACKUP_INTERVAL_S}s"),
             *("--backup-keep", str(BACKUPS_KEPT)),
         )
+
+    def _prepare_proxy_network(self) -> tuple[str, ...]:
+        """Create the network, and return the options for `funker up`.
+
+        A user can't do this, because joining a network restarts the gateway.
+        """
+        with contextlib.closing(adopted_stacks.Swarm(self.environ)) as swarm:
+            swarm.prepare(adopted_stacks.PROXY_NETWORK)
+        return "--proxy-network", adopted_stacks.PROXY_NETWORK
 
     @property
     def url(self) -> str:  # type: ignore[override]
@@ -100,7 +113,8 @@ class Place(Home):
             return response.status, response.read().decode()
 
     def clear(self) -> None:
-        """Remove all functions."""
+        """Remove all stacks and functions."""
+        self.cleanups.close()
         if left := self.funker("ls", "-q").stdout.split():
             self.funker("rm", "-y", *left)
 
