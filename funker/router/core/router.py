@@ -45,7 +45,7 @@ from funker.protocol.upstreams import (
     UpstreamReport,
 )
 from funker.router.core.adopted.providers import Providers
-from funker.router.core.adopted.stand_ins import StandIns
+from funker.router.core.adopted.stand_ins import UNCONFIRMED_ROUTES_TIMEOUT_S, StandIns
 from funker.router.core.call_state import CallStates
 from funker.router.core.events import (
     Action,
@@ -122,6 +122,9 @@ class Router:
         )
         self._leases = Leases(calls=self._open, replicas=self._replicas)
         self._stand_ins = StandIns(self._replicas)
+        #: When the routes of adopted services stop counting as current.
+        self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
+        self._are_routes_confirmed = True
         self.providers = Providers()
         self._is_catalogue_cached = False
         self._calls = CallStates(
@@ -248,7 +251,7 @@ class Router:
         return functions
 
     def upstreams(self) -> dict[str, Upstream]:
-        return {name: report.settings for name, report in self._stand_ins.reports.items()}
+        return self._stand_ins.upstreams(are_routes_confirmed=self._are_routes_confirmed)
 
     def probe_targets(self, now: float) -> list[ProbeTarget]:
         return [*self._stand_ins.probe_targets(is_overdue=self._is_overdue(now))]
@@ -467,6 +470,8 @@ class Router:
             self._names.confirm(now)
             self._replicas.update_some(catalogue.desired_replicas, catalogue.policies, now)
         self._update_upstreams(catalogue.upstreams)
+        if not self._is_catalogue_cached:
+            self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._resolve_unknown(now)
         self._calls.fail_unserved(now)
@@ -515,6 +520,9 @@ class Router:
                 peer.disconnected_at = peer.disconnected_at and now
         self._sweep_at = now + SWEEP_INTERVAL_S
         self._stand_ins.on_sweep(now)
+        if self._are_routes_confirmed != (now < self._routes_expire_at):
+            self._are_routes_confirmed = not self._are_routes_confirmed
+            self.long_polls.changed(UPSTREAMS_QUERY, "")
         if now >= self._settled_at:
             self.access.has_all_tokens = True
         for replica in self._replicas:

@@ -174,6 +174,8 @@ class _HandBack:
     def summary(self) -> Iterator[str]:
         if woken := sorted(self._were_asleep - self._failures.keys()):
             yield f"woke {', '.join(woken)}"
+        if any(adoption.scale for adoption in self._adoptions.values()):
+            yield "`docker stack deploy` restores the replica counts of adopted services"
         for name, reason in self._failures.items():
             yield f"{name} is still asleep ({reason}): run `docker service scale {name}=1`"
         if self._gateway is None:

@@ -21,7 +21,7 @@ from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import framed
 from funker.protocol.messages import Bye, Call, Cancel, Message, More, Part, Ready, Result
-from funker.protocol.upstreams import ProbeTarget, UpstreamReport, UpstreamTask
+from funker.protocol.upstreams import ProbeTarget, Upstream, UpstreamReport, UpstreamTask
 from funker.router.core.functions.access import STAND_IN_KEY
 from funker.router.core.state.replicas import Replicas
 
@@ -29,6 +29,9 @@ from funker.router.core.state.replicas import Replicas
 UNLIMITED_SLOTS = 100_000
 #: Interval of the reminders with which gateways cancel leases whose release was lost.
 LEASE_REMINDER_INTERVAL_S = 40.0
+#: Without a report for this long, awake services go back to Traefik's own routes, because their
+#: labels may have gained a login. Traefik needs up to 15 s to find a service that has just woken.
+UNCONFIRMED_ROUTES_TIMEOUT_S = 20.0
 
 
 @dataclass(slots=True)
@@ -88,6 +91,15 @@ class StandIns:
             stand_in.is_ready = not problem
             stand_in.problem = problem
             self._join_or_leave(stand_in)
+
+    def upstreams(self, *, are_routes_confirmed: bool) -> dict[str, Upstream]:
+        """Return what gateways need to know of each service."""
+        return {
+            name: report.settings
+            if are_routes_confirmed or all(task.is_leaving for task in report.tasks)
+            else report.settings._replace(routes={})
+            for name, report in self.reports.items()
+        }
 
     def probe_targets(self, *, is_overdue: bool) -> Iterator[ProbeTarget]:
         """Yield the tasks to probe. `is_overdue` means that the reconciler has fallen silent."""

@@ -22,7 +22,10 @@ from funker.protocol.messages import (
     encode,
 )
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, Upstream, UpstreamReport, UpstreamTask
-from funker.router.core.adopted.stand_ins import LEASE_REMINDER_INTERVAL_S
+from funker.router.core.adopted.stand_ins import (
+    LEASE_REMINDER_INTERVAL_S,
+    UNCONFIRMED_ROUTES_TIMEOUT_S,
+)
 from funker.router.core.events import LogDispatch, read_event
 from funker.router.core.functions.access import Access, fingerprint
 from funker.router.core.functions.catalogue import ReconcilerReports
@@ -213,6 +216,23 @@ def test_no_replica_can_join_under_its_name_and_only_gateways_report():
     ((_, error),) = router.hears(CLIENT, Ready(**ready))
     assert isinstance(error, Error)
     assert (router.wiki.replicas, router.dispatch.providers.provided(router.now)) == ([], {})
+
+
+@pytest.mark.parametrize(
+    ("tasks", "keeps_routes"),
+    [([FIRST], False), ([], True), ([FIRST._replace(is_leaving=True)], True)],
+)
+def test_without_the_reconciler_an_awake_service_goes_back_to_traefik(tasks, keeps_routes):
+    router = AdoptingRouter(*tasks, routes={"routers": {}})
+
+    def has_routes_after(seconds):
+        router.waits(seconds)
+        return bool(router.dispatch.upstreams()["wiki"].routes)
+
+    assert has_routes_after(UNCONFIRMED_ROUTES_TIMEOUT_S - 1)
+    assert has_routes_after(3) == keeps_routes
+    router.report(*tasks)
+    assert has_routes_after(2)
 
 
 def test_a_service_is_provided_from_loading_its_routes_until_they_are_gone_or_traefik_is():
