@@ -13,5 +13,6 @@ app         handles all requests that aren't proxied: calls, jobs and the gatewa
 request     routing, header filtering, sessions and tracing; builds the call
 response    builds the response: errors, streaming, CORS, cookie and redirect rewriting
 proxy       the reverse proxy to web apps
+adopted     the proxy port for adopted services, their probes, and Traefik's HTTP provider
 api         the gateway's own endpoints: dashboard, events, MCP, metrics, OpenAPI, OpenFaaS
 """

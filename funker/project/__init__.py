@@ -7,5 +7,6 @@ preview_settings  the defaults of preview environments
 contents          secrets and configs whose content is in the project
 last_applied      the options of a function's last deploy
 file_schema       the JSON Schema of the file
+stack_files       reads Docker's stack files, for `funker adopt`
 scaffold          generates an initial file
 """

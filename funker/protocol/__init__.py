@@ -4,6 +4,7 @@ messages          message types and their codec
 errors            the exception class of each error code
 hidden_errors     what anonymous callers learn of an error, with `--hide-errors`
 status            router and function status, as sent in replies to queries
+upstreams         what routers and gateways know about adopted web services
 call_record       the record of one call
 framing           length-prefix framing for the chunks of a streamed result
 flow_control      window-based flow control and retransmission for streams

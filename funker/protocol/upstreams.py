@@ -27,9 +27,9 @@ class Upstream(NamedTuple):
     #: Empty unless Traefik is to get them.
     routes: Mapping[str, Any] = {}
     selectors: Mapping[str, str] = {}
-    health_path: str = ""
+    probe_path: str = ""
     #: The `Host` header of probes. Empty for the task's address.
-    health_host: str = ""
+    probe_host: str = ""
     #: 0 for no limit.
     slots: int = 0
     #: 0 for no limit.

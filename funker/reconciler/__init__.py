@@ -10,6 +10,7 @@ planner           turns observations into commands and log messages (pure)
 listing           finds the functions that changed between two observations (pure)
 commands          the commands that the planner emits
 autoscaling       decides how many replicas each function needs (pure)
+adopted           the further rules for adopted services: companions, draining and queries
 rollout           canary releases and automatic rollbacks
 api               the admin API `funker.fleet`, for callers without access to the engine
 key_grace_period  keeps the keys of removed functions valid while their replicas drain (pure)

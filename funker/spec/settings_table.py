@@ -17,6 +17,10 @@ Tool = Literal["on", "reads", "off"]
 Missed = Literal["one", "all", "none"]
 UpdateOrder = Literal["start-first", "stop-first"]
 
+#: Adopted services have these labels, too.
+HOST_LABEL = "funker.http.host"
+MAX_INFLIGHT_LABEL = "funker.max-inflight"
+
 Unit = Literal["text", "texts", "files", "switch", "count", "number", "duration", "size"]
 #: The option groups, in the order of `--help`.
 Group = Literal[
@@ -166,7 +170,7 @@ _ROWS = (
     Setting("max_inflight", "count",
         "Limit concurrent calls across all replicas to N. Further calls queue.",
         group="Timeouts, retries and calls", minimum=1, field="calls.max_inflight",
-        label="funker.max-inflight", deployers="set"),
+        label=MAX_INFLIGHT_LABEL, deployers="set"),
 
     Setting("record", "switch",
         "Record the start of each call's request, response and traceback for `funker calls`. They "
@@ -283,7 +287,7 @@ _ROWS = (
     Setting("http_host", "texts",
         "Serve the function on a custom domain, such as shop.example.com. If there are several, "
         "the first is the main one.",
-        group="HTTP and web apps", metavar="HOST", label="funker.http.host",
+        group="HTTP and web apps", metavar="HOST", label=HOST_LABEL,
         is_text_or_list=True, is_replaced_by_keep=True, deployers="keep"),
     Setting("http_redirect", "switch", "Redirect the other domains to the main one.",
         group="HTTP and web apps", label="funker.http.redirect", deployers="set"),

@@ -141,7 +141,7 @@ class Traefik:
             if "funker.enable" in services[name] and (routing := labels.routing(name)).routes
         ]
         self.document = build_document(
-            provided, gateway_url=self.gateway.url, health_path=HEALTH_PATH, tasks_host="127.0.0.1"
+            provided, gateway_url=self.gateway.url, check_path=HEALTH_PATH, tasks_host="127.0.0.1"
         )
         until(lambda: self.get(marker).status != 404, f"the document; see {self.log}", within=30)
         self.gateway.requests.clear()
@@ -354,7 +354,7 @@ def test_a_strange_label_affects_no_other_service(traefik, line, is_copied):
 
 def test_an_empty_document_removes_the_routes(traefik):
     traefik.provide(traefik.service("wiki"))
-    traefik.document = build_document([], gateway_url=traefik.gateway.url, health_path=HEALTH_PATH)
+    traefik.document = build_document([], gateway_url=traefik.gateway.url, check_path=HEALTH_PATH)
     until(lambda: traefik.get("wiki").status == 404)
 
 

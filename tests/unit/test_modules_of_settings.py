@@ -16,6 +16,7 @@ MOST = 5
 #: Words that mean other things, too. Only the setting's option, variable and label count.
 OTHER_MEANINGS = {
     "cap_add": "Compose's files have this key",
+    "env_file": "Compose's files have this key",
     "max_body": "a field of messages, which every process on the way obeys",
     "may_call": "a method of keys",
     "read_only": "an attribute of mounts",

@@ -5,6 +5,7 @@ fleet             implements `Fleet`, for the reconciler
 stack_versions    remembers the versions of a stack's function, for the fleet
 engine            the connection to a Docker engine
 services          translates between function specs and Docker services
+adopted           reads and scales adopted services, and hands them back
 rollout           rolling updates of functions: preflight, update, readiness, rollback
 control_plane     runs the router, gateway, reconciler and job service as a stack
 relay             tunnels calls from the CLI into the overlay network

@@ -117,9 +117,9 @@ def next_interface_delay(delay_s: float, problem: str) -> float:
 
 async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: float) -> str:
     """Send one probe. Return why the server isn't ready, or ""."""
-    host, slash, path = upstream.health_path.partition("/")
+    host, slash, path = upstream.probe_path.partition("/")
     path = slash + path or DEFAULT_PATH
-    host = host or upstream.health_host or target.address
+    host = host or upstream.probe_host or target.address
     headers = f"host: {host}\r\nuser-agent: funker-probe\r\nconnection: close"
     try:
         if target.is_stale:
@@ -141,5 +141,5 @@ async def probe(target: ProbeTarget, upstream: Upstream, connect_timeout_s: floa
     if (match := _status_line(line)) is None:
         return f"its port {upstream.port} sends no HTTP/1.1 response"
     status = int(match[1])
-    is_ready = status < 400 if upstream.health_path else status not in _STARTING_STATUSES
+    is_ready = status < 400 if upstream.probe_path else status not in _STARTING_STATUSES
     return "" if is_ready else f"{path} returns status {status}"

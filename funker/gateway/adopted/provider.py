@@ -74,7 +74,7 @@ def document_for(selection: Selection, directory: Directory, signer: Signer) -> 
     document = build_document(
         services,
         gateway_url=f"http://{selection.authority}",
-        health_path=f"{HEALTH_PATH}?{urlencode(parameters)}",
+        check_path=f"{HEALTH_PATH}?{urlencode(parameters)}",
     )
     by_name = {service.name: service for service in services}
     return Document(by_name, version, json.dumps(document).encode())

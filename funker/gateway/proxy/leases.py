@@ -167,7 +167,7 @@ class Lease:
         port: int,
         key: str,
         timeout: float,
-        max_stream: float,
+        max_stream: float | None = None,
         **extra_fields: object,
     ) -> None:
         self.caller = str(extra_fields.get("caller") or "").encode()
@@ -175,7 +175,7 @@ class Lease:
         self._is_stale = bool(extra_fields.get("is_stale"))
         self.address = UpstreamAddress(host, port, key.encode())
         self.response_timeout_s = timeout
-        self.read_timeout_s = max_stream
+        self.read_timeout_s = timeout if max_stream is None else max_stream
         self.granted_at = time.monotonic()
         self._pool.on_granted(self)
 

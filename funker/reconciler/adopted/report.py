@@ -22,8 +22,8 @@ def snapshot_fields(
         hosts=web.hosts if web.is_routed_by_host else (),
         routes=web.routes if web.routes and has_routes else {},
         selectors=web.selectors,
-        health_path=web.health_path,
-        health_host=next(iter(web.hosts), ""),
+        probe_path=web.probe_path,
+        probe_host=next(iter(web.hosts), ""),
         slots=web.slots or 0,
         timeout_s=float(web.timeout_s or 0),
     )

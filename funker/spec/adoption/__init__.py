@@ -5,11 +5,10 @@ labels        parses the labels of one service
 dependencies  finds which services need or call each other
 traefik       reads Traefik's labels, and copies them for its HTTP provider
 images        recognizes well-known software
+finding       a limit on what Funker does with a service, and how to remove it
 settings      decides from all of these what Funker may do with each service
 
-The other modules serve `funker adopt`, and start at `advice`.
-
-For `funker adopt`:
+For `funker adopt`, starting at `advice`:
 
 inventory        the services to examine, with their images and memory
 stack_variables  interpolates a stack file's variables, some of which may be unset

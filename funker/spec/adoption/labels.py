@@ -33,10 +33,12 @@ from typing import TypeVar
 
 from funker.spec.adoption.finding import Finding
 from funker.spec.function import FunctionSettings
+from funker.spec.labels import read_policies
 from funker.spec.parse.values import SpecError, parse_port
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 from funker.spec.route import parse_hosts, split_list
+from funker.spec.settings_table import HOST_LABEL, MAX_INFLIGHT_LABEL
 
 ENABLE = "funker.enable"
 MIN = "funker.scale.min"
@@ -46,17 +48,16 @@ QUERY = "funker.scale.query"
 TARGET = "funker.scale.target"
 NEEDS = "funker.needs"
 PORT = "funker.port"
-HOST = "funker.http.host"
+HOST = HOST_LABEL
 HEALTH_PATH = "funker.health-path"
 SHARED_VOLUMES = "funker.shared-volumes"
 STICKY = "funker.http.sticky"
 _SLOTS = "funker.slots"
-_MAX_INFLIGHT = "funker.max-inflight"
 _TIMEOUT = "funker.timeout"
 _SCALE_FIELDS = {f"funker.scale.{name}": name for name in ScalePolicy.model_fields}
 _KNOWN = (
     *(ENABLE, *_SCALE_FIELDS, PINNED, QUERY, TARGET, NEEDS, SHARED_VOLUMES),
-    *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, _MAX_INFLIGHT, _TIMEOUT),
+    *(PORT, HOST, STICKY, HEALTH_PATH, _SLOTS, MAX_INFLIGHT_LABEL, _TIMEOUT),
 )
 _TRUE = ("true", "1", "yes", "on")
 _FALSE = ("false", "0", "no", "off", "")
@@ -84,9 +85,9 @@ class AdoptionLabels:
     port: int | None
     hosts: tuple[str, ...]
     is_sticky: bool
-    health_path: str
+    probe_path: str
     slots: int | None
-    max_inflight: int | None
+    calls: CallPolicy
     timeout_s: float | None
     has_shared_volumes: bool
     errors: tuple[Finding, ...]
@@ -148,7 +149,9 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
     target = read(TARGET, _parse_target)
     if (QUERY in labels) != (TARGET in labels):
         errors.append(Finding(f"it has only one of {QUERY} and {TARGET}", "Set both"))
-    calls = read(_MAX_INFLIGHT, lambda text: CallPolicy.model_validate({"max_inflight": text}))
+    limit = labels.get(MAX_INFLIGHT_LABEL, "").strip()
+    policies = read_policies({MAX_INFLIGHT_LABEL: limit} if limit else {})
+    errors += [Finding(problem.rstrip(".")) for problem in policies.problems]
     slots = read(_SLOTS, lambda text: _function_settings(slots=text).slots)
     return AdoptionLabels(
         scale={field: value for field, value in scale.items() if value is not None},
@@ -157,10 +160,10 @@ def read_labels(labels: Mapping[str, str]) -> AdoptionLabels:
         port=read(PORT, lambda text: parse_port(text, field=PORT)),
         hosts=tuple(split_list(read(HOST, lambda text: parse_hosts(text.lower())) or "")),
         is_sticky=bool(read(STICKY, _parse_switch)),
-        health_path=read(HEALTH_PATH, lambda text: _function_settings(health_path=text).health_path)
+        probe_path=read(HEALTH_PATH, lambda text: _function_settings(health_path=text).health_path)
         or "",
         slots=slots,
-        max_inflight=calls.max_inflight if calls else None,
+        calls=policies.calls,
         timeout_s=read(_TIMEOUT, lambda text: _function_settings(timeout=text).timeout),
         has_shared_volumes=bool(read(SHARED_VOLUMES, _parse_switch)),
         errors=tuple(errors),

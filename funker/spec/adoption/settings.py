@@ -24,6 +24,7 @@ from funker.spec.adoption.labels import AdoptionLabels, Metric, read_labels
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.traefik.instances import Traefik, find_traefiks, oldest_version
 from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
+from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
 
 #: How long a companion stays awake after the last service that needs it has stopped.
@@ -49,10 +50,11 @@ class WebSettings:
     routes: Mapping[str, Any] | None = None
     #: The labels by which a Traefik can select the services that it routes to.
     selectors: Mapping[str, str] = field(default_factory=dict)
-    health_path: str = ""
+    #: From its label, or else from Traefik's health check.
+    probe_path: str = ""
     is_sticky: bool = False
     slots: int | None = None
-    max_inflight: int | None = None
+    calls: CallPolicy = field(default_factory=CallPolicy)
     timeout_s: float | None = None
 
 
@@ -227,10 +229,10 @@ class _Reader:
                 for name, value in self.service.labels.items()
                 if not name.lower().startswith(("traefik.http.", "funker."))
             },
-            health_path=labels.health_path or routing.health_path,
+            probe_path=labels.probe_path or routing.probe_path,
             is_sticky=labels.is_sticky or routing.is_sticky,
             slots=labels.slots,
-            max_inflight=labels.max_inflight,
+            calls=labels.calls,
             timeout_s=labels.timeout_s,
         )
 

@@ -47,7 +47,7 @@ def _route(web: WebSettings) -> dict[str, object]:
         "by": "host" if web.is_routed_by_host else "traefik",
         "port": web.port,
         "networks": list(web.networks),
-        "health_path": web.health_path,
+        "probe_path": web.probe_path,
         "sticky": web.is_sticky,
         "slots": web.slots,
         "timeout": web.timeout_s,

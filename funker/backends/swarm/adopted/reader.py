@@ -173,7 +173,7 @@ def adopted_function(
             name=spec["Name"],
             scale=adoption.scale,
             isolation="none",
-            calls=CallPolicy(max_inflight=web.max_inflight if web else None),
+            calls=web.calls if web else CallPolicy(),
         ),
         stack=stack_of(service),
         image=image_of(service),

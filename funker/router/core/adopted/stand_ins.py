@@ -156,7 +156,6 @@ class StandIns:
             "port": report.settings.port,
             "key": "",
             "timeout": timeout_s,
-            "max_stream": timeout_s,
             "task": task.id,
             # A number, so that a repeated grant has the same length.
             "is_stale": int(is_overdue or report.is_stale),

@@ -31,7 +31,7 @@ def build_document(
     services: Sequence[ProvidedService],
     *,
     gateway_url: str,
-    health_path: str,
+    check_path: str,
     tasks_host: str = "tasks.{name}",
 ) -> dict[str, Any]:
     """Return Traefik's dynamic configuration, which leads the services' routers to the gateway.
@@ -40,7 +40,7 @@ def build_document(
     """
     if not services:
         return {}  # Traefik rejects empty sections
-    health_check = {"path": health_path, "interval": _HEALTH_INTERVAL, "timeout": _HEALTH_TIMEOUT}
+    health_check = {"path": check_path, "interval": _HEALTH_INTERVAL, "timeout": _HEALTH_TIMEOUT}
     gateway = {"loadBalancer": {"servers": [{"url": gateway_url}], "healthCheck": health_check}}
     http: dict[str, Any] = {"routers": {}, "middlewares": {}, "services": {_GATEWAY: gateway}}
     for service in sorted(services, key=lambda service: service.name):

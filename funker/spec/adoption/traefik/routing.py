@@ -30,7 +30,7 @@ class Routing:
     #: The network in `traefik.swarm.network` or `traefik.docker.network`.
     network: str = ""
     #: The path of Traefik's health check.
-    health_path: str = ""
+    probe_path: str = ""
     is_sticky: bool = False
     #: Whether the labels themselves lead all routers to the gateway's proxy port.
     leads_to_gateway: bool = False
@@ -84,7 +84,7 @@ class TraefikLabels:
             port=labels.ports[0] if len(labels.ports) == 1 else None,
             hosts=labels.hosts,
             network=labels.network,
-            health_path=next(filter(None, (balancer.health_path for balancer in balancers)), ""),
+            probe_path=next(filter(None, (balancer.probe_path for balancer in balancers)), ""),
             is_sticky=any(balancer.is_sticky for balancer in balancers),
             leads_to_gateway=labels.leads_to_gateway,
             routes=None if obstacles else routes,

@@ -44,7 +44,7 @@ class LoadBalancer:
         self.scheme = node.text("loadbalancer.server.scheme").lower() or "http"
         self.transport = node.text("loadbalancer.serverstransport")
         self.passes_host = BOOLEANS.get(node.text("loadbalancer.passhostheader"), True)
-        self.health_path = node.text("loadbalancer.healthcheck.path")
+        self.probe_path = node.text("loadbalancer.healthcheck.path")
         self.middlewares = node.names("middlewares")
         self.is_sticky = _is_on(node, "loadbalancer.sticky") and _is_on(
             node, "loadbalancer.sticky.cookie"

@@ -29,12 +29,12 @@ def probe_server(response, target=TARGET, **settings):
 
 
 @pytest.mark.parametrize(
-    ("health_path", "status", "is_ready"),
+    ("probe_path", "status", "is_ready"),
     [("", 404, True), ("", 500, True), ("", 502, False), ("/up", 302, True), ("/up", 404, False)],
 )
-def test_the_status_decides(health_path, status, is_ready):
-    problem, _ = probe_server(b"HTTP/1.1 %d X\r\n\r\n" % status, health_path=health_path)
-    assert problem == ("" if is_ready else f"{health_path or '/_/health'} returns status {status}")
+def test_the_status_decides(probe_path, status, is_ready):
+    problem, _ = probe_server(b"HTTP/1.1 %d X\r\n\r\n" % status, probe_path=probe_path)
+    assert problem == ("" if is_ready else f"{probe_path or '/_/health'} returns status {status}")
 
 
 @pytest.mark.parametrize("response", [b"", b"SSH-2.0\r\n", b"x" * 100_000])
@@ -42,11 +42,9 @@ def test_a_server_of_another_protocol_is_not_ready(response):
     assert "no HTTP/1.1 response" in probe_server(response)[0]
 
 
-@pytest.mark.parametrize(
-    ("health_path", "host"), [("/up", b"wiki.example"), ("other/up", b"other")]
-)
-def test_the_probe_has_the_service_s_host_name(health_path, host):
-    _, (request,) = probe_server(b"", health_path=health_path, health_host="wiki.example")
+@pytest.mark.parametrize(("probe_path", "host"), [("/up", b"wiki.example"), ("other/up", b"other")])
+def test_the_probe_has_the_service_s_host_name(probe_path, host):
+    _, (request,) = probe_server(b"", probe_path=probe_path, probe_host="wiki.example")
     assert request.startswith(b"GET /up HTTP/1.1\r\nhost: %b\r\n" % host)
 
 

@@ -89,6 +89,7 @@ def test_a_mount_lowers_the_default_maximum(mount, labels, expected):
         (web({"funker.scale.min": "3", "funker.scale.max": "2"}), "is above"),
         (web({"funker.port": "http"}), "label funker.port"),
         (web({"funker.health-path": "/a b\r\n"}), "label funker.health-path"),
+        (web({"funker.max-inflight": "many"}), "label funker.max-inflight"),
         (web({"funker.slots": "0"}), "label funker.slots"),
         (web({"funker.scale.query": "up"}), "only one of"),
         (web({**QUERY, "funker.scale.target": "nan"}), "isn't a positive number"),

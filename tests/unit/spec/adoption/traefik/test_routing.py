@@ -69,7 +69,7 @@ def test_the_labels_give_the_port_hosts_network_health_path_and_stickiness():
         )
     )
     assert (found.port, found.hosts, found.network) == (80, ("wiki.test", "www.test"), "web")
-    assert (found.health_path, found.is_sticky, found.leads_to_gateway) == ("/up", True, False)
+    assert (found.probe_path, found.is_sticky, found.leads_to_gateway) == ("/up", True, False)
     assert found.is_routed
     assert not found.obstacles + found.sleep_obstacles
 
