@@ -17,6 +17,7 @@ from typing import Any
 import sqlalchemy as sa
 from sqlalchemy.dialects import postgresql, sqlite
 
+from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import migrate
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.spec.parse.values import SpecError
@@ -42,6 +43,10 @@ _CHANNEL = "funker_jobs"
 _READ_ONLY = "25006"
 #: PostgreSQL's error code for a transaction that it aborted to resolve a deadlock.
 _DEADLOCK = "40P01"
+
+_begin_sqlite = Prepared(sa.text("BEGIN").columns())
+_take_lock = Prepared(sa.select(sa.func.pg_advisory_xact_lock(sa.func.hashtext(_CHANNEL))))
+_notify = Prepared(sa.select(sa.func.pg_notify(_CHANNEL, sa.bindparam("payload", type_=sa.String))))
 
 
 class StoreUnreachable(QueueFull):
@@ -76,6 +81,7 @@ class Database:
         self.name = shown_url.render_as_string() if self.is_shared else str(url.database)
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
+        self._upserts: dict[sa.Table, Prepared] = {}
         self._read_lock = threading.Lock()
         self._urgent_lock = threading.Lock()
         #: Called for each error that indicates an unhealthy store, in the query's thread.
@@ -118,6 +124,11 @@ class Database:
                 finally:
                     self._connection = None
 
+    def execute(self, statement: Prepared, /, **values: object) -> list[Any]:
+        """Run a prepared statement in `transaction`, and return its rows as named tuples."""
+        with self.transaction() as connection:
+            return statement.execute(connection, values)
+
     @contextlib.contextmanager
     def reading(self) -> Iterator[sa.Connection]:
         """Run queries on the second connection, so that a slow one doesn't delay `transaction`.
@@ -144,6 +155,8 @@ class Database:
             raise self._translate(error, is_connected=False) from None
         try:
             with connection, connection.begin():
+                if not self.is_shared:
+                    _begin_sqlite.execute(connection, {})
                 yield connection
         except sa.exc.IntegrityError:
             raise  # a bug in this program
@@ -153,15 +166,12 @@ class Database:
     def lock(self) -> None:
         """Take a lock shared by all processes, and hold it until the transaction ends."""
         if self.is_shared:
-            with self.transaction() as connection:
-                lock = sa.func.pg_advisory_xact_lock(sa.func.hashtext(_CHANNEL))
-                connection.execute(sa.select(lock))
+            self.execute(_take_lock)
 
     def notify(self, payload: str) -> None:
         """Send a notification to all processes when the transaction commits."""
         if self.is_shared:
-            with self.transaction() as connection:
-                connection.execute(sa.select(sa.func.pg_notify(_CHANNEL, payload)))
+            self.execute(_notify, payload=payload)
 
     async def notifications(self) -> AsyncIterator[str]:
         """Yield the payloads of the notifications that processes send with `notify`.
@@ -190,15 +200,19 @@ class Database:
         """Insert or update rows. Skips unchanged rows, because every process receives every row."""
         if not rows:
             return
+        with self.transaction() as connection:
+            if table not in self._upserts:
+                self._upserts[table] = Prepared(self._build_upsert(table))
+            self._upserts[table].execute_many(connection, rows)
+
+    def _build_upsert(self, table: sa.Table) -> sa.Insert:
         insert = self.insert(table)
         keys = [*table.primary_key.columns]
         changed = {
             column.name: insert.excluded[column.name] for column in table.c if column not in keys
         }
         differs = sa.or_(*(table.c[name] != value for name, value in changed.items()))
-        statement = insert.on_conflict_do_update(index_elements=keys, set_=changed, where=differs)
-        with self.transaction() as connection:
-            connection.execute(statement, rows)
+        return insert.on_conflict_do_update(index_elements=keys, set_=changed, where=differs)
 
     def _translate(self, error: sa.exc.DBAPIError, *, is_connected: bool) -> FunkerError:
         # Neither error means that the store is unhealthy, so `on_error` isn't called.
@@ -266,7 +280,6 @@ def _create_engine(url: sa.URL) -> sa.Engine:
     arguments = {"timeout": SQLITE_BUSY_TIMEOUT_S, "check_same_thread": False}
     engine = sa.create_engine(url, poolclass=sa.QueuePool, connect_args=arguments, **options)
     sa.event.listen(engine, "connect", _set_up_sqlite)
-    sa.event.listen(engine, "begin", _begin_sqlite)
     return engine
 
 
@@ -330,7 +343,3 @@ def _set_up_sqlite(connection: Any, _: object) -> None:
     _, _, file = connection.execute("PRAGMA database_list").fetchone()
     directory = str(Path(file).parent).replace("'", "''")
     connection.execute(f"PRAGMA temp_store_directory='{directory}'")
-
-
-def _begin_sqlite(connection: sa.Connection) -> None:
-    connection.exec_driver_sql("BEGIN")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import sqlalchemy as sa
 
 from funker.jobs.db.database import Database
+from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import IS_ADMITTED, IS_HELD, jobs
 
 #: How many jobs per concurrency key may be due or running, unless the job sets a limit.
@@ -17,22 +18,25 @@ DEFAULT_CONCURRENCY_LIMIT = 2
 MAX_CONCURRENCY_LIMIT = 64
 
 _c = jobs.c
+_same_key = (_c.function == sa.bindparam("of_function"), _c.share == sa.bindparam("of_key"))
+_held = sa.select(_c.id).where(IS_HELD, *_same_key).order_by(_c.priority.desc(), _c.due_at)
+_count_admitted = Prepared(sa.select(sa.func.count()).where(IS_ADMITTED, *_same_key))
+_select_limit = Prepared(_held.with_only_columns(_c.at_once).limit(1))
+_admit_next = Prepared(
+    jobs.update()
+    .where(_c.id.in_(_held.limit(sa.bindparam("free_slots", type_=sa.Integer))), IS_HELD)
+    .values(is_held=False, is_due=True)
+)
 
 
 def admit(database: Database, function: str, concurrency_key: str, now: float) -> None:
     """Mark held jobs with this key as due, up to the limit of the first job in line."""
     if not concurrency_key:
         return
-    same_key = (_c.function == function, _c.share == concurrency_key)
-    held = (
-        sa.select(_c.id, _c.at_once)
-        .where(IS_HELD, *same_key)
-        .order_by(_c.priority.desc(), _c.due_at)
-    )
-    with database.transaction() as connection:
+    key = {"of_function": function, "of_key": concurrency_key}
+    with database.transaction():
         database.lock()
-        active = connection.scalar(sa.select(sa.func.count()).where(IS_ADMITTED, *same_key)) or 0
-        if first := connection.execute(held.limit(1)).first():
-            next_ids = held.with_only_columns(_c.id).limit(max(first.at_once - active, 0))
-            admitted = jobs.update().where(_c.id.in_(next_ids), IS_HELD)
-            connection.execute(admitted.values(is_held=False, is_due=True, due_at=now))
+        active = database.execute(_count_admitted, **key)[0][0]
+        if held := database.execute(_select_limit, **key):
+            free_slots = max(held[0].at_once - active, 0)
+            database.execute(_admit_next, **key, free_slots=free_slots, due_at=now)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 import sqlalchemy as sa
 
+from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import steps
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import Job, State, Store
@@ -69,72 +70,64 @@ class Step(NamedTuple):
         return fields | ({"failure": json.loads(self.error)} if self.error else {})
 
 
-# Built only once, because building a statement takes as long as running it.
 _c = steps.c
 _of_job = _c.job == sa.bindparam("of_job")
 _named = (_of_job, _c.name == sa.bindparam("of_name"))
 _select = sa.select(*(_c[name] for name in Step._fields))
-_select_one = _select.where(*_named)
-_select_all = _select.where(_of_job).order_by(_c.begun_at, _c.position)
+_select_one = Prepared(_select.where(*_named))
+_select_all = Prepared(_select.where(_of_job).order_by(_c.begun_at, _c.position))
 _is_due = (_c.state == State.WAITING) & (_c.kind != "step") & (_c.until <= sa.bindparam("now"))
 _has_outcome = (_c.state == State.DONE) | (_c.state == State.DEAD)
-_select_news = _select.where(_of_job, _c.kind != "", _c.sequence == 0, _has_outcome | _is_due)
-_select_later = (
+_select_news = Prepared(
+    _select.where(_of_job, _c.kind != "", _c.sequence == 0, _has_outcome | _is_due)
+)
+_select_later = Prepared(
     sa.select(_c.name, _c.position, _c.state)
     .where(_of_job, _c.position > sa.bindparam("after"))
     .order_by(_c.position)
 )
-_select_last_position = sa.select(sa.func.max(_c.position)).where(_of_job)
-_select_size = sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job)
-_insert = steps.insert()
-_update = steps.update().where(*_named)
-_record_seen = _update.values(may_rerun=False)
+_select_last_position = Prepared(sa.select(sa.func.max(_c.position)).where(_of_job))
+_select_size = Prepared(sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job))
+_insert = Prepared(steps.insert())
+_update = Prepared(steps.update().where(*_named))
+_record_seen = Prepared(steps.update().where(*_named).values(may_rerun=False))
 
 
 def of_job(store: Store, id: str) -> list[Step]:
-    return [Step(*row) for row in _rows(store, _select_all, of_job=id)]
+    return [Step(*row) for row in store.execute(_select_all, of_job=id)]
 
 
 def find(store: Store, id: str, name: str) -> Step | None:
-    return next((Step(*row) for row in _rows(store, _select_one, of_job=id, of_name=name)), None)
+    return next((Step(*row) for row in store.execute(_select_one, of_job=id, of_name=name)), None)
 
 
 def news(store: Store, id: str, now: float) -> list[Step]:
     """Return the steps with an outcome that the handler hasn't seen, and the due ones."""
-    return [Step(*row) for row in _rows(store, _select_news, of_job=id, now=now)]
+    return [Step(*row) for row in store.execute(_select_news, of_job=id, now=now)]
 
 
 def after_position(store: Store, id: str, position: int) -> list[Any]:
     """Return the `name`, `position` and `state` of the later steps, in order."""
-    return _rows(store, _select_later, of_job=id, after=position)
+    return store.execute(_select_later, of_job=id, after=position)
 
 
 def last_position(store: Store, id: str) -> int:
-    return int(_rows(store, _select_last_position, of_job=id)[0][0] or 0)
+    return int(store.execute(_select_last_position, of_job=id)[0][0] or 0)
 
 
 def result_bytes(store: Store, id: str) -> int:
     """Return the total size of the job's step results."""
-    return int(_rows(store, _select_size, of_job=id)[0][0] or 0)
+    return int(store.execute(_select_size, of_job=id)[0][0] or 0)
 
 
 def put(store: Store, stored: Step | None, step: Step) -> Step:
     """Store a step, and return it. `stored` is its current row, if it has one."""
-    with store.transaction() as connection:
-        if stored is None:
-            connection.execute(_insert, step._asdict())
-        elif step != stored:
-            connection.execute(
-                _update, {**step._asdict(), "of_job": step.job, "of_name": step.name}
-            )
+    if stored is None:
+        store.execute(_insert, **step._asdict())
+    elif step != stored:
+        store.execute(_update, **step._asdict(), of_job=step.job, of_name=step.name)
     return step
 
 
 def record_seen(store: Store, id: str, name: str, sequence: int) -> None:
-    with store.transaction() as connection:
-        connection.execute(_record_seen, {"of_job": id, "of_name": name, "sequence": sequence})
-
-
-def _rows(store: Store, query: sa.Select[Any], **values: object) -> list[Any]:
-    with store.transaction() as connection:
-        return [*connection.execute(query, values)]
+    store.execute(_record_seen, of_job=id, of_name=name, sequence=sequence)

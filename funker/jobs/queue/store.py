@@ -20,6 +20,7 @@ import sqlalchemy as sa
 
 from funker.client.jobs import FINAL as FINAL_STATES
 from funker.jobs.db.database import Database, distinct_values
+from funker.jobs.db.prepared import Prepared
 from funker.jobs.db.schema import (
     ANY_DUE_TIME,
     ANY_END_TIME,
@@ -193,17 +194,27 @@ _without_bodies = [
     for column in _job_columns
 ]
 
-# Built only once, because building a statement takes as long as running it.
 _attempt_is_running = (
     _c.id == sa.bindparam("run_id"),
     _c.attempt == sa.bindparam("run_attempt"),
     _c.state == State.RUNNING,
 )
 _database_clock = sa.cast(sa.extract("epoch", sa.func.clock_timestamp()), sa.Double)
-_update_owned = jobs.update().where(*_attempt_is_running, _c.owner == sa.bindparam("me"))
-_locked = sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update()
-_select_job = sa.select(*_job_columns).where(_c.id == sa.bindparam("id"))
-_select_owned = sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == sa.bindparam("me"))
+_update_owned = Prepared(
+    jobs.update().where(*_attempt_is_running, _c.owner == sa.bindparam("me")).returning(_c.id)
+)
+_locked = Prepared(sa.select(*_without_bodies).where(_c.id == sa.bindparam("id")).with_for_update())
+_select_job = Prepared(sa.select(*_job_columns).where(_c.id == sa.bindparam("id")))
+_select_owned = Prepared(
+    sa.select(_c.id, _c.unwanted).where(IS_RUNNING, _c.owner == sa.bindparam("me"))
+)
+_select_unwanted = Prepared(
+    sa.select(_c.unwanted).where(_c.id == sa.bindparam("id")).with_for_update()
+)
+_update_job = Prepared(jobs.update().where(_c.id == sa.bindparam("of_id")))
+_update_paused = Prepared(
+    jobs.update().where(_c.id == sa.bindparam("of_id"), IS_SCHEDULED, _c.is_paused)
+)
 _newly_due = (
     sa.select(_c.id)
     .where(IS_SCHEDULED, _c.due_at <= sa.bindparam("now"))
@@ -211,20 +222,20 @@ _newly_due = (
     .limit(DUE_BATCH_SIZE)
     .with_for_update(skip_locked=True)
 )
-_mark_due = (
+_mark_due = Prepared(
     jobs.update()
     .where(_c.id.in_(_newly_due))
     .values(is_due=~HAS_CONCURRENCY_KEY, is_held=HAS_CONCURRENCY_KEY)
     .returning(_c.function, _c.share)
 )
-_functions_due = distinct_values(_c.function, IS_DUE)
-_select_head = (
+_functions_due = Prepared(distinct_values(_c.function, IS_DUE))
+_select_head = Prepared(
     sa.select(_c.priority, _c.due_at, _c.id, _c.function, sa.func.length(_c.body))
     .where(IS_DUE, _c.function == sa.bindparam("of_function"))
     .order_by(_c.priority.desc(), _c.due_at)
     .limit(sa.bindparam("limit", type_=sa.Integer))
 )
-_select_next_due = (
+_select_next_due = Prepared(
     sa.select(_c.due_at).where(IS_SCHEDULED, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
 )
 _still_waiting = (
@@ -232,7 +243,7 @@ _still_waiting = (
     .where(_c.id.in_(sa.bindparam("ids", expanding=True)), _c.state == State.WAITING)
     .with_for_update(skip_locked=True)
 )
-_mark_running = (
+_mark_running = Prepared(
     jobs.update()
     .where(_c.id.in_(_still_waiting))
     .values(state=State.RUNNING, is_due=False)
@@ -243,15 +254,15 @@ _awaits_child = (
     steps.c.child == sa.bindparam("of_child"),
     steps.c.state == State.WAITING,
 )
-_select_parents = sa.select(steps.c.job).where(*_awaits_child)
-_make_child_step_due = steps.update().where(*_awaits_child)
+_select_parents = Prepared(sa.select(steps.c.job).where(*_awaits_child))
+_make_child_step_due = Prepared(steps.update().where(*_awaits_child))
 
 
 class Store(Database):
     def __init__(self, location: str) -> None:
         super().__init__(location)
         self._owner_id = secrets.token_hex(8) if self.is_shared else ""
-        self._insert = self.insert(jobs).on_conflict_do_nothing().returning(_c.id)
+        self._insert = Prepared(self.insert(jobs).on_conflict_do_nothing().returning(_c.id))
 
     # Submitting
 
@@ -280,29 +291,25 @@ class Store(Database):
 
     def due(self, now: float, *, limit: int, saturated: Collection[str]) -> list[DueJob]:
         """Return the due jobs in queue order, except those of the `saturated` functions."""
-        with self.transaction() as connection:
-            for function, concurrency_key in {*connection.execute(_mark_due, {"now": now})}:
+        head_limit = min(limit, MAX_DUE_PER_FUNCTION)
+        with self.transaction():
+            for function, concurrency_key in {*self.execute(_mark_due, now=now)}:
                 concurrency_keys.admit(self, function, concurrency_key, now)
             heads: list[Any] = []
-            for function in connection.execute(_functions_due).scalars().all():
+            for (function,) in self.execute(_functions_due):
                 if function not in saturated:
-                    values = {"of_function": function, "limit": min(limit, MAX_DUE_PER_FUNCTION)}
-                    heads += connection.execute(_select_head, values).all()
+                    heads += self.execute(_select_head, of_function=function, limit=head_limit)
         heads.sort(key=lambda row: (-row.priority, row.due_at))
         return [DueJob(*row[2:]) for row in heads[:limit]]
 
     def next_due(self) -> float | None:
         """Return when the next waiting job is due, or None."""
-        with self.transaction() as connection:
-            due_at: float | None = connection.execute(_select_next_due).scalar()
-            return due_at
+        return next((row.due_at for row in self.execute(_select_next_due)), None)
 
     def begin(self, ids: Sequence[str], now: float, routers: Mapping[str, int]) -> list[Job]:
         """Mark waiting jobs as running and return them. `routers` may receive their calls."""
         values = {"started_at": now, "routers": json.dumps(routers), "owner": self._owner_id}
-        with self.transaction() as connection:
-            rows = connection.execute(_mark_running, {"ids": ids, **values})
-            started = {row.id: Job(*row) for row in rows}
+        started = {row.id: Job(*row) for row in self.execute(_mark_running, ids=ids, **values)}
         return [started[id] for id in ids if id in started]
 
     def limit_retry_delays(self, now: float) -> None:
@@ -339,7 +346,7 @@ class Store(Database):
         with self.transaction() as connection:
             if self.is_shared:
                 self._take_over(connection)
-            rows = connection.execute(_select_owned, {"me": self._owner_id})
+            rows = self.execute(_select_owned, me=self._owner_id)
             return {row.id: row.unwanted for row in rows}
 
     def _take_over(self, connection: sa.Connection) -> None:
@@ -416,9 +423,7 @@ class Store(Database):
             values |= {"due_at": ended.due_at, "attempt": job.attempt + 1}
         run = {"run_id": job.id, "run_attempt": job.attempt}
         with self.transaction() as connection:
-            if not connection.execute(
-                _update_owned, values | run | {"me": self._owner_id}
-            ).rowcount:
+            if not self.execute(_update_owned, **values, **run, me=self._owner_id):
                 # If the attempt is no longer running, an earlier try committed but lost its reply.
                 return (
                     connection.execute(sa.select(_c.id).where(*_attempt_is_running), run).first()
@@ -452,31 +457,25 @@ class Store(Database):
 
     def is_cancel_requested(self, id: str) -> bool:
         """Whether cancellation of a running job was requested. Locks the job's row."""
-        with self.transaction() as connection:
-            query = sa.select(_c.unwanted).where(_c.id == id).with_for_update()
-            return bool(connection.execute(query).scalar())
+        return any(row.unwanted for row in self.execute(_select_unwanted, id=id))
 
     def locked(self, id: str) -> Job | None:
         """Lock a job's row until the commit, and return the job without its body and result."""
-        with self.transaction() as connection:
-            return next((Job(*row) for row in connection.execute(_locked, {"id": id})), None)
+        return next((Job(*row) for row in self.execute(_locked, id=id)), None)
 
     def wake_paused(self, id: str, now: float) -> None:
-        with self.transaction() as connection:
-            paused = jobs.update().where(_c.id == id, IS_SCHEDULED, _c.is_paused)
-            connection.execute(paused.values(due_at=now, awaits=""))
+        self.execute(_update_paused, of_id=id, due_at=now, awaits="")
 
     def _wake_parent(self, child: str, now: float) -> None:
         """Make the step due that waits for a finished job. Its next call copies the outcome."""
-        with self.transaction() as connection:
-            for parent in connection.scalars(_select_parents, {"of_child": child}).all():
+        with self.transaction():
+            for (parent,) in self.execute(_select_parents, of_child=child):
                 self.locked(parent)  # otherwise the parent could be suspended without seeing this
-                connection.execute(_make_child_step_due, {"of_child": child, "until": now})
+                self.execute(_make_child_step_due, of_child=child, until=now)
                 self.wake_paused(parent, now)
 
     def record_progress(self, id: str, progress: str) -> None:
-        with self.transaction() as connection:
-            connection.execute(jobs.update().where(_c.id == id).values(progress=progress))
+        self.execute(_update_job, of_id=id, progress=progress)
 
     def restart(self, ids: Sequence[str], now: float) -> int:
         """Requeue finished jobs, and return how many.
@@ -555,8 +554,7 @@ class Store(Database):
     # Reading
 
     def get(self, id: str) -> Job | None:
-        with self.transaction() as connection:
-            return next((Job(*row) for row in connection.execute(_select_job, {"id": id})), None)
+        return next((Job(*row) for row in self.execute(_select_job, id=id)), None)
 
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
@@ -675,7 +673,7 @@ class Store(Database):
         with self.transaction() as connection:
             id: str | None = None
             while id is None:  # retry if the conflicting job was deleted in the meantime
-                id = connection.execute(self._insert, values).scalar()
+                id = next((row.id for row in self.execute(self._insert, **values)), None)
                 if id and job.debounce:
                     for replaced in self.replaced_by(job._replace(id=id)):
                         self.cancel(replaced, now)

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import sqlalchemy as sa
 
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
@@ -198,12 +197,14 @@ def test_sqlite_uses_the_right_index_for_each_query(
 ) -> None:
     store, plans = Store(str(tmp_path / "jobs.db")), list[str]()
 
-    def explain(connection: Any, cursor: Any, statement: str, values: Any, *_: Any) -> None:
+    # Prepared and ordinary statements both reach the driver through this method.
+    def explain_and_execute(cursor: Any, statement: str, values: Any, *_: Any) -> None:
         if not statement.startswith("BEGIN"):
-            plan = connection.connection.execute(f"EXPLAIN QUERY PLAN {statement}", values)
+            plan = cursor.connection.execute(f"EXPLAIN QUERY PLAN {statement}", values)
             plans.extend(row[3] for row in plan)
+        cursor.execute(statement, values)
 
-    sa.event.listen(store._engine, "before_cursor_execute", explain)
+    store._engine.dialect.do_execute = explain_and_execute
     work(store)
     store.close()
     assert any(f"jobs USING INDEX {index}" in plan for plan in plans), plans
