@@ -81,6 +81,7 @@ class Database:
         self.name = shown_url.render_as_string() if self.is_shared else str(url.database)
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
+        self._idle_connections: dict[sa.Engine, sa.Connection] = {}
         self._upserts: dict[sa.Table, Prepared] = {}
         self._read_lock = threading.Lock()
         self._urgent_lock = threading.Lock()
@@ -99,11 +100,11 @@ class Database:
 
     def close(self) -> None:
         with self._lock:
-            self._engine.dispose()
+            self._disconnect(self._engine)
         with self._read_lock:
-            self._read_engine.dispose()
+            self._disconnect(self._read_engine)
         with self._urgent_lock:
-            self._urgent_engine.dispose()
+            self._disconnect(self._urgent_engine)
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[sa.Connection]:
@@ -150,11 +151,11 @@ class Database:
     @contextlib.contextmanager
     def _begin(self, engine: sa.Engine) -> Iterator[sa.Connection]:
         try:
-            connection = engine.connect()
+            connection = self._idle_connections.pop(engine, None) or engine.connect()
         except sa.exc.DBAPIError as error:
             raise self._translate(error, is_connected=False) from None
         try:
-            with connection, connection.begin():
+            with self._releasing(connection), connection.begin():
                 if not self.is_shared:
                     _begin_sqlite.execute(connection, {})
                 yield connection
@@ -162,6 +163,26 @@ class Database:
             raise  # a bug in this program
         except sa.exc.DBAPIError as error:
             raise self._translate(error, is_connected=not error.connection_invalidated) from None
+
+    @contextlib.contextmanager
+    def _releasing(self, connection: sa.Connection) -> Iterator[None]:
+        """Return a connection to its pool on exit, or keep it for the next transaction."""
+        try:
+            yield
+        except BaseException:
+            connection.close()
+            raise
+        if self.is_shared:
+            connection.close()  # the pool pings it before its next use
+        else:
+            # A file needs no ping, and the pool would take a fifth of a short transaction's time.
+            self._idle_connections[connection.engine] = connection
+
+    def _disconnect(self, engine: sa.Engine) -> None:
+        """Close an engine's connection, unless it is in use. The next transaction opens another."""
+        if connection := self._idle_connections.pop(engine, None):
+            connection.close()
+        engine.dispose()
 
     def lock(self) -> None:
         """Take a lock shared by all processes, and hold it until the transaction ends."""
@@ -229,8 +250,8 @@ class Database:
         if getattr(error.orig, "sqlite_errorname", "").startswith("SQLITE_READONLY") or (
             getattr(error.orig, "sqlstate", "") == _READ_ONLY
         ):
-            self._engine.dispose()  # a reopened database may be writable
-            self._urgent_engine.dispose()
+            self._disconnect(self._engine)  # a reopened database may be writable
+            self._disconnect(self._urgent_engine)
         code = getattr(error.orig, "sqlite_errorcode", None)
         if code == sqlite3.SQLITE_NOTADB:
             hint = "Move the file elsewhere, or set FUNKER_STORE to another file."

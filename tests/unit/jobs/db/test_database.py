@@ -58,6 +58,24 @@ def test_jobs_continue_when_the_database_is_writable_again(postgres: Postgres) -
         each.close()
 
 
+def test_a_read_only_sqlite_file_is_reopened(tmp_path: Path) -> None:
+    with closing(Store(str(tmp_path / "jobs.db"))) as store:
+        with store.transaction() as connection:
+            connection.exec_driver_sql("PRAGMA query_only=ON")  # lasts as long as the connection
+        with pytest.raises(QueueFull, match="readonly"):
+            store.add([NewJob("add")], NOW)
+        store.add([NewJob("add")], NOW)
+        assert len(store.ls()) == 1
+
+
+def test_closing_an_sqlite_store_closes_all_its_connections(tmp_path: Path) -> None:
+    with closing(Store(str(tmp_path / "jobs.db"))) as store:
+        store.add([NewJob("add")], NOW)
+        CallHistoryStore(store).find(HistoryQuery())
+    # The last connection to close removes the write-ahead log.
+    assert [file.name for file in tmp_path.iterdir()] == ["jobs.db"]
+
+
 def test_a_lease_expires_even_if_the_database_s_clock_was_set_back(
     postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
