@@ -348,6 +348,6 @@ def _traefik_options(token: str) -> list[str]:
         "--api.insecure=true",
         "--providers.swarm.exposedbydefault=false",
         f"--providers.swarm.network={NETWORK}",
-        f"--providers.http.endpoint={ENDPOINT}",
+        f"--providers.http.endpoint=http://{ENDPOINT}",
         f"--providers.http.headers.Authorization=Bearer {token}",
     ]
