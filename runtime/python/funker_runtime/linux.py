@@ -20,6 +20,8 @@ _INT_SIZE = struct.calcsize("i")
 
 #: Tests set this to False to exercise the fallbacks.
 LINUX = sys.platform == "linux"
+#: The calling thread's scheduler statistics. Some kernels and sandboxes don't have the file.
+SCHEDSTAT_PATH = "/proc/thread-self/schedstat"
 
 
 def anonymous_file(data: bytes) -> int:
@@ -194,3 +196,29 @@ def open_exit_fd(pid: int) -> int:
 
     threading.Thread(target=wait, daemon=True).start()
     return reader
+
+
+class UncontendedClock:
+    """A monotonic clock that stops while the thread that created it waits for a core.
+
+    Without the kernel's scheduler statistics, it is an ordinary monotonic clock.
+    """
+
+    __slots__ = ("_fd", "_waited_ns")
+
+    def __init__(self) -> None:
+        self._waited_ns = 0
+        try:
+            # Kept open, because opening the file takes several times as long as reading it.
+            self._fd = os.open(SCHEDSTAT_PATH, os.O_RDONLY)
+        except OSError:
+            self._fd = -1
+
+    def now_us(self) -> int:
+        if self._fd >= 0:
+            try:
+                # The fields are CPU time, run queue time (both in nanoseconds), and time slices.
+                self._waited_ns = int(os.pread(self._fd, 96, 0).split()[1])
+            except (OSError, ValueError, IndexError):
+                self._fd = -1  # the handler may have closed or reused the descriptor
+        return (time.monotonic_ns() - self._waited_ns) // 1000

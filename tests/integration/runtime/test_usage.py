@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 
 import pytest
 
 from funker.protocol.messages import Ack, Error, Result
+from funker_runtime import linux
 
 MIB = 1 << 20
 #: Loading takes much more CPU time than each call.
@@ -66,3 +68,51 @@ def test_a_program_is_counted_as_well(serve, peer, isolation):
     command = [sys.executable, "-m", "funker_runtime", sys.executable, "-S", "-c", code]
     served = serve("", command=command, FUNKER_ISOLATION=isolation, FUNKER_SLOTS="1")
     assert outcome(peer, served, b"").process["cpu_us"] >= 50_000
+
+
+#: Shares its core with three busy processes, so a call waits for three quarters of the time.
+CONTENDED = """
+    import os, time
+
+    def handle():
+        os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
+        ends_at = time.monotonic() + 0.3
+        for _ in range(3):
+            if os.fork() == 0:
+                while time.monotonic() < ends_at:
+                    pass
+                os._exit(0)
+        while time.monotonic() < ends_at:
+            pass
+        time.sleep(0.05)
+"""
+
+
+@pytest.mark.skipif(not Path(linux.SCHEDSTAT_PATH).exists(), reason="needs scheduler statistics")
+@pytest.mark.parametrize("mode", ["process", "none"])
+def test_the_uncontended_time_includes_sleep_but_no_waits_for_a_core(serve, peer, mode):
+    served = serve(CONTENDED, FUNKER_ISOLATION=mode, FUNKER_SLOTS="1")
+    result = outcome(peer, served, b"{}")
+    assert 50_000 <= result.process["uncontended_us"] < 1000 * (result.times["run"] - 100)
+
+
+@pytest.mark.parametrize(
+    ("code", "mode", "slots"),
+    [
+        ("def handle(): pass", "container", "1"),
+        ("def handle(): pass", "none", "2"),
+        ("async def handle(): pass", "none", "1"),
+    ],
+)
+def test_containers_threads_and_coroutines_report_no_uncontended_time(
+    serve, peer, code, mode, slots
+):
+    served = serve(code, FUNKER_ISOLATION=mode, FUNKER_SLOTS=slots)
+    assert "uncontended_us" not in outcome(peer, served, b"{}").process
+
+
+@pytest.mark.parametrize("mode", ["process", "none"])
+def test_a_program_reports_no_uncontended_time(serve, peer, mode):
+    command = [sys.executable, "-m", "funker_runtime", "echo", "1"]
+    served = serve("", command=command, FUNKER_ISOLATION=mode, FUNKER_SLOTS="1")
+    assert "uncontended_us" not in outcome(peer, served, b"").process

@@ -133,6 +133,7 @@ class SequentialRunner(_Runner):
     _running = ""
 
     def serve(self) -> NoReturn:
+        self._clock = worker.uncontended_clock(self._function)
         signal.signal(STOP_SIGNAL, self._stop)
         self._send_loaded()
         while (received := worker_link.receive(self._link)) is not None:
@@ -152,6 +153,8 @@ class SequentialRunner(_Runner):
         else:
             os.environ.pop("TRACEPARENT", None)
         os.environ["FUNKER_CALL_ID"] = call["id"]
+        clock = self._clock
+        started_us = clock.now_us() if clock else 0
         cpu_start = worker.cpu_seconds()
         try:
             self._running = call["id"]
@@ -161,6 +164,8 @@ class SequentialRunner(_Runner):
             outcome = {"stopped": True}
             result_body = None
         usage = {"cpu_us": int((worker.cpu_seconds() - cpu_start) * 1e6)}
+        if clock:
+            usage["uncontended_us"] = max(0, clock.now_us() - started_us)
         worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": usage}, result_body)
 
     def _stop(self, *_: object) -> None:

@@ -222,12 +222,17 @@ class SlotSupervisor:
             handler.invoke(
                 dict, _WARM_UP_CALL, b'{"x":1}'
             )  # pre-fault the pages that a call touches
+            clock = worker.uncontended_clock(self._function)
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
             os._exit(1)
         worker.run(
             lambda: worker.serve(
-                worker_end, self._function, max_body=self._max_body, wait_for_release=False
+                worker_end,
+                self._function,
+                max_body=self._max_body,
+                wait_for_release=False,
+                clock=clock,
             )
         )
 

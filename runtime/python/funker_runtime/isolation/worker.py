@@ -82,7 +82,12 @@ def load(link: socket.socket, loader: Loader, settings: Settings) -> Handler:
 
 
 def serve(
-    link: socket.socket, function: Handler, *, max_body: int, wait_for_release: bool
+    link: socket.socket,
+    function: Handler,
+    *,
+    max_body: int,
+    wait_for_release: bool,
+    clock: linux.UncontendedClock | None = None,
 ) -> NoReturn:
     """Wait for a call, run it, and exit. With `wait_for_release`, exit only when released."""
     raw_handler = function if isinstance(function, RawHandler) else None
@@ -98,10 +103,10 @@ def serve(
                 _load(link, raw_handler)
             send(link, message, invoke(dict, {"content_type": JSON}, body or b"")[1])
             continue
-        if (
-            run_call(link, function, message, body, max_body=max_body, cpu_start=cpu_start)
-            and wait_for_release
-        ):
+        has_result = run_call(
+            link, function, message, body, max_body=max_body, cpu_start=cpu_start, clock=clock
+        )
+        if has_result and wait_for_release:
             receive(link)  # process teardown takes CPU time, so let the result go out first
         exit_process(0)
 
@@ -122,12 +127,15 @@ def run_call(
     *,
     max_body: int,
     cpu_start: float = 0.0,
+    clock: linux.UncontendedClock | None = None,
     warm_up: bool = False,
 ) -> bool:
     """Run a call and send its outcome. Return whether the handler returned a result.
 
     `cpu_start` is the value of `cpu_seconds` before the call. A `warm_up` call runs no hooks.
+    With a `clock`, the outcome's resource usage includes `uncontended_us`.
     """
+    started_us = clock.now_us() if clock else 0
     message["call"]["outlet"] = link, None, max_body
     trace = message["call"].get("traceparent")
     if trace and trace.isprintable():  # for calls and programs started by the handler
@@ -143,8 +151,16 @@ def run_call(
     except Exception as error:  # noqa: BLE001 - a handler can raise anything
         outcome = {"error": error_report.describe(error)}
         result_body = None
-    send_outcome(link, {**outcome, "process": _resource_usage(function, cpu_start)}, result_body)
+    usage = _resource_usage(function, cpu_start)
+    if clock:
+        usage["uncontended_us"] = max(0, clock.now_us() - started_us)
+    send_outcome(link, {**outcome, "process": usage}, result_body)
     return "error" not in outcome
+
+
+def uncontended_clock(function: Handler) -> linux.UncontendedClock | None:
+    """Return a clock for calls in this thread. None if the handler runs in a subprocess."""
+    return None if isinstance(function, RawHandler) else linux.UncontendedClock()
 
 
 def cpu_seconds(raw_handler: RawHandler | None = None) -> float:

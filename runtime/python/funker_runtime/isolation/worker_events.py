@@ -76,7 +76,7 @@ def _valid_usage(process: Any) -> dict[str, int]:
     """Return the resource usage in a worker's report, without implausible values."""
     if type(process) is not dict:
         return {}
-    usage = {name: process.get(name) for name in ("cpu_us", "memory")}
+    usage = {name: process.get(name) for name in ("cpu_us", "memory", "uncontended_us")}
     return {
         name: value
         for name, value in usage.items()
