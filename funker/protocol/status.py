@@ -116,8 +116,14 @@ class FunctionStatus:
     queued_bytes: int = 0
     #: Age of the call at the head of the queue. None if the queue is empty.
     waiting_s: float | None = None
+    #: Whether the call at the head of the queue has waited since before the last cold start ended.
+    cold_backlog: bool = False
     #: Running calls, including lost ones that may still be running.
     inflight: int = 0
+    #: Time since the oldest running call was dispatched. None if none is known. Leases don't count.
+    running_s: float | None = None
+    #: Running calls that have taken much longer than S (`funker.router.core.state.demand`).
+    overdue: int = 0
     #: Replica counts by state. `leaving` are draining. `starting` are desired but haven't joined.
     free: int = 0
     busy: int = 0
@@ -135,6 +141,10 @@ class FunctionStatus:
     arrivals_fast: float = 0.0
     #: Mean service time S, from dispatch to outcome. None until measured.
     service_s: float | None = None
+    #: S without the calls' waits for a core, as far as replicas report them. None until measured.
+    uncontended_s: float | None = None
+    #: CPU time divided by that time, for the latest calls. 0 if replicas report no CPU time.
+    cpu_share: float = 0.0
     #: Mean time R to replace a one-shot replica. None until measured.
     recycle_s: float | None = None
     #: Duration of the last cold start. None until measured.

@@ -64,7 +64,7 @@ from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Ack, Busy, Call, Cancel, Error
 from funker.router.core.events import Action, LogCall, LogDispatch, Send
-from funker.router.core.fast_codec import encode_call_header
+from funker.router.core.fast_codec import encode_call_header, read_stats
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.leases import Leases, leases_unsupported
@@ -639,7 +639,8 @@ class CallStates:
             service_s = now - call.sent_at
             if replica.ready.prefetch and error is None:
                 service_s = slot_time_s(frames[1], service_s)
-            replica.pool.demand.service.add(service_s, now)
+            usage = read_stats("process", frames[1]) if error is None else error.process
+            replica.pool.demand.served(service_s, usage, now)
         if error is not None and self._schedule_retry(call, error, now):
             # Acknowledge on the caller's behalf. The caller never sees this attempt's error.
             call.failed_by |= {replica.peer}

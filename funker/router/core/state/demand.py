@@ -10,12 +10,15 @@ calls per second.
         than 6 s, so that a new router doesn't underreport the load.
     S   the time from dispatching a call to its outcome. For a replica that prefetches, the time
         for which the call ran (see `prefetch`)
+    S₀  S without waits for a core: the `uncontended_us` of a call's outcome, or else its S
     R   the time from a one-shot replica's outcome to the READY of its replacement, which is matched
         by the NAME.SLOT prefix of the replica name NAME.SLOT.TASK
 
-    S and R are exponentially weighted moving averages (EWMA):
+    S, S₀ and R are exponentially weighted moving averages (EWMA):
     m = Σ xᵢ·e^(-(t-tᵢ)/30 s) ÷ Σ e^(-(t-tᵢ)/30 s). Samples are 30 s old on average, as in a 60 s
     window, but a function that is called once an hour still has an average.
+
+The CPU share is the ratio of two such averages over 3 s: of the calls' CPU time, and of S₀.
 
 Every attempt of a call counts, because each one is work.
 """
@@ -24,6 +27,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Mapping
 from math import exp, floor
 
 from funker.protocol.status import BUCKETS_S
@@ -32,6 +36,11 @@ STABLE_WINDOW_S = 60
 PANIC_WINDOW_S = 6
 #: The EWMA's time constant: a sample's weight falls to 1/e after this long.
 EWMA_TIME_CONSTANT_S = 30.0
+#: The CPU share limits the replica count, so it must fall within seconds when calls start to block.
+CPU_SHARE_TIME_CONSTANT_S = 3.0
+#: A running call is overdue after this multiple of S, but no sooner than `MIN_OVERDUE_S` seconds.
+OVERDUE_FACTOR = 4
+MIN_OVERDUE_S = 0.5
 #: A replica that joins later than this isn't a replacement: the function was scaled down and up.
 RECYCLE_MAX_S = 30.0
 #: Maximum number of departed replicas that are remembered while they await a replacement.
@@ -74,16 +83,17 @@ class Rate:
 
 
 class Ewma:
-    __slots__ = ("_at", "_sum", "_weight")
+    __slots__ = ("_at", "_sum", "_time_constant_s", "_weight")
 
-    def __init__(self) -> None:
+    def __init__(self, time_constant_s: float = EWMA_TIME_CONSTANT_S) -> None:
+        self._time_constant_s = time_constant_s
         self._at = 0.0
         # Both are as of `_at`. They decay equally, so their ratio is constant between samples.
         self._sum = 0.0
         self._weight = 0.0
 
     def add(self, value: float, now: float, number: int = 1) -> None:
-        decay = exp((self._at - now) / EWMA_TIME_CONSTANT_S) if self._weight else 0.0
+        decay = exp((self._at - now) / self._time_constant_s) if self._weight else 0.0
         self._sum = self._sum * decay + value * number
         self._weight = self._weight * decay + number
         self._at = now
@@ -114,10 +124,13 @@ class DemandMeter:
         "_departures",
         "_departures_by_slot",
         "_rate",
+        "_recent_cpu",
+        "_recent_uncontended",
         "last_at",
         "recycle",
         "recycles",
         "service",
+        "uncontended",
     )
 
     def __init__(self, since: float) -> None:
@@ -126,6 +139,10 @@ class DemandMeter:
         self.last_at: float | None = None
         #: The service time S.
         self.service = Ewma()
+        #: The uncontended service time S₀.
+        self.uncontended = Ewma()
+        self._recent_cpu = Ewma(CPU_SHARE_TIME_CONSTANT_S)
+        self._recent_uncontended = Ewma(CPU_SHARE_TIME_CONSTANT_S)
         #: The recycle time R.
         self.recycle = Ewma()
         self.recycles = Histogram()
@@ -140,6 +157,26 @@ class DemandMeter:
 
     def rate(self, window: int, now: float) -> float:
         return self._rate.over(window, now)
+
+    def served(self, service_s: float, usage: Mapping[str, int], now: float) -> None:
+        """Record a call that has ended. `usage` is the `process` field of its outcome."""
+        uncontended_us = usage.get("uncontended_us")
+        uncontended_s = service_s if uncontended_us is None else uncontended_us / 1e6
+        self.service.add(service_s, now)
+        self.uncontended.add(uncontended_s, now)
+        self._recent_uncontended.add(uncontended_s, now)
+        self._recent_cpu.add(usage.get("cpu_us", 0) / 1e6, now)
+
+    @property
+    def cpu_share(self) -> float:
+        """The cores that a call uses if it never waits for one. 0 if unknown."""
+        uncontended_s = self._recent_uncontended.value
+        return (self._recent_cpu.value or 0.0) / uncontended_s if uncontended_s else 0.0
+
+    @property
+    def overdue_after_s(self) -> float:
+        """The run time after which the averages no longer describe a call."""
+        return max(MIN_OVERDUE_S, OVERDUE_FACTOR * (self.service.value or 0.0))
 
     def departed(self, replica: str, now: float) -> None:
         """Record that a one-shot replica has completed its call."""

@@ -237,11 +237,16 @@ class FunctionPool:
         first = self.queue.first()
         failure = self.load_failures.last
         prefetched = sum(replica.prefetched for replica in self.replicas.values())
+        run_times = self._run_times(now)
+        overdue_after_s = demand.overdue_after_s
         return FunctionStatus(
             queued=len(self.queue) + prefetched,
             queued_bytes=self.queue.size,
             waiting_s=_rounded(now - first.queued_at) if first else None,
+            cold_backlog=first is not None and first.queued_at < self.cold_start_ended_at,
             inflight=self.inflight - prefetched - self._running_probes(),
+            running_s=_rounded(max(run_times)) if run_times else None,
+            overdue=sum(run_s > overdue_after_s for run_s in run_times),
             free=states.count("free"),
             busy=states.count("busy"),
             leaving=states.count("leaving"),
@@ -252,6 +257,8 @@ class FunctionPool:
             arrivals=round(demand.rate(STABLE_WINDOW_S, now), 6),
             arrivals_fast=round(demand.rate(PANIC_WINDOW_S, now), 6),
             service_s=_rounded(demand.service.value),
+            uncontended_s=_rounded(demand.uncontended.value),
+            cpu_share=round(demand.cpu_share, 6),
             recycle_s=_rounded(demand.recycle.value),
             start_s=_rounded(self.cold_start_s),
             last_call_s=None if demand.last_at is None else _rounded(now - demand.last_at),
@@ -268,6 +275,17 @@ class FunctionPool:
         if self.load_failures.last or self.crashes.loop(now):
             return False
         return self.demand.last_at is None or now > self.demand.last_at + STABLE_WINDOW_S + 1
+
+    def _run_times(self, now: float) -> list[float]:
+        """Return the seconds since each running call was dispatched, except leases and probes."""
+        return [
+            now - call.sent_at
+            for replica in self.replicas.values()
+            for id, call in replica.calls.items()
+            if id in replica.running
+            and call.sent_at is not None
+            and not (call.message.visit or call.message.probe)
+        ]
 
     def _running_probes(self) -> int:
         """Count the probes in `inflight`. They must not keep the function from scaling to zero."""

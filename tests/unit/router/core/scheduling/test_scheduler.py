@@ -441,6 +441,42 @@ def test_the_status_tells_the_load_of_a_function() -> None:
     assert desk.state().recycle_s == pytest.approx(0.7)
 
 
+@pytest.mark.parametrize(
+    "outcome", [Result(id=ID), Error(id=ID, code="function_error", message="no")]
+)
+def test_the_status_has_the_usage_that_replicas_report(outcome: Result | Error) -> None:
+    desk = desk_with(ONE, slots=1)
+    desk.called()
+    desk.waits(0.1)
+    desk.hears(ONE, outcome.replace(process={"cpu_us": 1000, "uncontended_us": 4000}))
+    state = desk.state()
+    assert (state.service_s, state.uncontended_s, state.cpu_share) == (0.1, 0.004, 0.25)
+
+
+def test_the_status_shows_how_long_calls_have_run() -> None:
+    desk = desk_with(ONE, slots=2)
+    assert desk.state().running_s is None
+    desk.called(id=IDS[0])
+    desk.waits(0.4)
+    desk.called(id=IDS[1])
+    desk.waits(0.2)
+    assert (desk.state().running_s, desk.state().overdue) == (0.6, 1)
+    desk.hears(ONE, Result(id=IDS[0]))
+    desk.waits(0.5)
+    assert (desk.state().running_s, desk.state().overdue) == (0.7, 0)
+
+
+def test_the_status_shows_whether_the_oldest_call_has_waited_for_a_cold_start() -> None:
+    desk = desk_with(calls=2)
+    desk.sees(Catalogue({"add": ()}, desired_replicas={"add": 1}))
+    desk.waits(0.2)
+    desk.joins(ONE, slots=1, free=1)
+    desk.called(id=IDS[2])
+    assert (desk.state().queued, desk.state().cold_backlog) == (2, True)
+    desk.hears(ONE, Result(id=IDS[0]))
+    assert (desk.state().queued, desk.state().cold_backlog) == (1, False)
+
+
 def _ready_after(name: str) -> Message:
     return Ready(function="add", replica=name, session="dd" * 16, once=True)
 

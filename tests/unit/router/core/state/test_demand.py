@@ -194,3 +194,12 @@ def test_in_each_slot_the_first_replica_to_leave_is_replaced_first(
     assert (value is None) == (not times)
     if value is not None:
         assert min(times) - 1e-9 <= value <= max(times) + 1e-9
+
+
+def test_a_call_without_usage_counts_with_its_service_time_and_no_cpu_time() -> None:
+    meter = DemandMeter(START)
+    assert (meter.uncontended.value, meter.cpu_share) == (None, 0.0)
+    meter.served(0.01, {"cpu_us": 2000, "uncontended_us": 2000}, START)
+    assert (meter.service.value, meter.uncontended.value, meter.cpu_share) == (0.01, 0.002, 1.0)
+    meter.served(0.006, {}, START)
+    assert (meter.uncontended.value, meter.cpu_share) == pytest.approx((0.004, 0.25))
