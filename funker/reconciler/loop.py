@@ -162,6 +162,9 @@ class Reconciler:
                 self._demand = {}
                 if await self._execute(self._planner.on_demand(demand, now)):
                     sync_at = 0.0
+                # The router reports demand only when calls arrive, but queued calls that need no
+                # replica now may need one soon.
+                sync_at = min(sync_at, now + self._snapshot_interval())
             elif now >= earliest_observe_at and (self._changed or now >= retry_at):
                 self._changed = False
                 earliest_observe_at = now + MIN_OBSERVE_INTERVAL_S

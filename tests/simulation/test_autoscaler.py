@@ -1,4 +1,7 @@
-"""Simulates the autoscaler with one-shot replicas and an engine with a limited start rate.
+"""Simulates the autoscaler in a closed loop with replicas and their callers.
+
+`World` has one-shot replicas and an engine with a limited start rate. `Pool` has replicas that
+serve many calls, and whose calls share the cores.
 
 Like a real engine, the simulated one shares its cores between all starting containers. Each start
 costs about 0.57 CPU seconds, so 2 cores complete 3.5 starts per second at any concurrency. Load
@@ -11,20 +14,24 @@ import itertools
 import random
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from funker.reconciler.autoscaling.autoscaler import start_capacity
+from funker.protocol.status import FunctionStatus
+from funker.reconciler.autoscaling.autoscaler import Autoscaler, start_capacity
 from funker.reconciler.autoscaling.recommender import (
     STABILIZATION_WINDOW_S,
     ScaleHistory,
     Stats,
     decide,
 )
+from funker.reconciler.commands import SetReplicas
+from funker.router.core.state.demand import PANIC_WINDOW_S, STABLE_WINDOW_S, DemandMeter
 from funker.spec import ScalePolicy
+from tests.deployed import deployed
 
 #: CPU seconds of a start, and cores. Together they limit the starts per second.
 START, CORES = 0.57, 2
@@ -262,3 +269,240 @@ def test_every_call_is_served_and_then_the_pool_is_as_before(
     assert len(world.waits) == len(arrivals)
     assert max(world.sizes) <= 20
     assert world.wanted == low
+
+
+# Replicas that serve many calls
+
+#: Seconds of a step, and between two reports of demand.
+TICK_S, DEMAND_INTERVAL_S = 0.001, 0.1
+#: Keeps a floating-point remainder from costing a call another step.
+ROUNDING_S = 1e-12
+
+
+@dataclass(frozen=True)
+class Handler:
+    """A call computes for `cpu_s` seconds, and then waits for `wait_s` seconds."""
+
+    cpu_s: float = 0.0001
+    wait_s: float = 0.0
+    load_s: float = 0.3
+
+
+@dataclass(frozen=True)
+class Runtime:
+    """An isolation and a language: the slots of a replica, and the usage that it reports."""
+
+    isolation: str
+    slots: int
+    reports: tuple[str, ...]
+
+
+EMPTY, COMPUTING, WAITING = Handler(), Handler(cpu_s=0.002), Handler(wait_s=0.02)
+PLAIN = Runtime("none", 1, ("cpu_us", "uncontended_us"))
+#: A program, or a replica of an earlier release.
+CPU_ONLY = Runtime("none", 1, ("cpu_us",))
+RUNTIMES = {
+    "none, plain Python": PLAIN,
+    "none, program or earlier release": CPU_ONLY,
+    "none, threads": Runtime("none", 4, ("cpu_us",)),
+    "none, async def or JavaScript": Runtime("none", 100, ()),
+    "none, async def or JavaScript with one slot": Runtime("none", 1, ()),
+    "process, Python": Runtime("process", 2, ("cpu_us", "uncontended_us")),
+    "process, JavaScript, program or earlier release": Runtime("process", 2, ("cpu_us",)),
+}
+every_runtime = pytest.mark.parametrize("runtime", RUNTIMES.values(), ids=RUNTIMES)
+
+
+@dataclass
+class RunningCall:
+    handler: Handler
+    sent_at: float
+    cpu_left_s: float
+    wait_left_s: float
+
+
+class Pool:
+    """A function with the router's load metrics and the reconciler's autoscaler."""
+
+    def __init__(self, handler: Handler, runtime: Runtime, *, replicas: int = 1) -> None:
+        self.handler = handler
+        self.runtime = runtime
+        self.now = 100.0
+        self.demand = DemandMeter(since=0.0)
+        self.queue: deque[float] = deque()
+        self.running: list[RunningCall] = []
+        #: When each replica is ready.
+        self.ready_at = [0.0] * replicas
+        self.peak = replicas
+        self.finished = 0
+        self._cold_start_ended_at = 0.0
+        self._decided_at = 0.0
+        self._autoscaler = Autoscaler()
+        function = deployed(
+            wanted=replicas,
+            running=replicas,
+            cores=CORES,
+            isolation=runtime.isolation,
+            scale=ScalePolicy(min=replicas, max=20),
+        )
+        self._name = function.name
+        self._autoscaler.observe(function, self.now)
+
+    @property
+    def ready(self) -> int:
+        return sum(at <= self.now for at in self.ready_at)
+
+    def call(self, count: int) -> None:
+        self.queue.extend([self.now] * count)
+        self.demand.arrived(self.now, count)
+
+    def run(self, seconds: float, *, connections: int = 0) -> float:
+        """Run with callers that each wait for their result. Return the calls per second."""
+        finished = self.finished
+        for _ in range(round(seconds / TICK_S)):
+            self.now += TICK_S
+            self._advance_calls()
+            if (arrivals := connections - len(self.queue) - len(self.running)) > 0:
+                self.call(arrivals)
+            while self.queue and len(self.running) < self.ready * self.runtime.slots:
+                self.queue.popleft()
+                handler = self.handler
+                self.running.append(RunningCall(handler, self.now, handler.cpu_s, handler.wait_s))
+            interval_s = DEMAND_INTERVAL_S if arrivals > 0 and self.queue else BUSY
+            if self.now >= self._decided_at + interval_s:
+                self._scale()
+        return (self.finished - finished) / seconds
+
+    def _advance_calls(self) -> None:
+        computing = sum(call.cpu_left_s > 0 for call in self.running)
+        for call in list(self.running):
+            if call.cpu_left_s > 0:
+                call.cpu_left_s -= TICK_S * min(1.0, CORES / computing) + ROUNDING_S
+            else:
+                call.wait_left_s -= TICK_S
+            if call.cpu_left_s <= 0 and call.wait_left_s <= 0:
+                self.running.remove(call)
+                self.finished += 1
+                usage = {
+                    "cpu_us": round(call.handler.cpu_s * 1e6),
+                    "uncontended_us": round((call.handler.cpu_s + call.handler.wait_s) * 1e6),
+                }
+                reported = {name: usage[name] for name in self.runtime.reports}
+                self.demand.served(self.now - call.sent_at, reported, self.now)
+
+    def _status(self) -> FunctionStatus:
+        demand = self.demand
+        run_times = [self.now - call.sent_at for call in self.running]
+        has_woken = 0 < self._cold_start_ended_at <= self.now
+        return FunctionStatus.from_json(
+            {
+                "queued": len(self.queue),
+                "waiting_s": self.now - self.queue[0] if self.queue else None,
+                "cold_backlog": has_woken
+                and bool(self.queue)
+                and self.queue[0] < self._cold_start_ended_at,
+                "inflight": len(self.running),
+                "running_s": max(run_times, default=None),
+                "overdue": sum(run_s > demand.overdue_after_s for run_s in run_times),
+                "busy": self.ready,
+                "slots": self.runtime.slots if self.ready else 1,
+                "arrivals": demand.rate(STABLE_WINDOW_S, self.now),
+                "arrivals_fast": demand.rate(PANIC_WINDOW_S, self.now),
+                "service_s": demand.service.value,
+                "uncontended_s": demand.uncontended.value,
+                "cpu_share": demand.cpu_share,
+                "start_s": self.handler.load_s if has_woken else None,
+                "last_call_s": None if demand.last_at is None else self.now - demand.last_at,
+            }
+        )
+
+    def _scale(self) -> None:
+        self._decided_at = self.now
+        for command in self._autoscaler.on_status({self._name: self._status()}, self.now):
+            if isinstance(command, SetReplicas):
+                ready_at = self.now + self.handler.load_s
+                if not self.ready_at:
+                    self._cold_start_ended_at = ready_at
+                self.ready_at = [*self.ready_at, *[ready_at] * command.replicas][: command.replicas]
+                self.peak = max(self.peak, command.replicas)
+                self._autoscaler.on_scaled(self._name, command.replicas, self.now)
+
+
+@every_runtime
+def test_the_first_burst_of_an_empty_handler_starts_no_replica_on_a_guess(runtime: Runtime) -> None:
+    pool = Pool(EMPTY, runtime)
+    pool.run(0.4, connections=16)
+    assert pool.peak == 1
+
+
+def test_an_empty_handler_keeps_one_replica() -> None:
+    pool = Pool(EMPTY, PLAIN)
+    pool.run(10, connections=16)
+    assert pool.peak == 1
+
+
+@pytest.mark.parametrize("connections", [16, 128])
+def test_a_handler_that_computes_gets_one_replica_more_than_there_are_cores(
+    connections: int,
+) -> None:
+    pool = Pool(COMPUTING, PLAIN)
+    pool.run(3, connections=connections)
+    assert pool.run(7, connections=connections) >= 0.9 * CORES / COMPUTING.cpu_s
+    assert pool.peak == CORES + 1
+
+
+def test_a_standing_queue_doesnt_give_each_caller_a_replica_of_an_earlier_release() -> None:
+    pool = Pool(COMPUTING, CPU_ONLY)
+    assert pool.run(5, connections=16) >= 0.8 * CORES / COMPUTING.cpu_s
+    assert pool.peak <= 6
+
+
+@every_runtime
+@pytest.mark.parametrize("is_measured", [False, True])
+def test_a_handler_that_waits_gets_slots_for_most_callers_within_seconds(
+    runtime: Runtime, is_measured: bool
+) -> None:
+    pool = Pool(WAITING, runtime)
+    if is_measured:
+        pool.run(0.1, connections=1)
+    pool.run(2, connections=16)
+    assert pool.run(1, connections=16) >= 0.5 * 16 / WAITING.wait_s
+    pool.run(6, connections=16)
+    assert pool.run(1, connections=16) >= 0.8 * 16 / WAITING.wait_s
+
+
+@every_runtime
+@pytest.mark.parametrize("was_called", [False, True])
+def test_short_calls_to_a_sleeping_function_load_it_once(
+    runtime: Runtime, was_called: bool
+) -> None:
+    pool = Pool(Handler(wait_s=0.05, load_s=5.0), runtime, replicas=0)
+    if was_called:
+        pool.demand.served(0.05, {}, now=0.0)
+    pool.call(30)
+    pool.run(8)
+    assert (pool.finished, pool.peak) == (30, 1)
+
+
+@every_runtime
+@pytest.mark.parametrize("earlier_call_s", [None, 0.05, 60.0])
+def test_long_calls_to_a_sleeping_function_scale_out_once_the_first_one_runs(
+    runtime: Runtime, earlier_call_s: float | None
+) -> None:
+    pool = Pool(Handler(wait_s=60.0, load_s=2.0), runtime, replicas=0)
+    if earlier_call_s is not None:
+        pool.demand.served(earlier_call_s, {}, now=0.0)
+    pool.call(30)
+    pool.run(BUSY + 2.0 + 2 * BUSY + 0.1)
+    assert pool.peak * runtime.slots >= 9  # as many as can start at a time
+    pool.run(6)
+    assert len(pool.running) == min(30, 20 * runtime.slots)
+
+
+@pytest.mark.parametrize("wait_s", [0.2, 60.0])
+def test_the_cap_for_the_cores_lifts_when_calls_begin_to_block(wait_s: float) -> None:
+    pool = Pool(COMPUTING, PLAIN)
+    pool.run(10, connections=64)
+    pool.handler = replace(COMPUTING, wait_s=wait_s)
+    pool.run(8, connections=64)
+    assert len(pool.running) >= 16

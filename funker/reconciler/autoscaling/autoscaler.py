@@ -48,6 +48,8 @@ MAX_WAKE_RETRY_DELAY_S = 2.0
 FIRST_REPLICA_TIMEOUT_S = 300.0
 #: Maximum seconds for which the router still lists an idle replica after a scale to zero.
 STOPPING_REPLICA_TIMEOUT_S = 10.0
+#: CPU seconds to fork and clean up a process with `isolation: process`. No call reports them.
+FORK_CPU_S = 0.002
 
 
 class Autoscaler:
@@ -307,20 +309,28 @@ class _ScaleState:
         status = self.status
         function = self.function
         is_stalled = self.status_at - self.served_at >= FAILING_AFTER_S
+        uncontended_s, cpu_share = _cpu_profile(function, status)
         return Stats(
             wanted=self.applied_replicas if self.is_autoscaled else function.wanted,
             ready=self._ready_replicas(status) if function.routed else function.running,
             waiting=status.queued,
             waiting_s=status.waiting_s,
+            cold_backlog=status.cold_backlog,
             inflight=status.inflight,
+            running_s=status.running_s,
+            overdue=status.overdue,
             arrivals=status.arrivals,
             arrivals_fast=status.arrivals_fast,
             service_s=status.service_s,
+            uncontended_s=uncontended_s,
+            cpu_share=cpu_share,
+            start_s=status.start_s,
             recycle_s=status.recycle_s,
             last_call_s=status.last_call_s,
             slots=_planned_slots(function, status),
             one_shot=function.spec.isolation == "container",
             uses_leases=status.visits,
+            adopted=function.adopted is not None,
             calls=function.spec.calls,
             failing=is_stalled and bool(status.failing or function.failing),
             # An adopted service's own restart policy has the delay between attempts.
@@ -489,6 +499,19 @@ def _planned_slots(function: DeployedFunction, status: FunctionStatus) -> int:
         return status.slots
     web = function.adopted.settings.web
     return (web and web.slots) or DEFAULT_SHARED_SLOTS
+
+
+def _cpu_profile(function: DeployedFunction, status: FunctionStatus) -> tuple[float | None, float]:
+    """Return how long a call occupies a slot if cores are free, and the cores that it then uses."""
+    if not status.service_s or status.uncontended_s is None or status.visits:
+        return None, 0.0
+    overhead_s = FORK_CPU_S if function.spec.isolation == "process" else 0.0
+    cpu_s = status.cpu_share * status.uncontended_s + overhead_s
+    slot_s = min(status.uncontended_s + overhead_s, status.service_s)
+    if function.spec.limit_cpu is not None:
+        # The kernel counts throttling as waiting for a core, but more replicas do relieve it.
+        slot_s = status.service_s
+    return slot_s, cpu_s / slot_s if slot_s else 0.0
 
 
 def _is_count_deliberate(function: DeployedFunction, previous: DeployedFunction) -> bool:

@@ -9,6 +9,13 @@
 - An adopted service may have a floor, which counts like a load of that many replicas.
 - The function gets at least one slot per in-flight or queued call, within [min, max]. Queued calls
   don't count if an existing replica will take them before a new one could start.
+- Functions whose replicas serve many calls have four more rules. They depend on each other:
+  1. S isn't guessed. Until a call has ended or has run for 0.1 s, no replica is added to the first.
+     Calls that queue for a cold start count only if they would outlast another start.
+  2. S excludes waits for a core. Otherwise more replicas would raise S, and S would ask for more.
+  3. Slots are capped at what keeps the cores busy, plus one, plus the overdue calls.
+  4. A standing queue counts in full, even if it is short. Callers that wait for each result never
+     build a long queue, and their arrival rate is only what the replicas serve.
 - Scale-up is immediate, but concurrent starts are limited to what the engine can handle, about 4
   per core. Starting more wouldn't make them ready sooner.
 - Scale-down is stabilized: the count falls to the highest target of the last 60 s. If `min` is 0,
@@ -34,12 +41,16 @@ STABILIZATION_WINDOW_S = 60.0
 INITIAL_BACKOFF_S = 5.0
 #: Upper bound of that exponential backoff, in seconds.
 MAX_BACKOFF_S = 60.0
-#: Assumed service time S until it has been measured, in seconds.
+#: Assumed service time S in seconds, if neither an outcome nor a running call indicates it.
 DEFAULT_SERVICE_TIME_S = 1.0
 #: Assumed time R to replace a one-shot replica until it has been measured, in seconds.
 DEFAULT_RECYCLE_TIME_S = 1.0
 #: Seconds that calls may queue for existing replicas. A new replica wouldn't be ready sooner.
 TOLERATED_QUEUE_TIME_S = 0.5
+#: Seconds for which a function's first call may run before it counts as a long call.
+FIRST_OUTCOME_WAIT_S = 0.1
+#: A queue is standing if it has more seconds of work per slot throughout the tolerated time.
+STANDING_QUEUE_WORK_S = 0.02
 #: Seconds for which a limit must keep calls queued before the function counts as saturated.
 SATURATED_AFTER_S = 5.0
 #: Seconds without such queueing after which the function no longer counts as saturated.
@@ -53,8 +64,11 @@ CPU_SATURATION_RATIO = 0.8
 
 
 #: What determined the count: in-flight and queued calls; the offered load; a floor; the policy's
-#: minimum or maximum; a delayed scale-down; no calls; or failing replicas.
-Cause = Literal["calls", "load", "floor", "min", "max", "held", "idle", "failing"]
+#: minimum or maximum; a delayed scale-down; no calls; failing replicas; the number of cores; or the
+#: wait for a first outcome.
+Cause = Literal[
+    "calls", "load", "floor", "min", "max", "held", "idle", "failing", "cores", "unmeasured"
+]
 #: What keeps calls queued: the rate at which the engine starts replicas; the machine's resources;
 #: or the policy's maximum.
 Limit = Literal["", "engine", "machine", "max"]
@@ -83,12 +97,24 @@ class Stats:
     inflight: int = 0
     #: How long the oldest queued call has waited.
     waiting_s: float | None = None
+    #: Whether that call has waited since before the last cold start ended.
+    cold_backlog: bool = False
+    #: How long the oldest in-flight call has run. None if unknown, as for leases.
+    running_s: float | None = None
+    #: In-flight calls that have run much longer than S. They may be blocked, and use no CPU.
+    overdue: int = 0
     #: The arrival rate λ over the slow window.
     arrivals: float = 0.0
     #: The arrival rate λ over the fast window.
     arrivals_fast: float = 0.0
     #: The service time S. None if not measured yet.
     service_s: float | None = None
+    #: S without waits for a core. None if unknown.
+    uncontended_s: float | None = None
+    #: The cores that a call uses if it never waits for one. 0 if unknown.
+    cpu_share: float = 0.0
+    #: The duration of the last cold start. None if not measured yet.
+    start_s: float | None = None
     #: The time R to replace a one-shot replica. None if not measured yet.
     recycle_s: float | None = None
     #: Seconds since the last call. None if there has been none.
@@ -99,6 +125,8 @@ class Stats:
     one_shot: bool = True
     #: Whether gateways lease a slot for each concurrent request, as they do for web servers.
     uses_leases: bool = False
+    #: Whether this is an adopted service.
+    adopted: bool = False
     calls: CallPolicy = field(default_factory=CallPolicy)
     #: Whether the replicas can't serve calls.
     failing: bool = False
@@ -123,6 +151,27 @@ class Stats:
     @property
     def is_cpu_saturated(self) -> bool:
         return self.inflight * self.cores_per_call >= CPU_SATURATION_RATIO * self.cores
+
+    @property
+    def reuses_replicas(self) -> bool:
+        """Whether the replicas are Funker's own and serve many calls, so the four rules apply."""
+        return not (self.one_shot or self.adopted)
+
+    @property
+    def is_waking(self) -> bool:
+        """Whether the queued calls are waiting for a first replica, or have waited for it."""
+        return self.reuses_replicas and (not self.ready or self.cold_backlog) and not self.overdue
+
+    @property
+    def slot_time_s(self) -> float:
+        """The S from which the load is computed."""
+        if self.reuses_replicas and self.uncontended_s is not None:
+            return self.uncontended_s
+        if self.service_s is not None:
+            return self.service_s
+        if self.reuses_replicas and self.running_s is not None:
+            return min(self.running_s, DEFAULT_SERVICE_TIME_S)
+        return DEFAULT_SERVICE_TIME_S
 
     @property
     def queue_drains_soon(self) -> bool:
@@ -163,6 +212,10 @@ class ScaleHistory:
     used_at: float = -math.inf
     #: (time, target) pairs of the stabilization window, by descending target (a monotonic queue).
     targets: deque[tuple[float, int]] = field(default_factory=deque)
+    #: Since when every decision has seen `STANDING_QUEUE_WORK_S` of queued work per slot.
+    backlog_since: float = 0.0
+    #: When a decision last saw that much. Reset by one that doesn't.
+    backlog_at: float = -math.inf
     #: When the function was last seen failing.
     failed_at: float = -math.inf
     #: Length of the current backoff, during which the function isn't scaled up.
@@ -205,7 +258,11 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
         history.since = now
     if not history.targets:
         history.targets.append((now, stats.wanted))
-    uncapped, cause, reason = _target(stats, policy)
+    is_standing = _track_standing_queue(stats, history, now)
+    uncapped, cause, reason = _target(
+        stats, policy, _unserved_calls(stats, is_standing=is_standing)
+    )
+    is_cpu_bound = cause == "cores"
     target = min(uncapped, policy.max)
     # This reconciler may have just started, so also use the router's time since the last call.
     since_last_call_s = math.inf if stats.last_call_s is None else stats.last_call_s
@@ -256,20 +313,91 @@ def decide(stats: Stats, policy: ScalePolicy, history: ScaleHistory, now: float)
     if desired == policy.max < uncapped and cause != "failing":
         cause = "max"
         reason = f"its maximum is {policy.max}; {reason}"
-    limit = _limit(stats, policy, desired, target, history, now)
+    limit = _limit(stats, policy, desired, target, history, now, is_cpu_bound=is_cpu_bound)
     return ScaleDecision(desired, cause, reason, _describe_limit(limit, stats, policy), limit)
 
 
-def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
+def _track_standing_queue(stats: Stats, history: ScaleHistory, now: float) -> bool:
+    """Record the queue's state, and return whether it has lasted beyond the tolerated time."""
+    is_measured = stats.reuses_replicas and stats.service_s is not None and not stats.is_waking
+    work_s = stats.waiting * stats.slot_time_s
+    if not is_measured or work_s <= STANDING_QUEUE_WORK_S * stats.ready * stats.slots:
+        history.backlog_at = -math.inf
+        return False
+    if now - history.backlog_at > MAX_SATURATION_GAP_S:
+        history.backlog_since = now
+    history.backlog_at = now
+    return now - history.backlog_since >= TOLERATED_QUEUE_TIME_S
+
+
+def _unserved_calls(stats: Stats, *, is_standing: bool) -> int:
+    """Return how many of the queued calls need additional slots."""
+    if not stats.is_waking:
+        return 0 if stats.queue_drains_soon and not is_standing else stats.waiting
+    service_s = stats.running_s if stats.service_s is None else stats.service_s
+    if not service_s:
+        return stats.waiting
+    # The age of these calls shows how long a start takes, not that the replicas are too few.
+    start_s = max(TOLERATED_QUEUE_TIME_S, stats.start_s or 0.0)
+    if stats.start_s is None and not stats.ready and service_s <= TOLERATED_QUEUE_TIME_S:
+        start_s = math.inf  # short calls wait until the first start shows how long one takes
+    calls_per_slot = math.floor(min(start_s / service_s, stats.waiting))
+    unserved = max(0, stats.waiting - calls_per_slot * max(1, stats.wanted) * stats.slots)
+    # Without a call that counts, a function at zero would get no replica.
+    return unserved if stats.inflight else max(unserved, min(1, stats.waiting))
+
+
+def _awaits_first_outcome(stats: Stats, unserved: int) -> bool:
+    """Return whether nothing shows yet that the function's calls need more replicas."""
+    if not stats.reuses_replicas or stats.service_s is not None:
+        return False
+    if not stats.ready or not (stats.inflight or stats.waiting):
+        return not stats.overdue
+    if stats.running_s is None:
+        return False
+    return stats.running_s < FIRST_OUTCOME_WAIT_S or (stats.is_waking and not unserved)
+
+
+def _replicas_for_cores(stats: Stats) -> int | None:
+    """Return the count above which replicas would only share the same cores. None if unknown."""
+    if not stats.reuses_replicas or stats.cpu_share <= 0:
+        return None
+    # The extra slot keeps a core busy while another slot is between two calls.
+    slots = round(stats.cores / stats.cpu_share) + 1 + stats.overdue
+    # However many slots a replica has, it can't use other nodes, and its threads may share a GIL.
+    return max(math.ceil(slots / stats.slots), stats.cores)
+
+
+def _target(stats: Stats, policy: ScalePolicy, unserved: int) -> tuple[int, Cause, str]:
     """Return the target count before the maximum is applied, with its cause and reason."""
+    target, cause, reason = _replicas_for_load(stats, policy, unserved)
+    current = max(1, stats.wanted)
+    useful = _replicas_for_cores(stats)
+    if target > current and _awaits_first_outcome(stats, unserved):
+        target = current
+        cause = "unmeasured"
+        reason = "no call has shown yet how long calls take"
+    elif useful is not None and target > useful:
+        target = useful
+        cause = "cores"
+        reason = f"{useful} replicas keep {_describe_cores(stats)} busy; {reason}"
+    if stats.floor.replicas > max(target, policy.min):
+        return stats.floor.replicas, "floor", stats.floor.reason
+    if target < policy.min:
+        return policy.min, "min", f"its minimum is {policy.min}"
+    return target, cause, reason
+
+
+def _replicas_for_load(stats: Stats, policy: ScalePolicy, unserved: int) -> tuple[int, Cause, str]:
+    """Return the count for the offered load and the current calls, with its cause and reason."""
     rate = stats.rate
-    service = DEFAULT_SERVICE_TIME_S if stats.service_s is None else stats.service_s
+    service = stats.slot_time_s
     recycle = (
         (DEFAULT_RECYCLE_TIME_S if stats.recycle_s is None else stats.recycle_s)
         if stats.one_shot
         else 0.0
     )
-    runnable = stats.inflight + (0 if stats.queue_drains_soon else stats.waiting)
+    runnable = stats.inflight + unserved
     if (max_inflight := stats.calls.max_inflight) is not None:
         runnable = max(stats.inflight, min(runnable, max_inflight))
         rate = min(rate, max_inflight / service) if service else rate
@@ -281,10 +409,6 @@ def _target(stats: Stats, policy: ScalePolicy) -> tuple[int, Cause, str]:
     staffed = math.ceil(round((load + policy.headroom * math.sqrt(load)) / stats.slots, 6))
     needed = math.ceil(runnable / stats.slots)
     target = max(staffed, needed)
-    if stats.floor.replicas > max(target, policy.min):
-        return stats.floor.replicas, "floor", stats.floor.reason
-    if target < policy.min:
-        return policy.min, "min", f"its minimum is {policy.min}"
     if needed > staffed or (needed == staffed and stats.waiting):
         return target, "calls", _describe_calls(stats)
     if not rate:
@@ -303,6 +427,10 @@ def _describe_calls(stats: Stats) -> str:
     if stats.inflight:
         return f"{run} and {stats.waiting} wait{'s' if stats.waiting == 1 else ''}"
     return f"{stats.waiting} call{' waits' if stats.waiting == 1 else 's wait'}"
+
+
+def _describe_cores(stats: Stats) -> str:
+    return f"{stats.cores} core{'' if stats.cores == 1 else 's'}"
 
 
 def _replicas_while_failing(
@@ -339,7 +467,14 @@ def _update_backoff(stats: Stats, history: ScaleHistory, now: float) -> None:
 
 
 def _limit(
-    stats: Stats, policy: ScalePolicy, desired: int, target: int, history: ScaleHistory, now: float
+    stats: Stats,
+    policy: ScalePolicy,
+    desired: int,
+    target: int,
+    history: ScaleHistory,
+    now: float,
+    *,
+    is_cpu_bound: bool,
 ) -> Limit:
     """Return the limit that keeps calls queued, with hysteresis."""
     max_starts = STARTS_PER_CORE * stats.cores
@@ -352,7 +487,7 @@ def _limit(
             not stats.start_capacity and target > desired
         ):
             limit = "engine"
-        elif stats.is_cpu_saturated:
+        elif stats.is_cpu_saturated or (is_cpu_bound and desired < policy.max):
             limit = "machine"
         elif desired >= policy.max and stats.ready:  # otherwise calls wait for a cold start
             limit = "max"
@@ -368,7 +503,7 @@ def _limit(
 
 
 def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
-    cores = f"{stats.cores} core{'' if stats.cores == 1 else 's'}"
+    cores = _describe_cores(stats)
     match limit:
         case "machine" if stats.start_problem:
             return f"calls wait for replicas that can't start: {stats.start_problem}"

@@ -362,6 +362,23 @@ async def test_a_call_without_a_replica_starts_one_without_a_poll(said, router, 
     await said.hears("mul: 0 → ")
 
 
+async def test_calls_that_start_no_replica_are_looked_at_again_without_a_poll(
+    said, router, fleet, monkeypatch
+):
+    monkeypatch.setattr(loop, "POLL_INTERVAL_S", NEVER_S)
+    monkeypatch.setattr(loop, "SNAPSHOT_INTERVAL_S", NEVER_S)
+    policy = ScalePolicy(min=1, max=9)
+    fleet.put(name="mul", wanted=1, running=0, scale=policy, isolation="none", cores=2)
+    await router.until("mul", wanted=1)
+    async with router.caller() as call, asyncio.timeout(PATIENCE):
+        for _ in range(4):
+            await call("mul")
+        # A snapshot brings the router the reason, and only a queue makes one due.
+        while "how long" not in (await router.until("mul", queued=4))["scaling"]["reason"]:
+            await asyncio.sleep(0.05)
+    assert fleet.scaled == []
+
+
 async def test_a_cold_start_wakes_no_function_that_was_called_before(said, router, fleet):
     for name in ("early", "late"):
         policy = ScalePolicy(min=0, max=9, idle=0.5)

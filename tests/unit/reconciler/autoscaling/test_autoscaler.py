@@ -94,6 +94,28 @@ class Swarm:
         return [command.text for command in commands if isinstance(command, LogMessage)]
 
 
+@pytest.mark.parametrize(
+    ("settings", "figures", "expected"),
+    [
+        ({"isolation": "none"}, {}, 3),
+        ({"isolation": "none", "limit_cpu": 0.25}, {}, 9),
+        ({"isolation": "none"}, {"uncontended_s": None, "cpu_share": 0.0}, 10),  # an earlier router
+        ({"isolation": "none"}, {"visits": True}, 10),
+        ({"isolation": "none"}, {"uncontended_s": 0.001, "cpu_share": 0.1}, 10),
+        ({"isolation": "process"}, {"uncontended_s": 0.001, "cpu_share": 0.1}, 4),
+        ({"isolation": "container"}, {}, 10),
+    ],
+)
+def test_the_cap_for_the_cores_allows_for_cpu_limits_and_forks(
+    settings: dict[str, Any], figures: dict[str, Any], expected: int
+) -> None:
+    swarm = Swarm(add(**settings))
+    swarm.passes()
+    computing = {"service_s": 0.4, "uncontended_s": 0.1, "cpu_share": 1.0}
+    swarm.demands(**{"queued": 58, "inflight": 2, "busy": 2, **computing, **figures})
+    assert swarm.wanted() == expected  # at most 8 more start at a time
+
+
 def test_waiting_calls_start_replicas_with_a_message_for_growth_and_for_shrinking() -> None:
     swarm = Swarm(add())
     assert swarm.passes(5) == ["found 1 function: add"]

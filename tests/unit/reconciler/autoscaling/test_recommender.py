@@ -14,6 +14,7 @@ from funker.reconciler.autoscaling.recommender import (
     SATURATED_AFTER_S,
     SATURATION_CLEARED_AFTER_S,
     STABILIZATION_WINDOW_S,
+    Floor,
     ScaleDecision,
     ScaleHistory,
     Stats,
@@ -97,7 +98,8 @@ def test_a_replica_with_slots_takes_so_many_calls_and_isnt_replaced() -> None:
         ({"waiting": 15, "service_s": 0.1, "slots": 4}, 1),
         ({"waiting": 15, "service_s": 0.01, "one_shot": True}, 16),
         ({"waiting": 15, "service_s": None}, 16),
-        ({"waiting": 15, "service_s": 0.01, "ready": 0}, 16),
+        ({"waiting": 15, "service_s": 0.01, "ready": 0}, 1),  # as soon as the first is ready
+        ({"waiting": 15, "service_s": 1.0, "ready": 0}, 16),
         ({"waiting": 1, "service_s": 0.01, "waiting_s": 0.1}, 1),
         ({"waiting": 1, "service_s": 0.01, "waiting_s": 3.0}, 2),  # behind a longer call
     ],
@@ -107,6 +109,108 @@ def test_calls_that_start_soon_anyway_need_no_new_replica(
 ) -> None:
     stays = {"inflight": 1, "one_shot": False}
     assert Watched().sees(**{**stays, **figures}).wanted == expected
+
+
+#: Figures that tell the kinds of replicas apart.
+KINDS: dict[str, dict[str, Any]] = {
+    "reused": {"one_shot": False},
+    "web app": {"one_shot": False, "uses_leases": True},
+    "container": {"one_shot": True},
+    "adopted": {"one_shot": False, "uses_leases": True, "adopted": True},
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "expected"), [("reused", 1), ("web app", 1), ("container", 30), ("adopted", 30)]
+)
+def test_calls_that_wait_for_the_first_replica_start_no_others(kind: str, expected: int) -> None:
+    watched = Watched(ZERO, wanted=0)
+    figures = {"ready": 0, "waiting": 30, "arrivals_fast": 5.0, "last_call_s": 0.0}
+    assert watched.sees(5, **KINDS[kind], **figures).wanted == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "running_s", "expected"),
+    [
+        ("reused", 0.05, 1),
+        ("reused", 0.1, 16),
+        ("reused", None, 16),  # an earlier router
+        ("web app", None, 16),
+        ("container", 0.05, 16),
+    ],
+)
+def test_a_first_call_gets_a_moment_to_end(
+    kind: str, running_s: float | None, expected: int
+) -> None:
+    figures = {"inflight": 1, "waiting": 15, "running_s": running_s}
+    assert Watched().sees(**KINDS[kind], **figures).wanted == expected
+
+
+@pytest.mark.parametrize(
+    ("figures", "expected"),
+    [
+        ({"service_s": 0.05}, 1),
+        ({"service_s": 1.0}, 25),  # the replica serves 5 calls while others load
+        ({"running_s": 0.15}, 1),
+        ({"running_s": 0.6, "overdue": 1}, 30),
+        ({"service_s": 0.05, "overdue": 1}, 30),
+        ({"service_s": 0.05, "cold_backlog": False}, 30),
+        ({"service_s": 0.05, "one_shot": True}, 30),
+        ({"service_s": 0.05, "adopted": True}, 30),
+    ],
+)
+def test_calls_that_waited_for_a_cold_start_count_if_they_would_outlast_another(
+    figures: dict[str, Any], expected: int
+) -> None:
+    woken = {"inflight": 1, "waiting": 29, "waiting_s": 5.2, "start_s": 5.0, "cold_backlog": True}
+    assert Watched().sees(**{"one_shot": False, **woken, **figures}).wanted == expected
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("reused", 2), ("container", 12), ("adopted", 12)])
+def test_waits_for_a_core_are_no_load(kind: str, expected: int) -> None:
+    figures = {"arrivals": 100.0, "service_s": 0.09, "uncontended_s": 0.01, "recycle_s": 0.0}
+    assert Watched().sees(**{**KINDS[kind], **figures, "uses_leases": False}).wanted == expected
+
+
+@pytest.mark.parametrize(
+    ("figures", "expected"),
+    [
+        ({}, 5),
+        ({"cpu_share": 0.25}, 17),
+        ({"cpu_share": 0.0}, 64),
+        ({"overdue": 3}, 8),
+        ({"slots": 8}, 4),  # one replica can't use all nodes
+        ({"floor": Floor(9, "it is needed")}, 9),
+        ({"one_shot": True}, 64),
+        ({"adopted": True}, 64),
+    ],
+)
+def test_slots_are_capped_at_what_keeps_the_cores_busy(
+    figures: dict[str, Any], expected: int
+) -> None:
+    busy = {"inflight": 4, "waiting": 60, "service_s": 1.0, "cores": 4, "cpu_share": 1.0}
+    assert Watched().sees(**{"one_shot": False, **busy, **figures}).wanted == expected
+
+
+def test_the_cap_yields_to_the_minimum_and_is_reported_as_the_limit() -> None:
+    busy = {"one_shot": False, "inflight": 3, "waiting": 60, "service_s": 1.0, "cpu_share": 1.0}
+    assert Watched(ScalePolicy(min=6, max=20)).sees(cores=2, **busy).wanted == 6
+    decision = Watched().sees(SATURATED_AFTER_S + 1, cores=2, **busy)
+    assert decision.reason == "3 replicas keep 2 cores busy; 3 calls run and 60 wait"
+    assert decision.limit == "machine"
+
+
+@pytest.mark.parametrize(
+    ("kind", "service_s", "expected"),
+    [("reused", 0.02, 16), ("reused", 0.001, 1), ("web app", 0.02, 16), ("adopted", 0.02, 1)],
+)
+def test_a_short_queue_counts_once_it_stands(kind: str, service_s: float, expected: int) -> None:
+    watched = Watched()
+    figures = {**KINDS[kind], "inflight": 1, "service_s": service_s}
+    assert watched.sees(waiting=15, **figures).wanted == 1
+    assert watched.sees(waiting=0, **figures).wanted == 1
+    assert watched.sees(waiting=15, **figures).wanted == 1
+    assert watched.sees(waiting=15, **figures).wanted == expected
 
 
 def test_calls_that_may_not_run_need_no_replicas() -> None:
