@@ -299,11 +299,11 @@ class Runtime:
 
 EMPTY, COMPUTING, WAITING = Handler(), Handler(cpu_s=0.002), Handler(wait_s=0.02)
 PLAIN = Runtime("none", 1, ("cpu_us", "uncontended_us"))
-#: A program, or a replica of an earlier release.
+#: A replica of an earlier release.
 CPU_ONLY = Runtime("none", 1, ("cpu_us",))
 RUNTIMES = {
     "none, plain Python": PLAIN,
-    "none, program or earlier release": CPU_ONLY,
+    "none, earlier release": CPU_ONLY,
     "none, threads": Runtime("none", 4, ("cpu_us",)),
     "none, async def or JavaScript": Runtime("none", 100, ()),
     "none, async def or JavaScript with one slot": Runtime("none", 1, ()),

@@ -199,26 +199,36 @@ def open_exit_fd(pid: int) -> int:
 
 
 class UncontendedClock:
-    """A monotonic clock that stops while the thread that created it waits for a core.
+    """A monotonic clock that stops while the thread that uses it waits for a core.
 
-    Without the kernel's scheduler statistics, it is an ordinary monotonic clock.
+    Without the kernel's scheduler statistics, it is an ordinary monotonic clock. With `keep_open`,
+    it holds a descriptor, which makes it several times faster to read.
     """
 
-    __slots__ = ("_fd", "_waited_ns")
+    __slots__ = ("_fd", "_is_readable", "_keep_open", "_waited_ns")
 
-    def __init__(self) -> None:
+    def __init__(self, *, keep_open: bool) -> None:
+        self._keep_open = keep_open
+        self._fd = -1
+        self._is_readable = True
         self._waited_ns = 0
-        try:
-            # Kept open, because opening the file takes several times as long as reading it.
-            self._fd = os.open(SCHEDSTAT_PATH, os.O_RDONLY)
-        except OSError:
-            self._fd = -1
+        self.now_us()  # the first lookup in /proc is slow, so no call should pay for it
 
     def now_us(self) -> int:
-        if self._fd >= 0:
+        if self._is_readable:
             try:
                 # The fields are CPU time, run queue time (both in nanoseconds), and time slices.
-                self._waited_ns = int(os.pread(self._fd, 96, 0).split()[1])
+                self._waited_ns = int(self._read().split()[1])
             except (OSError, ValueError, IndexError):
-                self._fd = -1  # the handler may have closed or reused the descriptor
+                self._is_readable = False  # also if a handler has closed or reused the descriptor
         return (time.monotonic_ns() - self._waited_ns) // 1000
+
+    def _read(self) -> bytes:
+        if self._fd < 0:
+            self._fd = os.open(SCHEDSTAT_PATH, os.O_RDONLY)
+        try:
+            return os.pread(self._fd, 96, 0)
+        finally:
+            if not self._keep_open:
+                os.close(self._fd)
+                self._fd = -1

@@ -111,8 +111,19 @@ def test_containers_threads_and_coroutines_report_no_uncontended_time(
     assert "uncontended_us" not in outcome(peer, served, b"{}").process
 
 
-@pytest.mark.parametrize("mode", ["process", "none"])
-def test_a_program_reports_no_uncontended_time(serve, peer, mode):
+def test_a_sandboxed_call_finds_no_descriptor_of_the_clock(serve, peer):
+    code = """
+        import os
+
+        def handle():
+            return [os.path.realpath(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd")]
+    """
+    result = outcome(peer, serve(code, FUNKER_ISOLATION="process", FUNKER_SLOTS="1"), b"{}")
+    assert b"socket:" in result.body
+    assert b"schedstat" not in result.body
+
+
+def test_a_program_reports_no_uncontended_time(serve, peer):
     command = [sys.executable, "-m", "funker_runtime", "echo", "1"]
-    served = serve("", command=command, FUNKER_ISOLATION=mode, FUNKER_SLOTS="1")
+    served = serve("", command=command, FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
     assert "uncontended_us" not in outcome(peer, served, b"").process

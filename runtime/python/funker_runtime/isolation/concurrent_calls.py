@@ -133,7 +133,7 @@ class SequentialRunner(_Runner):
     _running = ""
 
     def serve(self) -> NoReturn:
-        self._clock = worker.uncontended_clock(self._function)
+        self._clock = worker.uncontended_clock(self._function, keep_open=True)
         signal.signal(STOP_SIGNAL, self._stop)
         self._send_loaded()
         while (received := worker_link.receive(self._link)) is not None:

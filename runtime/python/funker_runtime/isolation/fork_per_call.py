@@ -222,7 +222,8 @@ class SlotSupervisor:
             handler.invoke(
                 dict, _WARM_UP_CALL, b'{"x":1}'
             )  # pre-fault the pages that a call touches
-            clock = worker.uncontended_clock(self._function)
+            # A sandboxed call must find no descriptors of the runtime besides its link.
+            clock = worker.uncontended_clock(self._function, keep_open=False)
         except BaseException:  # noqa: BLE001 - logged
             sys.excepthook(*sys.exc_info())
             os._exit(1)

@@ -158,9 +158,9 @@ def run_call(
     return "error" not in outcome
 
 
-def uncontended_clock(function: Handler) -> linux.UncontendedClock | None:
+def uncontended_clock(function: Handler, *, keep_open: bool) -> linux.UncontendedClock | None:
     """Return a clock for calls in this thread. None if the handler runs in a subprocess."""
-    return None if isinstance(function, RawHandler) else linux.UncontendedClock()
+    return None if isinstance(function, RawHandler) else linux.UncontendedClock(keep_open=keep_open)
 
 
 def cpu_seconds(raw_handler: RawHandler | None = None) -> float:
