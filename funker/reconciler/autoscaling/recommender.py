@@ -160,7 +160,15 @@ class Stats:
     @property
     def is_waking(self) -> bool:
         """Whether the queued calls are waiting for a first replica, or have waited for it."""
-        return self.reuses_replicas and (not self.ready or self.cold_backlog) and not self.overdue
+        if not self.reuses_replicas or self.overdue:
+            return False
+        if not self.ready:
+            return True
+        # A lease is never overdue, although a WebSocket may hold it for hours.
+        if not self.cold_backlog or self.uses_leases:
+            return False
+        # After the time for another start, the queue has proved slower than S predicts.
+        return (self.waiting_s or 0.0) <= 2 * (self.start_s or 0.0) + TOLERATED_QUEUE_TIME_S
 
     @property
     def slot_time_s(self) -> float:

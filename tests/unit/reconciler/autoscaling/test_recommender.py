@@ -155,6 +155,8 @@ def test_a_first_call_gets_a_moment_to_end(
         ({"running_s": 0.6, "overdue": 1}, 30),
         ({"service_s": 0.05, "overdue": 1}, 30),
         ({"service_s": 0.05, "cold_backlog": False}, 30),
+        ({"service_s": 0.05, "waiting_s": 11.0}, 30),
+        ({"service_s": 0.05, "uses_leases": True}, 30),
         ({"service_s": 0.05, "one_shot": True}, 30),
         ({"service_s": 0.05, "adopted": True}, 30),
     ],
