@@ -295,6 +295,19 @@ def test_without_the_reconciler_a_service_serves_and_removed_labels_count_later(
             assert released.request().status == raised.request().status == 200
 
 
+@pytest.mark.release
+def test_a_login_that_is_added_without_the_reconciler_applies(swarm):
+    with web_app(swarm, "diary", ADOPTED) as web:
+        web.wait_until_proxied()
+        assert anonymous_status(web) != 401
+        with swarm.without("funker_reconciler"):
+            redeploy(web, ADOPTED | login_labels(web.name, "basicauth"))
+            until(lambda: anonymous_status(web) == 401, "the login")
+            assert replace(web, headers=LOGIN).request().status == 200
+        replace(web, headers=LOGIN).wait_until_proxied()
+        assert anonymous_status(web) == 401
+
+
 # Stacks with data
 
 
