@@ -258,6 +258,10 @@ def test_only_commands_that_accept_it_complete_its_name(funker, stack, command, 
     assert (stack / "wiki" in offered) == is_offered
 
 
+def test_ls_prints_only_names_that_rm_accepts(funker, stack):
+    assert stack / "wiki" not in funker.ok("ls", "-q").stdout.split()
+
+
 def test_ls_says_what_wakes_each_and_why_one_can_t_start(funker, stack):
     def statuses():
         listed = {each["name"]: each for each in funker.ok("ls", "--json").json}

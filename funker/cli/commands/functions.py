@@ -81,10 +81,12 @@ def list_functions(
     default = Format.NAME if quiet else Format.TABLE
     output_format = options.resolve_format(format, json, default=default, has_wide=True)
     backend = backend_of(ctx)
-    functions = [*backend.functions(), *backend.adopted()]
-    if output_format is Format.NAME:  # for scripts and shell completion, which need no status
+    functions = backend.functions()
+    # Without adopted services, because scripts pass these names to commands like `funker rm`.
+    if output_format is Format.NAME:
         output.data("".join(f"{function.name}\n" for function in functions))
         return
+    functions = [*functions, *backend.adopted()]
     is_table = output_format in (Format.TABLE, Format.WIDE)
     if is_table:
         output.note(f"backend: {backend.name} ({backend.location})")
