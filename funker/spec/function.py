@@ -213,6 +213,11 @@ class FunctionSettings(Value):
     max_body: Size = Field(default=None, gt=0)
 
     @property
+    def may_be_throttled(self) -> bool:
+        """Whether a replica may have to wait for CPU time although a core is free."""
+        return self.limit_cpu is not None
+
+    @property
     def aliases(self) -> tuple[str, ...]:
         """The function's DNS aliases on all of its networks, sorted."""
         return tuple(sorted({alias for network in self.networks for alias in network.aliases}))

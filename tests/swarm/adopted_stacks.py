@@ -198,7 +198,9 @@ class Load:
         while not self.is_over.wait(0.05):
             self.responses.append(self.send(f"/sleep?{duration_s}", method="POST", body=b"data"))
 
-    def wait_for(self, condition: Callable[[dict[str, str]], bool], what: str) -> dict[str, str]:
+    def wait_for(
+        self, condition: Callable[[dict[str, str]], bool], what: str, *, within: float = PATIENCE
+    ) -> dict[str, str]:
         """Return what the app reports in the first response from now on that meets a condition."""
         start = len(self.responses)
 
@@ -206,7 +208,7 @@ class Load:
             reports = (each.app for each in self.responses[start:] if each.status == 200)
             return next(filter(condition, reports), None)
 
-        return until(match, what)
+        return until(match, what, within=within)
 
 
 def holds(condition: Callable[[], object], what: str, *, seconds: float) -> None:

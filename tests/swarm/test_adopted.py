@@ -249,11 +249,9 @@ def test_without_the_gateway_awake_services_respond_again_and_keep_their_login(s
                 return {anonymous_status(web) for web in services} == {401}
 
             with swarm.without("funker_gateway"):
-                failed_at = time.monotonic()
                 assert have_logins()
                 for load in loads:
-                    load.wait_for(bool, "a response without the gateway")
-                assert time.monotonic() < failed_at + FAILOVER_TIMEOUT_S
+                    load.wait_for(bool, "a response without the gateway", within=FAILOVER_TIMEOUT_S)
                 failures = [len(load.failures) for load in loads]
                 holds(have_logins, "the logins", seconds=idle_s + 3)
                 assert [web.revision for web in services] == revisions

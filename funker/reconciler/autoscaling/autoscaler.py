@@ -508,7 +508,7 @@ def _cpu_profile(function: DeployedFunction, status: FunctionStatus) -> tuple[fl
     overhead_s = FORK_CPU_S if function.spec.isolation == "process" else 0.0
     cpu_s = status.cpu_share * status.uncontended_s + overhead_s
     slot_s = min(status.uncontended_s + overhead_s, status.service_s)
-    if function.spec.limit_cpu is not None:
+    if function.spec.may_be_throttled:
         # The kernel counts throttling as waiting for a core, but more replicas do relieve it.
         slot_s = status.service_s
     return slot_s, cpu_s / slot_s if slot_s else 0.0
