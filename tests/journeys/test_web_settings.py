@@ -153,7 +153,7 @@ def test_traffic_moves_only_when_the_health_path_succeeds(app):
     app.deploy("--public")
     checked = ("--public", "--health-path", "/ready", "-e", "VERSION=2")
     failed = app.try_deploy(*checked, "-e", "FUNKER_LOAD_TIMEOUT=20s")
-    assert (failed.code, "/ready returns status 404" in failed.stderr) == (1, True), failed
+    assert (failed.code, "/ready returns status 404" in failed.stderr) == (1, True), failed.stderr
     assert app.seen()["version"] == "1"
     (app.data / "ready").touch()
     app.deploy(*checked)

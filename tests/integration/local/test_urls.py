@@ -116,15 +116,17 @@ def test_a_404_names_the_reconciler_if_the_router_cannot_learn_of_the_function(
     token = create_key(machine.backend, "shop", call=["add"], serve=[]).token
     reconciler = machine.controller()["reconciler"]
 
+    def hint() -> str:
+        refused = json.loads(ask(port, "-H", f"Authorization: Bearer {token}"))
+        assert refused["error"] == "function_not_found"
+        return refused["hint"]
+
     os.kill(reconciler, signal.SIGSTOP)
     try:
-        ask(port, "-H", f"Authorization: Bearer {token}")  # a report may still be in flight
-        refused = json.loads(ask(port, "-H", f"Authorization: Bearer {token}"))
+        # Until its next report is overdue, the router may answer from the last one.
+        until(lambda: hint().startswith("the reconciler isn't responding"))
     finally:
         os.kill(reconciler, signal.SIGCONT)
-
-    assert refused["error"] == "function_not_found"
-    assert refused["hint"].startswith("the reconciler isn't responding")
 
 
 def test_options_stay_after_down_and_after_a_crash_until_they_are_reset(machine: Machine) -> None:

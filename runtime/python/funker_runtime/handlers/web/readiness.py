@@ -13,6 +13,8 @@ from funker_runtime.handlers.web.leases import HOST
 HEALTH_PATH = "/_/health"
 #: Timeout of one probe.
 PROBE_TIMEOUT_S = 5.0
+#: A probe reads response bodies of at most this length.
+MAX_DRAINED_BYTES = 1024 * 1024
 
 UNSUPPORTED_PROTOCOL_HINT = (
     "Funker only proxies plain HTTP/1.1. Turn off the server's TLS. Run gRPC, HTTP/2-only and raw "
@@ -44,7 +46,12 @@ class ReadinessProbe:
             connection = HTTPConnection(HOST, port, timeout=PROBE_TIMEOUT_S)
             with contextlib.closing(connection):
                 connection.request("GET", self.path, headers=self._headers)
-                return ProbeResult(connection.getresponse().status)
+                response = connection.getresponse()
+                # Closing with unread data resets the connection, which servers log as an error.
+                if response.length is not None and response.length <= MAX_DRAINED_BYTES:
+                    with contextlib.suppress(HTTPException, OSError):
+                        response.read()
+                return ProbeResult(response.status)
         except RemoteDisconnected:
             return ProbeResult()
         except BadStatusLine:
