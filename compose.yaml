@@ -216,7 +216,7 @@ services:
       FUNKER_KEY_FILE: /run/secrets/funker-gateway-key
       # The port on which reverse proxies reach adopted services. Never publish it: it needs no
       # token, and would bypass the proxy's authentication.
-      FUNKER_PROXY_HTTP: "8081"
+      FUNKER_PROXY_HTTP: "8082"
       FUNKER_GATEWAY_PROCESSES: ${FUNKER_GATEWAY_PROCESSES:-}
       FUNKER_MAX_BODY: ${FUNKER_MAX_BODY:-}
       FUNKER_HTTP_TIMEOUT: ${FUNKER_HTTP_TIMEOUT:-}

@@ -28,4 +28,4 @@ DEFAULT_SHARED_SLOTS = 100
 #: The reconciler's next catalogue is overdue this long after the previous one, in seconds.
 CATALOGUE_OVERDUE_S = 5.0
 #: The gateway's port for adopted services, which reverse proxies in the swarm connect to.
-PROXY_PORT = 8081
+PROXY_PORT = 8082

@@ -119,7 +119,7 @@ def traefik(program: str, port: int, *options: str, network: str = PROXY_NETWORK
 
 def provider_options(token: str) -> list[str]:
     return [
-        "--providers.http.endpoint=http://funker_gateway:8081/traefik",
+        "--providers.http.endpoint=http://funker_gateway:8082/traefik",
         f"--providers.http.headers.Authorization=Bearer {token}",
     ]
 

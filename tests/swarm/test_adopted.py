@@ -455,7 +455,7 @@ def labels_for_gateway(name):
     """Return the Traefik labels that lead to the gateway without the HTTP provider."""
     return {
         f"traefik.http.routers.{name}.rule": f"Host(`{host_of(name)}`)",
-        f"traefik.http.services.{name}.loadbalancer.server.url": "http://funker_gateway:8081",
+        f"traefik.http.services.{name}.loadbalancer.server.url": "http://funker_gateway:8082",
         "traefik.swarm.lbswarm": "true",
         "funker.port": "8000",
     }
@@ -550,7 +550,7 @@ def test_the_public_port_serves_no_adopted_service(swarm):
 #: Requests a path from the gateway's proxy port, and prints the status and the body.
 PROXY_PORT_CLIENT = """
 import http.client, json, sys
-connection = http.client.HTTPConnection("funker_gateway", 8081, timeout=60)
+connection = http.client.HTTPConnection("funker_gateway", 8082, timeout=60)
 connection.request("GET", sys.argv[1], headers=json.loads(sys.argv[2]))
 response = connection.getresponse()
 print(json.dumps([response.status, response.read().decode()]))

@@ -70,7 +70,7 @@ secrets:
 """
 GET = f"""
 import urllib.request
-request = urllib.request.Request("http://funker_gateway:8081/", headers={{"host": "{HOST}"}})
+request = urllib.request.Request("http://funker_gateway:8082/", headers={{"host": "{HOST}"}})
 print(urllib.request.urlopen(request, timeout=60).status)
 """
 
@@ -151,7 +151,7 @@ def request(stack, method, path, body=None):
 def test_up_joins_the_proxy_s_network_and_says_what_the_proxy_needs(engine, stack):
     assert gateway_networks(engine) == {"funker", stack.network}
     assert f"the environment of {stack / 'proxy'}" in stack.instructions
-    assert "funker_gateway:8081/traefik?label=traefik.enable=true\n" in stack.instructions
+    assert "funker_gateway:8082/traefik?label=traefik.enable=true\n" in stack.instructions
 
 
 @pytest.mark.parametrize(
@@ -334,7 +334,7 @@ def test_down_wakes_companions_first_whether_the_reconciler_is(
         engine.services.get("funker_reconciler").scale(0)
     down = funker.ok("down", "-y").stdout
     assert f"woke {db}, {wiki}\n" in down
-    assert f"the proxy still sends requests for {wiki} to funker_gateway:8081" in down
+    assert f"the proxy still sends requests for {wiki} to funker_gateway:8082" in down
     after = engine.api.inspect_service(wiki)
     assert after["Spec"] == {**before, "Mode": {"Replicated": {"Replicas": 1}}}
     (task,) = engine.api.tasks(filters={"service": db, "desired-state": "running"})

@@ -44,7 +44,7 @@ ThreadingHTTPServer(("", 3000), Handler).serve_forever()
 PROXY = """
 from urllib.request import Request, urlopen
 
-request = Request("http://funker_gateway:8081/", headers={"Host": "wiki.example.com"})
+request = Request("http://funker_gateway:8082/", headers={"Host": "wiki.example.com"})
 print(urlopen(request, timeout=90).read().decode())
 """
 HANDLER = """

@@ -41,9 +41,9 @@ def test_the_url_selects_the_services_that_traefik_routes_to(service, query):
     ("services", "text"),
     [
         ([], "funker keys create traefik --call funker.traefik"),
-        ([], "--providers.http.endpoint=http://funker_gateway:8081/traefik\n"),
+        ([], "--providers.http.endpoint=http://funker_gateway:8082/traefik\n"),
         ([], "--providers.http.headers.Authorization=Bearer TOKEN"),
-        ([], "the upstream funker_gateway:8081"),
+        ([], "the upstream funker_gateway:8082"),
         ([traefik("--providers.swarm", name="edge")], "the arguments of edge:"),
         ([traefik("--providers.swarm", network="other")], "the arguments of Traefik:"),
         ([traefik(TRAEFIK_PROVIDERS_SWARM="true")], "TRAEFIK_PROVIDERS_HTTP_ENDPOINT=http://"),

@@ -94,7 +94,7 @@ def test_the_public_port_knows_nothing_of_an_adopted_service(host, path):
 
 
 def document(query="", directory=DIRECTORY):
-    selection = provider.Selection.read(head(query=query, host="funker_gateway:8081"))
+    selection = provider.Selection.read(head(query=query, host="funker_gateway:8082"))
     return provider.document_for(selection, directory, SIGNER)
 
 

@@ -12,7 +12,7 @@ from funker.gateway.http.parser import Head
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S, Upstream
 from funker.router.core.adopted.providers import Providers
 
-TRAEFIK = Head("GET", headers=[(b"host", b"funker_gateway:8081")], client="10.0.1.2")
+TRAEFIK = Head("GET", headers=[(b"host", b"funker_gateway:8082")], client="10.0.1.2")
 
 
 class Controller:

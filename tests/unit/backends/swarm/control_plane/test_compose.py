@@ -13,6 +13,7 @@ from funker import packaged
 from funker.backends.swarm.control_plane import compose, jobs_node
 from funker.backends.swarm.control_plane.compose import ResourceIds
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
+from funker.protocol.defaults import PROXY_PORT
 from funker.protocol.errors import FunkerError
 from funker.spec import SpecError
 
@@ -302,3 +303,10 @@ def test_the_registry_is_on_a_network_without_functions_and_its_doors_are_on_eve
     assert "Ports" not in registry["EndpointSpec"]
     assert door["Mode"] == {"Global": {}}
     assert [port["PublishedPort"] for port in door["EndpointSpec"]["Ports"]] == [5000]
+
+
+def test_the_gateway_s_listeners_have_different_ports_with_https():
+    text = "".join((ROOT / name).read_text() for name in ("compose.yaml", "compose.https.yaml"))
+    ports = dict(re.findall(r'^ +(FUNKER_\w+): "(80\d\d)"$', text, re.MULTILINE))
+    assert ports["FUNKER_PROXY_HTTP"] == str(PROXY_PORT)
+    assert len({"8080", ports["FUNKER_PROXY_HTTP"], ports["FUNKER_CADDY_QUESTIONS"]}) == 3

@@ -21,7 +21,7 @@ def provided(name, router="web", middleware="zip"):
 
 
 def document(*services):
-    return build_document(services, gateway_url="http://gateway:8081", check_path="/up")
+    return build_document(services, gateway_url="http://gateway:8082", check_path="/up")
 
 
 def test_a_router_ends_with_the_header_and_fails_over_to_the_tasks():
@@ -36,7 +36,7 @@ def test_a_router_ends_with_the_header_and_fails_over_to_the_tasks():
     assert {
         role: http["services"][name]["loadBalancer"]["servers"] for role, name in failover.items()
     } == {
-        "service": [{"url": "http://gateway:8081"}],
+        "service": [{"url": "http://gateway:8082"}],
         "fallback": [{"url": "http://tasks.wiki:80"}],
     }
 

@@ -9,7 +9,7 @@ import pytest
 
 from funker.spec.adoption.traefik.routing import Routing, TraefikLabels
 
-GATEWAY = "http://funker_gateway:8081"
+GATEWAY = "http://funker_gateway:8082"
 LBSWARM = "traefik.swarm.lbswarm=true"
 SERVER = "services.wiki.loadbalancer.server"
 AUTH = "middlewares.auth.basicauth.users=ann:x, bob:y"
@@ -265,7 +265,7 @@ def test_a_service_that_is_not_adopted_is_judged_as_if_it_were():
 
 @pytest.mark.parametrize("host", ["funker_gateway", "tasks.funker_gateway", "funker-gateway"])
 def test_labels_that_lead_to_the_gateway_need_no_copy(host):
-    wiki = by_url("wiki", LBSWARM, f"{SERVER}.url=http://{host}:8081")
+    wiki = by_url("wiki", LBSWARM, f"{SERVER}.url=http://{host}:8082")
     assert routing(wiki) == Routing(is_routed=True, hosts=("wiki.test",), leads_to_gateway=True)
 
 
