@@ -16,7 +16,12 @@ def find_any(backend: FunctionManager, name: str) -> DeployedFunction:
         return backend.find(name)
     except NotAFunction as error:
         full_name = error.service()
-    for service in backend.adopted():
+    return adopted_named(backend.adopted(), full_name)
+
+
+def adopted_named(services: Iterable[DeployedFunction], full_name: str) -> DeployedFunction:
+    """Return the service with a name that was resolved earlier. Raises `Removed`."""
+    for service in services:
         if service.name == full_name:
             return service
     raise Removed(full_name)

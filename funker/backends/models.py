@@ -6,14 +6,16 @@ import math
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from funker.spec import FunctionSpec
 from funker.spec.access import Access
-from funker.spec.adoption.settings import Adoption
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import host_settings, read_http
 from funker.spec.route import Address
+
+if TYPE_CHECKING:  # every command loads this module, and few need the parser of Traefik's labels
+    from funker.spec.adoption.settings import Adoption
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -94,6 +94,11 @@ class Policies:
         return None if self.pinned else self.scale
 
 
+def has_function_label(labels: Mapping[str, str]) -> bool:
+    """Whether `funker.function` is set to any value but false, 0 and no."""
+    return labels.get(FUNCTION_LABEL, "false").lower() not in ("false", "0", "no")
+
+
 def is_internal_label(label: str) -> bool:
     """Whether a label is one that Funker sets under `io.funker.`, among the user's labels."""
     return label.startswith("io.funker.")

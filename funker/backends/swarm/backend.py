@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from funker.backends import access_change, deployment
-from funker.backends.adopted_names import find_any
+from funker.backends.adopted_names import adopted_named
 from funker.backends.base import Controller, Permit, Transport
 from funker.backends.errors import BackendError, NameTaken
 from funker.backends.labelled_store import StoreBackend
@@ -222,7 +222,7 @@ class Swarm(StoreBackend, RolloutStore):
         return with_owners(sorted(functions, key=lambda function: function.name))
 
     def adopted(self) -> list[DeployedFunction]:
-        return list_adopted(self._engine)
+        return list_adopted(self._engine, list_swarm(self._engine))
 
     def describe_services(self) -> list[ServiceDescription]:
         services, layout = list_swarm(self._engine)
@@ -258,10 +258,10 @@ class Swarm(StoreBackend, RolloutStore):
             )
 
     def _inspect_adopted(self, service: Service) -> dict[str, object]:
-        function = find_any(self, service["Spec"]["Name"])
-        layout = list_swarm(self._engine).layout
+        listing = list_swarm(self._engine)
+        function = adopted_named(list_adopted(self._engine, listing), service["Spec"]["Name"])
         with self._engine.errors():
-            return adopted_details(function, service, self._services.tasks(service), layout)
+            return adopted_details(function, service, self._services.tasks(service), listing.layout)
 
     def logs(
         self,

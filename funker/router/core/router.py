@@ -171,7 +171,7 @@ class Router:
             self._sweep(now)
         if now >= self._deadlines.next_at:
             self._on_due(now)
-        return self._take_actions(now)
+        return self._finish_event(now)
 
     def _on_due(self, now: float) -> None:
         for due in self._deadlines.pop_due(now):
@@ -188,15 +188,19 @@ class Router:
         for caller in list(self._callers.values()):
             self._send(caller.peer, Bye(replica="", session=self._epoch))
         self._calls.close(now)
-        return self._take_actions(now)
+        return self._finish_event(now)
+
+    def _finish_event(self, now: float) -> list[Action]:
+        actions = self._take_actions(now)
+        if self._stand_ins.reports or self._stand_ins.outbox:
+            return self._exchange_with_stand_ins(actions, now)
+        return actions
 
     def _take_actions(self, now: float) -> list[Action]:
         while self._replicas.unblocked:
             self._calls.dispatch(self._replicas.unblocked.pop(), now)
         actions = self._calls.actions
         self._calls.actions = []
-        if self._stand_ins.reports or self._stand_ins.outbox:
-            return self._exchange_with_stand_ins(actions, now)
         return actions
 
     def _exchange_with_stand_ins(self, actions: list[Action], now: float) -> list[Action]:
@@ -216,10 +220,7 @@ class Router:
                 # READY and BYE aren't forwarded, and may list more calls than a header can hold.
                 frames = () if isinstance(message, Ready | Bye) else encode(message)
                 self._on_received(peer, message, frames, now)
-            while self._replicas.unblocked:
-                self._calls.dispatch(self._replicas.unblocked.pop(), now)
-            actions = self._calls.actions
-            self._calls.actions = []
+            actions = self._take_actions(now)
         return remaining
 
     def wakeup(self) -> float:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from funker.names.lookup import short
 from funker.spec.adoption import labels as label
 from funker.spec.adoption.cautions import find_cautions
-from funker.spec.adoption.dependencies import COMMAND, Dependencies, mentioned_hosts
+from funker.spec.adoption.dependencies import COMMAND, Dependencies, all_needs, mentioned_hosts
 from funker.spec.adoption.finding import Finding
 from funker.spec.adoption.inventory import Inventory, InventoryItem
 from funker.spec.adoption.roles import INFRASTRUCTURE, STORES, Role, role_of
@@ -221,12 +221,12 @@ class _Advisor:
                 needs[use.user].append(use.used)
         for user, used, _ in self._uses:
             is_possible = user in self._selected and user in sleepers and used in sleepers
-            if is_possible and used not in needs[user] and not _reaches(needs, used, user):
+            if is_possible and used not in needs[user] and user not in all_needs(needs, used):
                 needs[user].append(used)
         # Leave out the guesses that another companion wakes anyway.
         for user, used, place in self._uses:
             others = [other for other in needs[user] if other != used]
-            if not place and any(_reaches(needs, other, used) for other in others):
+            if not place and any(used in all_needs(needs, other) for other in others):
                 needs[user] = others
         return needs
 
@@ -279,7 +279,7 @@ class _Advisor:
         needs = {other: dependencies.needs(other) for other in self._services}
         for user, _, place in self._uses_of[name]:
             is_direct = place not in ("", DEPENDS_ON, label.NEEDS)
-            if is_direct and user in sleepers and _reaches(needs, name, user):
+            if is_direct and user in sleepers and user in all_needs(needs, name):
                 yield Finding(f"it and {user} connect to each other, so neither can wake first")
 
     def _uses_by_awake_services(self, name: str, sleepers: Collection[str]) -> list[Use]:
@@ -318,7 +318,7 @@ class _Advisor:
             cautions.append(_in_use(uses))
         if adoption.web:
             cautions += self._scheduled_requests(adoption.web.hosts)
-        if any(key.startswith("funker.") for key in item.description.container_labels):
+        if label.own_labels(item.description.container_labels):
             problem = "Funker's labels have no effect outside `deploy:`"
             cautions.append(Finding(problem, "Move them there"))
         known = {*adoption.obstacles, *adoption.warnings}
@@ -352,14 +352,3 @@ def _in_use(uses: Collection[Use], *, could_be_companion: bool = False) -> Findi
 
 def _has_routers(labels: Mapping[str, str]) -> bool:
     return any(name.lower().startswith("traefik.http.routers.") for name in labels)
-
-
-def _reaches(needs: Mapping[str, list[str]], start: str, goal: str) -> bool:
-    """Whether `start` needs `goal`, directly or through others."""
-    reached: set[str] = set()
-    pending = [*needs[start]]
-    while pending and goal not in reached:
-        if (name := pending.pop()) not in reached:
-            reached.add(name)
-            pending += needs[name]
-    return goal in reached

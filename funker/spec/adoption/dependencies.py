@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from funker.names.lookup import short
 from funker.spec.adoption.finding import Finding
@@ -99,7 +99,7 @@ class Dependencies:
         return tuple(
             needed
             for needed in self._needs[name]
-            if needed in self._adopted and name not in self._all_needs(needed)
+            if needed in self._adopted and name not in all_needs(self._needs, needed)
         )
 
     def is_needed(self, name: str) -> bool:
@@ -114,7 +114,7 @@ class Dependencies:
 
     def sleep_obstacles(self, name: str) -> Iterator[Finding]:
         """Yield the reasons why another service may use this one while it is asleep."""
-        if name in self._all_needs(name):
+        if name in all_needs(self._needs, name):
             yield Finding(f"it needs itself, through {NEEDS}", "Remove one of these labels")
         if name in self._authenticators:
             yield Finding("Traefik's forwardauth connects to it directly, which wouldn't wake it")
@@ -126,7 +126,7 @@ class Dependencies:
             if dependent not in self._adopted:
                 yield Finding(f"{dependent} needs it, and lacks {ENABLE}")
         for caller, place in self._callers.get(name, {}).items():
-            if name not in self._all_needs(caller):
+            if name not in all_needs(self._needs, caller):
                 needed = short(name, self._services[caller].stack) or name
                 yield Finding(
                     f"{caller} connects to it directly ({place}), which wouldn't wake it",
@@ -143,15 +143,16 @@ class Dependencies:
         in_stack = self._by_alias.get((user.stack, name), f"{user.stack}_{name}")
         return next((each for each in (in_stack, name) if each in self._services), "")
 
-    def _all_needs(self, name: str) -> set[str]:
-        """Return the services that this one needs, directly or through others."""
-        reached: set[str] = set()
-        pending = [*self._needs[name]]
-        while pending:
-            if (needed := pending.pop()) not in reached:
-                reached.add(needed)
-                pending += self._needs[needed]
-        return reached
+
+def all_needs(needs: Mapping[str, Sequence[str]], name: str) -> set[str]:
+    """Return the services that one needs, directly or through others."""
+    reached: set[str] = set()
+    pending = [*needs[name]]
+    while pending:
+        if (needed := pending.pop()) not in reached:
+            reached.add(needed)
+            pending += needs[needed]
+    return reached
 
 
 def _forward_auth_hosts(service: ServiceDescription) -> Iterator[str]:

@@ -33,7 +33,7 @@ from typing import TypeVar
 
 from funker.spec.adoption.finding import Finding
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import read_policies
+from funker.spec.labels import PINNED_LABEL, PORT_LABEL, read_policies
 from funker.spec.parse.values import SpecError, parse_port
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
@@ -43,11 +43,11 @@ from funker.spec.settings_table import HOST_LABEL, MAX_INFLIGHT_LABEL
 ENABLE = "funker.enable"
 MIN = "funker.scale.min"
 MAX = "funker.scale.max"
-PINNED = "funker.scale.pinned"
+PINNED = PINNED_LABEL
 QUERY = "funker.scale.query"
 TARGET = "funker.scale.target"
 NEEDS = "funker.needs"
-PORT = "funker.port"
+PORT = PORT_LABEL
 HOST = HOST_LABEL
 HEALTH_PATH = "funker.health-path"
 SHARED_VOLUMES = "funker.shared-volumes"
@@ -124,6 +124,11 @@ def asks_for_adoption(labels: Mapping[str, str], container_labels: Mapping[str, 
 
 def is_enabled(labels: Mapping[str, str]) -> bool:
     return labels.get(ENABLE, "").strip().lower() in _TRUE
+
+
+def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels that are meant for Funker."""
+    return {name: value for name, value in labels.items() if name.startswith("funker.")}
 
 
 def read_needs(labels: Mapping[str, str]) -> list[str]:

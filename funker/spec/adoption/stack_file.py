@@ -16,7 +16,7 @@ from funker.spec.adoption.stack_variables import is_unknown, with_names
 from funker.spec.adoption.traefik.index import LabelIndex
 from funker.spec.adoption.traefik.service_labels import ServiceLabels
 from funker.spec.attachments import is_shared_volume
-from funker.spec.labels import FUNCTION_LABEL
+from funker.spec.labels import has_function_label
 
 #: Stands for the stack's name, which is an argument of `docker stack deploy`.
 UNKNOWN_STACK = "STACK"
@@ -72,8 +72,7 @@ def _item(name: str, service: Fields, stack: Fields, environment: dict[str, str]
     }
     labels = _labels(service.get("labels", {}), name)
     container_labels = _labels(service.get("container_labels", {}), name)
-    is_function = labels.get(FUNCTION_LABEL, "false").lower() not in ("false", "0", "no")
-    is_adoptable = not (is_function or "funker.control" in container_labels)
+    is_adoptable = not (has_function_label(labels) or "funker.control" in container_labels)
     if not is_adoptable:
         labels.pop(ENABLE, None)
     mode = service.get("mode") or "replicated"

@@ -14,6 +14,7 @@ from funker.backends.swarm.adopted.reader import SwarmLayout
 from funker.backends.swarm.services.service_reader import Service, labels_of
 from funker.backends.swarm.services.service_status import common_details, service_settings
 from funker.backends.swarm.services.tasks import Task
+from funker.spec.adoption.labels import own_labels
 from funker.spec.adoption.settings import WebSettings
 
 
@@ -23,7 +24,6 @@ def adopted_details(
     """Return the fields of a function's details that apply, and `adopted`."""
     assert function.adopted is not None
     adoption = function.adopted.settings
-    labels = {name: text for name, text in labels_of(service).items() if name.startswith("funker.")}
     return {
         **common_details(function, service, tasks, layout.nodes),
         "adopted": {
@@ -36,7 +36,7 @@ def adopted_details(
             ],
         },
         "networks": list(layout.network_names(service)),
-        "settings": {**service_settings(service), "labels": labels},
+        "settings": {**service_settings(service), "labels": own_labels(labels_of(service))},
         "warnings": list(function.warnings),
         "advice": [],
     }

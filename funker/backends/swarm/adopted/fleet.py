@@ -14,10 +14,10 @@ from dataclasses import dataclass, field, replace
 
 from funker.backends.models import AdoptedObservation, DeployedFunction
 from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list_tasks
-from funker.backends.swarm.adopted.reader import adopted_function, describe, is_adoptable, is_locked
+from funker.backends.swarm.adopted.reader import adopted_function, describe, is_locked
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, Releases
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import Service, labels_of
 from funker.backends.swarm.services.tasks import Task

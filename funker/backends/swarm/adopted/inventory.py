@@ -9,14 +9,13 @@ from typing import Any
 from funker.backends.swarm.adopted.listing import list_swarm
 from funker.backends.swarm.adopted.reader import SwarmLayout, describe
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.references import image_config
 from funker.backends.swarm.services.service_reader import (
     Service,
     container_of,
     desired_replicas,
-    is_function,
 )
 from funker.spec.adoption.inventory import Inventory, InventoryItem
 
@@ -34,9 +33,9 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
     template = spec["TaskTemplate"]
     resources = template.get("Resources") or {}
     description = describe(service, layout)
-    is_adoptable = not (is_function(service) or component_of(service))
     # A plugin's service has no container.
-    image = image_config(engine, spec) if is_adoptable and "ContainerSpec" in template else {}
+    needs_image = is_adoptable(service) and "ContainerSpec" in template
+    image = image_config(engine, spec) if needs_image else {}
     stack_networks = {
         network["Name"]
         for network in layout.networks.values()
@@ -50,7 +49,7 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
         restart_condition=(template.get("RestartPolicy") or {}).get("Condition") or "any",
         private_networks=tuple(name for name in description.networks if name in stack_networks),
         unmounted_volumes=_unmounted_volumes(service, image),
-        is_adoptable=is_adoptable,
+        is_adoptable=is_adoptable(service),
     )
 
 

@@ -50,9 +50,9 @@ def list_tasks(
     return by_service
 
 
-def list_adopted(engine: Engine) -> list[DeployedFunction]:
+def list_adopted(engine: Engine, listing: SwarmListing) -> list[DeployedFunction]:
     """Return the adopted services, sorted by name."""
-    services, layout = list_swarm(engine)
+    services, layout = listing
     descriptions = [describe(service, layout) for service in services.values()]
     if not any(map(is_adopted, descriptions)):
         return []

@@ -8,7 +8,7 @@ from typing import Any
 
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
 from funker.backends.swarm.services import placement
-from funker.backends.swarm.services.components import component_of
+from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.network import NETWORK, Network
 from funker.backends.swarm.services.placement import Node
 from funker.backends.swarm.services.service_reader import (
@@ -16,7 +16,6 @@ from funker.backends.swarm.services.service_reader import (
     container_of,
     desired_replicas,
     image_of,
-    is_function,
     is_updating,
     labels_of,
     network_aliases,
@@ -81,10 +80,6 @@ class SwarmLayout:
 
     def hostname(self, node_id: str) -> str:
         return next((placement.hostname(node) for node in self.nodes if node["ID"] == node_id), "")
-
-
-def is_adoptable(service: Service) -> bool:
-    return not (is_function(service) or component_of(service))
 
 
 def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:

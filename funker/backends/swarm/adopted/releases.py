@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.services.service_reader import Service, desired_replicas, labels_of
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
-from funker.spec.adoption.labels import MIN, PINNED, is_enabled
+from funker.spec.adoption.labels import MIN, PINNED, is_enabled, own_labels
 from funker.spec.adoption.service import ServiceDescription
 
 #: A label of the gateway's service. While it is set, all services count as no longer adopted.
@@ -65,7 +65,7 @@ class Releases:
             is_adopted = is_enabled(description.labels)
             if is_adopted:
                 state = state or _State()
-                state.labels = _own_labels(description.labels)
+                state.labels = own_labels(description.labels)
             if state is None:
                 continue
             state.is_labelled = is_adopted
@@ -113,10 +113,6 @@ class Releases:
         )
 
 
-def _own_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in labels.items() if name.startswith("funker.")}
-
-
 def _labels_while_asleep(service: Service) -> dict[str, str]:
     """Return Funker's earlier labels, if they were changed while the service was asleep.
 
@@ -125,6 +121,6 @@ def _labels_while_asleep(service: Service) -> dict[str, str]:
     previous = service.get("PreviousSpec")
     if not previous or desired_replicas(previous) != 0 or desired_replicas(service["Spec"]) != 0:
         return {}
-    labels = _own_labels(previous.get("Labels") or {})
+    labels = own_labels(previous.get("Labels") or {})
     could_sleep = is_enabled(labels) and labels.get(MIN, "0") == "0" and PINNED not in labels
-    return labels if could_sleep and labels != _own_labels(labels_of(service)) else {}
+    return labels if could_sleep and labels != own_labels(labels_of(service)) else {}

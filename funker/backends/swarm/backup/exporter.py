@@ -224,7 +224,7 @@ def _omitted(
     others = [
         service["Spec"]["Name"]
         for service in services
-        if not (is_function(service) or components.component_of(service))
+        if components.is_adoptable(service)
         and stack_of(service) != STACK
         and (components.is_adopted_service(service) or not swarm_state.is_funkers(service["Spec"]))
     ]

@@ -42,9 +42,14 @@ def component_of(service: Service) -> str:
     return labels.get(COMPONENT_LABEL, "")
 
 
+def is_adoptable(service: Service) -> bool:
+    """Whether the service is neither a function nor a component."""
+    return not (is_function(service) or component_of(service))
+
+
 def is_adopted_service(service: Service) -> bool:
     """Whether `Backend.adopted` lists the service."""
-    if is_function(service) or component_of(service):
+    if not is_adoptable(service):
         return False
     return asks_for_adoption(labels_of(service), container_of(service).get("Labels") or {})
 

@@ -28,9 +28,9 @@ from funker.spec.access import AccessState, with_own_access
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import (
     CREATED_LABEL,
-    FUNCTION_LABEL,
     IMAGE_LABEL,
     Policies,
+    has_function_label,
     read_policies,
     read_port,
     read_settings,
@@ -50,9 +50,7 @@ _DEFAULT_GRACE_PERIOD_S = 10.0
 
 
 def is_function(service: Service) -> bool:
-    """Whether the service has the label `funker.function`, with any value but false, 0 and no."""
-    value = labels_of(service).get(FUNCTION_LABEL)
-    return value is not None and value.lower() not in ("false", "0", "no")
+    return has_function_label(labels_of(service))
 
 
 def labels_of(service: Service) -> dict[str, str]:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from funker.spec.adoption.images import image_name, image_version
 from funker.spec.adoption.service import ServiceDescription
+from funker.spec.adoption.traefik.label_tree import BOOLEANS
 from funker.spec.adoption.traefik.schema import Version
 
 VARIABLE_PREFIX = "TRAEFIK_"
@@ -20,8 +21,6 @@ _ENABLE = "traefik.enable"
 #: Traefik's providers that read service labels. Traefik 2 uses `docker` for swarms, too.
 _PROVIDERS = ("providers.swarm", "providers.docker")
 _LABEL_CONSTRAINT = re.compile(r"""\s*Label\(\s*[`"]([^`"]+)[`"]\s*,\s*[`"]([^`"]*)[`"]\s*\)\s*""")
-_FALSE = ("false", "f", "0")
-_TRUE = ("true", "t", "1")
 
 
 class Traefik(NamedTuple):
@@ -58,14 +57,14 @@ def has_label(labels: Mapping[str, str], label: str) -> bool:
     name, _, value = label.partition("=")
     if label.lower() != f"{_ENABLE}=true":
         return labels.get(name) == value
-    return any(key.lower() == _ENABLE and text.lower() in _TRUE for key, text in labels.items())
+    return any(BOOLEANS.get(labels[key].lower()) for key in labels if key.lower() == _ENABLE)
 
 
 def _read_traefik(service: ServiceDescription) -> Traefik:
     options = _provider_options(service)
     constraints = options.get("constraints", "")
     labels = _required_labels(constraints)
-    is_opt_in = options.get("exposedbydefault", "").lower() in _FALSE
+    is_opt_in = not BOOLEANS.get(options.get("exposedbydefault", "").lower(), True)
     return Traefik(
         name=service.name,
         networks=service.networks,

@@ -88,7 +88,7 @@ class ServiceLabels:
         self.root = root = parse_labels(labels)
         self.is_adopted = is_enabled(labels)
         # Traefik exposes services by default, so a missing label may mean either.
-        self.is_enabled = root.text("enable").strip().lower() not in ("false", "f", "0")
+        self.is_enabled = BOOLEANS.get(root.text("enable").strip().lower(), True)
         self.network = root.text("swarm.network") or root.text("docker.network")
         #: Whether Traefik uses the virtual IP, and so keeps the labels while there are no tasks.
         self.uses_virtual_ip = BOOLEANS.get(
