@@ -14,9 +14,10 @@ ENV PYTHONUNBUFFERED=1 PIP_BREAK_SYSTEM_PACKAGES=1 PIP_ROOT_USER_ACTION=ignore
 COPY constraints.txt /tmp/
 RUN python3 -m pip install --no-cache-dir --no-compile --disable-pip-version-check \
         --constraint /tmp/constraints.txt \
-        apprise cronsim docker h11 httptools obstore opentelemetry-exporter-otlp-proto-http \
-        opentelemetry-sdk prometheus-client 'psycopg[binary]' pydantic pyrage pyzmq rich \
-        ruamel.yaml sqlalchemy starlette typer uvloop watchfiles \
+        apprise cronsim cryptography docker h11 httptools obstore \
+        opentelemetry-exporter-otlp-proto-http opentelemetry-sdk prometheus-client \
+        'psycopg[binary]' pydantic pyrage pyzmq rich ruamel.yaml sqlalchemy starlette typer uvloop \
+        watchfiles \
     && python3 -m compileall -q --invalidation-mode unchecked-hash \
         -x '/(ensurepip|idlelib|lib2to3|test|tests|tkinter|turtledemo)/' \
         "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')" \

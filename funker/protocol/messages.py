@@ -289,6 +289,8 @@ class Result(Message, kind="RESULT"):
     items: bool = False
     #: Number of bytes already streamed in PART messages. 0 if the body is the complete result.
     end: Count = 0
+    #: From the job service: lets the caller send its next requests there without the router.
+    ticket: str = ""
     body: bytes | None = None
 
 

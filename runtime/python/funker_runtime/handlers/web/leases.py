@@ -18,6 +18,7 @@ import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from funker.protocol.grants.pinned_tls import own_address
 from funker.protocol.messages import JSON
 from funker.util import fast_json
 from funker_runtime.codec.results import EncodedResult
@@ -87,14 +88,12 @@ class ServerLeases:
 
 def _address_for(router: str) -> str:
     """Return this container's address on the network that the router and the gateways share."""
-    host, _, port = router.removeprefix("tcp://").rpartition(":")
     deadline = time.monotonic() + LOOKUP_TIMEOUT_S
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        while True:
-            try:
-                probe.connect((socket.gethostbyname(host), int(port)))  # sends nothing
-                return str(probe.getsockname()[0])
-            except socket.gaierror as error:
-                if time.monotonic() > deadline:
-                    raise OSError(f"can't resolve the router's name {host}: {error}") from None
-            time.sleep(LOOKUP_RETRY_DELAY_S)
+    while True:
+        try:
+            return own_address(router)
+        except socket.gaierror as error:
+            if time.monotonic() > deadline:
+                host = router.removeprefix("tcp://").rpartition(":")[0]
+                raise OSError(f"can't resolve the router's name {host}: {error}") from None
+        time.sleep(LOOKUP_RETRY_DELAY_S)

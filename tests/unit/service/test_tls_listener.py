@@ -1,0 +1,95 @@
+"""The listener of grants, with real TLS connections on loopback."""
+
+import asyncio
+import contextlib
+import socket
+
+import pytest
+import uvloop
+
+from funker.protocol.grants.message_stream import MessageReader, pack
+from funker.protocol.grants.pinned_tls import connect
+from funker.protocol.messages import Call, Ping, Pong
+from funker.service import tls_listener
+from funker.service.tls_listener import GrantConnection, TlsListener
+
+GRANT = 7
+
+
+class Echo(GrantConnection):
+    def on_message(self, message):
+        if message == Ping(number=GRANT):
+            self.admit()
+        self.transport.write(pack(Pong(number=1)))
+
+
+@pytest.fixture(params=[asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def with_listener(request):
+    async def serve(client):
+        listener = await TlsListener.open("ipc://router", Echo)
+        try:
+            await asyncio.to_thread(client, listener.endpoint)
+        finally:
+            listener.close()
+
+    return lambda client: request.param(serve(client))
+
+
+def exchange(connection, message):
+    connection.sendall(pack(message))
+    return MessageReader(1000).messages(connection.recv(1000))
+
+
+def is_closed(connection):
+    with contextlib.suppress(ConnectionError):
+        return connection.recv(1000) == b""
+    return True
+
+
+def test_only_a_connection_with_a_grant_stays_open(with_listener, monkeypatch):
+    monkeypatch.setattr(tls_listener, "ADMISSION_TIMEOUT_S", 1.0)
+
+    def client(endpoint):
+        with connect(endpoint, timeout_s=30) as admitted:
+            assert admitted.version() == "TLSv1.3"
+            assert exchange(admitted, Ping(number=GRANT))
+            with connect(endpoint, timeout_s=30) as stranger:
+                assert is_closed(stranger)
+            assert exchange(admitted, Ping(number=0))
+
+    with_listener(client)
+
+
+def test_a_listener_with_another_certificate_is_refused(with_listener):
+    def client(endpoint):
+        with pytest.raises(ConnectionError, match="unexpected certificate"):
+            connect(endpoint._replace(fingerprint="0" * 64), timeout_s=30)
+
+    with_listener(client)
+
+
+def test_silent_connections_dont_keep_others_out(with_listener, monkeypatch):
+    monkeypatch.setattr(tls_listener, "MAX_UNADMITTED", 3)
+    monkeypatch.setattr(tls_listener, "ADMISSION_TIMEOUT_S", 600)
+
+    def client(endpoint):
+        with contextlib.ExitStack() as stack:
+            silent = [
+                stack.enter_context(socket.create_connection(endpoint[:2], 30)) for _ in "123"
+            ]
+            with connect(endpoint, timeout_s=30) as admitted:
+                assert exchange(admitted, Ping(number=GRANT))
+            assert is_closed(silent[0])
+
+    with_listener(client)
+
+
+def test_a_large_message_closes_the_connection(with_listener):
+    large = Call(id="0" * 32, function="f", body=bytes(tls_listener.MAX_MESSAGE_BYTES))
+
+    def client(endpoint):
+        with connect(endpoint, timeout_s=30) as connection:
+            connection.sendall(pack(large)[:100])
+            assert is_closed(connection)
+
+    with_listener(client)
