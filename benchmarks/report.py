@@ -78,6 +78,8 @@ class Figure:
     floor: float | None = None
     floor_is: str = ""
     target: Target | None = None
+    #: The 99th percentile of the latency while the figure was measured.
+    p99_ms: float | None = None
 
     @property
     def ratio(self) -> float | None:
@@ -90,6 +92,8 @@ class Figure:
 
     def __str__(self) -> str:
         line = f"{self.name}: {number(self.value)} {self.unit}"
+        if self.p99_ms is not None:
+            line += f", p99 {number(self.p99_ms)} ms"
         if self.floor is not None:
             ratio = "" if self.ratio is None else f", ratio {self.ratio:.2f}"
             line += f"\n    floor {number(self.floor)} {self.unit} ({self.floor_is}){ratio}"
@@ -127,9 +131,10 @@ class Report:
         floor: float | None = None,
         floor_is: str = "",
         target: Target | None = None,
+        p99_ms: float | None = None,
     ) -> Figure:
         """Add a figure, and print it."""
-        figure = Figure(name, value, unit, floor, floor_is, target)
+        figure = Figure(name, value, unit, floor, floor_is, target, p99_ms)
         self.figures.append(figure)
         print(figure, flush=True)
         return figure

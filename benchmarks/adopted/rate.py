@@ -10,7 +10,7 @@ from functools import partial
 from benchmarks.adopted.rig import ADOPTED, PORT, ProxiedSwarm, Service
 from benchmarks.report import Report, percentile
 from benchmarks.rig.swarm import APP
-from benchmarks.rivals.comparison import take_turns
+from benchmarks.rivals.comparison import Schedule, Turn
 from benchmarks.rivals.web_app import EXPECTED, FUNKER, TRAEFIK
 
 CONNECTIONS = 16
@@ -29,11 +29,15 @@ def measure(report: Report, swarm: ProxiedSwarm, *, turns: int) -> None:
     names = " ".join(service.name for service in services.values())
     swarm.execute("sh", "-c", f"echo {swarm.traefik_address} {names} >> /etc/hosts")
 
-    def rate(service: Service) -> float:
+    def rate(service: Service, seconds: int) -> Turn:
         url = f"http://{service.name}/hello"
-        return float(swarm.run("wrk.py", url, CONNECTIONS, TURN_S, EXPECTED)["rate"])
+        load = swarm.run("wrk.py", url, CONNECTIONS, seconds, EXPECTED)
+        return Turn(load["rate"], load["p99_ms"])
 
-    rates = take_turns({side: partial(rate, service) for side, service in services.items()}, turns)
+    results = Schedule(turns, TURN_S).run(
+        {side: partial(rate, service) for side, service in services.items()}
+    )
+    rates = {side: [turn.value for turn in measured] for side, measured in results.items()}
     report.add(
         f"awake service through Traefik and the gateway, {CONNECTIONS} connections",
         percentile(rates[FUNKER], 50),

@@ -1,7 +1,8 @@
 """Measures a server's maximum request rate with wrk: wrk.py URL CONNECTIONS SECONDS [BODY].
 
-Prints {"requests": responses, "rate": responses per second, "busy": the fraction of one core that
-wrk used}. Fails if a request fails, or if BODY is given and any response has another body.
+Prints {"requests": responses, "rate": responses per second, "p99_ms": the 99th percentile of their
+latency, "busy": the fraction of one core that wrk used}. Fails if a request fails, or if BODY is
+given and any response has another body.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import time
 import urllib.request
 
 PATIENCE_S = 30.0
+MS_BY_UNIT = {"us": 0.001, "ms": 1, "s": 1000}
 #: A script for wrk that counts the responses with status 200 and the expected body.
 CHECK = """
 local threads = {}
@@ -44,7 +46,7 @@ def until_answered(url: str) -> None:
 def main(url: str, connections: str, seconds: str, body: str | None = None) -> None:
     until_answered(url)
     command = ["wrk", "--threads", "1", "--connections", connections, "--duration", seconds]
-    command += ["--timeout", f"{PATIENCE_S:.0f}"]
+    command += ["--latency", "--timeout", f"{PATIENCE_S:.0f}"]
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(CHECK)
         script.flush()
@@ -52,13 +54,16 @@ def main(url: str, connections: str, seconds: str, body: str | None = None) -> N
         told = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     rate = re.search(r"Requests/sec: +([\d.]+)", told)
     requests = re.search(r"([1-9]\d*) requests in", told)
-    if rate is None or requests is None or "Non-2xx" in told or "Socket errors" in told:
+    p99 = re.search(r"^ +99% +([\d.]+)(us|ms|s)", told, re.MULTILINE)
+    if not (rate and requests and p99) or "Non-2xx" in told or "Socket errors" in told:
         sys.exit(told)
     if body is not None and f"Correct: {requests[1]}\n" not in told:
         sys.exit(f"{told}not every response was {body!r}")
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     busy = (used.ru_utime + used.ru_stime) / int(seconds)
-    print(json.dumps({"requests": int(requests[1]), "rate": float(rate[1]), "busy": busy}))
+    p99_ms = float(p99[1]) * MS_BY_UNIT[p99[2]]
+    load = {"requests": int(requests[1]), "rate": float(rate[1]), "p99_ms": p99_ms, "busy": busy}
+    print(json.dumps(load))
 
 
 if __name__ == "__main__":

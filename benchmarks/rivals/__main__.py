@@ -9,7 +9,7 @@ from functools import partial
 from benchmarks.report import Report, main
 from benchmarks.rig import publishing
 from benchmarks.rivals import chart, function, installed, jobs, table, web_app
-from benchmarks.rivals.comparison import Comparison
+from benchmarks.rivals.comparison import Comparison, Schedule
 
 #: Values of `--only` for several groups. `local` is all groups that need no swarm.
 ALL = "all"
@@ -21,11 +21,14 @@ CHART_FILE = "rivals.svg"
 def measure(report: Report, *, only: str, turns: int, seconds: int) -> None:
     if report.publish and only != ALL:
         raise SystemExit("--publish needs all groups, including the web app on a swarm")
+    schedule = Schedule(turns, seconds)
     groups: dict[str, Callable[[], list[Comparison]]] = {
-        "function": partial(function.compare, turns=turns, seconds=seconds),
-        WEB_APP: partial(web_app.compare, turns=turns, seconds=seconds),
-        "jobs": partial(jobs.compare_jobs, turns=turns),
-        "workflow": partial(jobs.compare_workflows, turns=turns),
+        "function": partial(function.compare_empty, schedule),
+        "waiting": partial(function.compare_waiting, schedule),
+        "computing": partial(function.compare_computing, schedule),
+        WEB_APP: partial(web_app.compare, schedule),
+        "jobs": partial(jobs.compare_jobs, schedule),
+        "workflow": partial(jobs.compare_workflows, schedule),
     }
     installed.python()
     versions = ", ".join(f"{name} {version}" for name, version in installed.versions().items())
@@ -43,7 +46,7 @@ def measure(report: Report, *, only: str, turns: int, seconds: int) -> None:
     if left_out := [name for name in groups if name not in results]:
         print(f"\nnot measured: {', '.join(left_out)}")
 
-    svg = chart.draw(list(results.values()), [machine, versions], turns=turns)
+    svg = chart.draw(list(results.values()), [machine, versions])
     if report.plot:
         report.plot.write_text(svg)
     if report.publish:
@@ -61,5 +64,5 @@ def _print_guarantees(comparison: Comparison) -> None:
 
 
 if __name__ == "__main__":
-    choices = (ALL, LOCAL, "function", WEB_APP, "jobs", "workflow")
-    main("rivals", measure, publishes=True, only=choices, turns=5, seconds=2)
+    choices = (ALL, LOCAL, "function", "waiting", "computing", WEB_APP, "jobs", "workflow")
+    main("rivals", measure, publishes=True, only=choices, turns=3, seconds=15)

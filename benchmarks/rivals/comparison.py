@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from typing import TypeVar
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, Self
 
 from benchmarks.report import Report, Target, at_least, at_most, number, percentile
 
-Result = TypeVar("Result")
+#: Long enough for connections, caches and the first replicas.
+WARM_UP_S = 3
 
 
 @dataclass(frozen=True)
@@ -24,9 +25,51 @@ class Contender:
         return self.name.startswith("Funker")
 
 
+class Turn(NamedTuple):
+    """What one contender achieved in one turn."""
+
+    #: A rate or a duration.
+    value: float
+    p99_ms: float
+    #: The servers' CPU time per request, where it is measured.
+    cpu_us: float = 0.0
+
+
+#: Puts load on a contender for this many seconds.
+Load = Callable[[int], Turn]
+
+
+@dataclass(frozen=True)
+class Schedule:
+    turns: int
+    seconds: int
+
+    def run(
+        self, compared: Mapping[Contender, Load], context: Mapping[Contender, Load] | None = None
+    ) -> dict[Contender, list[Turn]]:
+        """Give each compared contender all turns, and then each one in `context` a single turn.
+
+        The order rotates, because each turn affects the next. A warm-up comes first, and isn't
+        counted. The context comes last, because some isolations start replicas long after a load.
+        """
+        warm_up_s = min(WARM_UP_S, self.seconds)
+        for load in compared.values():
+            load(warm_up_s)
+        results: dict[Contender, list[Turn]] = {contender: [] for contender in compared}
+        contenders = list(compared)
+        for turn in range(self.turns):
+            first = turn % len(contenders)
+            for contender in contenders[first:] + contenders[:first]:
+                results[contender].append(compared[contender](self.seconds))
+        for contender, load in (context or {}).items():
+            load(warm_up_s)
+            results[contender] = [load(self.seconds)]
+        return results
+
+
 @dataclass(frozen=True)
 class Comparison:
-    """One figure of several contenders. The target applies to the first one."""
+    """One figure of several contenders. The ratio and the target apply to the first one."""
 
     work: str
     unit: str
@@ -34,14 +77,39 @@ class Comparison:
     samples: Mapping[Contender, list[float]]
     #: The rival to which ratios and the target refer.
     reference: Contender
-    target_ratio: float
+    target_ratio: float | None
     higher_is_better: bool
+    #: By contender, the 99th percentile of the latency in each turn. Empty if it doesn't apply.
+    p99_samples: Mapping[Contender, list[float]] = field(default_factory=dict)
+
+    @classmethod
+    def of_turns(
+        cls,
+        work: str,
+        unit: str,
+        results: Mapping[Contender, Sequence[Turn]],
+        *,
+        reference: Contender,
+        target_ratio: float | None,
+        higher_is_better: bool = True,
+    ) -> Self:
+        samples = {name: [turn.value for turn in turns] for name, turns in results.items()}
+        p99s = {name: [turn.p99_ms for turn in turns] for name, turns in results.items()}
+        return cls(work, unit, samples, reference, target_ratio, higher_is_better, p99s)
+
+    @property
+    def subject(self) -> Contender:
+        return next(iter(self.samples))
 
     def median(self, contender: Contender) -> float:
         return percentile(self.samples[contender], 50)
 
+    def p99_ms(self, contender: Contender) -> float | None:
+        """Return the median of the turns' 99th percentiles."""
+        return percentile(self.p99_samples[contender], 50) if self.p99_samples else None
+
     def target(self, contender: Contender) -> Target | None:
-        if contender != next(iter(self.samples)):
+        if contender != self.subject or self.target_ratio is None:
             return None
         bound = at_least if self.higher_is_better else at_most
         rule = f"{self.target_ratio:g} of {self.reference.name}"
@@ -56,23 +124,6 @@ class Comparison:
                 floor=self.median(self.reference) if contender.is_funker else None,
                 floor_is=self.reference.name if contender.is_funker else "",
                 target=self.target(contender),
+                p99_ms=self.p99_ms(contender),
             )
             print(f"    turns: {', '.join(map(number, samples))}", flush=True)
-
-
-def take_turns(
-    measurements: Mapping[Contender, Callable[[], Result]], turns: int
-) -> dict[Contender, list[Result]]:
-    """Run each measurement once per turn, after a warm-up turn that isn't counted.
-
-    The order rotates, because each measurement affects the next.
-    """
-    results: dict[Contender, list[Result]] = {contender: [] for contender in measurements}
-    contenders = list(measurements)
-    for turn in range(turns + 1):
-        first = turn % len(contenders)
-        for contender in contenders[first:] + contenders[:first]:
-            result = measurements[contender]()
-            if turn:
-                results[contender].append(result)
-    return results

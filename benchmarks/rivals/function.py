@@ -1,11 +1,12 @@
-"""A Python function over HTTP: requests per second, and the CPU time of all server processes."""
+"""Python functions over HTTP, on the local backend: an empty one, and two that do some work."""
 
 from __future__ import annotations
 
 import contextlib
+import inspect
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -13,17 +14,19 @@ from typing import NamedTuple
 from benchmarks.rig.local import LocalRig
 from benchmarks.rig.processes import cpu_seconds, free_port, responds, running
 from benchmarks.rivals import installed, traefik
-from benchmarks.rivals.comparison import Comparison, Contender, take_turns
+from benchmarks.rivals.apps import handlers
+from benchmarks.rivals.comparison import Comparison, Contender, Load, Schedule, Turn
 from benchmarks.rivals.installed import WORKERS
 
 CONNECTIONS = 16
 #: Targets, as ratios to Traefik with FastAPI.
 MIN_RATE_RATIO = 1.0
 MAX_CPU_RATIO = 1.2
+MIN_WAITING_RATE_RATIO = 0.85
 #: Time after a load in which Funker writes the history of the calls. Its CPU time counts.
 HISTORY_DELAY_S = 1.5
 
-HANDLER = 'def handle(name):\n    return f"Hello, {name}!"\n'
+Handler = Callable[[str], str]
 QUERY = "?name=Ada"
 EXPECTED = "Hello, Ada!"
 
@@ -36,6 +39,11 @@ PROCESS_ISOLATION = Contender(
     "Funker, isolation process",
     "a fresh process per call",
     "The same, and each call runs in a fresh, sandboxed process.",
+)
+CONTAINER_ISOLATION = Contender(
+    "Funker, isolation container (default)",
+    "a fresh replica per call",
+    "The same, and each call runs in a fresh replica: a container on a swarm, a process locally.",
 )
 FASTAPI = Contender(
     "Traefik + FastAPI",
@@ -59,62 +67,99 @@ class Server(NamedTuple):
     settle_s: float = 0.0
 
 
-class Turn(NamedTuple):
-    rate: float
-    cpu_us: float
-
-
-def compare(*, turns: int, seconds: int) -> list[Comparison]:
-    with contextlib.ExitStack() as stack:
-        home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="funker-bench-")))
-        rig = stack.enter_context(LocalRig())
-        gateway = rig.start_gateway()
-        servers = {
-            NO_ISOLATION: _funker(rig, gateway, "none"),
-            PROCESS_ISOLATION: _funker(rig, gateway, "process"),
-            FASTAPI: stack.enter_context(_fastapi(home)),
-            FRAMEWORK: stack.enter_context(_framework(home)),
-        }
-        loads = {name: partial(_load, rig, server, seconds) for name, server in servers.items()}
-        results = take_turns(loads, turns)
-    work = f"Python function over HTTP, {CONNECTIONS} connections"
-    rates = {name: [turn.rate for turn in measured] for name, measured in results.items()}
-    costs = {name: [turn.cpu_us for turn in measured] for name, measured in results.items()}
+def compare_empty(schedule: Schedule) -> list[Comparison]:
+    """Compare the rates, and the CPU time of all server processes."""
+    with _local() as (rig, gateway, home), _fastapi(home, handlers.empty) as fastapi:
+        funker = partial(_funker, rig, gateway, handlers.empty)
+        with _framework(home) as framework:
+            results = schedule.run(
+                {NO_ISOLATION: funker("none"), FASTAPI: partial(_load, rig, fastapi)},
+                {
+                    FRAMEWORK: partial(_load, rig, framework),
+                    PROCESS_ISOLATION: funker("process"),
+                    CONTAINER_ISOLATION: funker("container"),
+                },
+            )
+    work = "Empty function"
+    costs = {name: [turn.cpu_us for turn in turns] for name, turns in results.items()}
     return [
-        Comparison(work, "requests/s", rates, FASTAPI, MIN_RATE_RATIO, higher_is_better=True),
+        rates(work, results, MIN_RATE_RATIO),
         Comparison(work, "µs CPU/request", costs, FASTAPI, MAX_CPU_RATIO, higher_is_better=False),
     ]
+
+
+def compare_waiting(schedule: Schedule) -> list[Comparison]:
+    work = f"Function that waits {handlers.WAIT_S * 1000:g} ms"
+    return [rates(work, _measure(handlers.waiting, schedule), MIN_WAITING_RATE_RATIO)]
+
+
+def compare_computing(schedule: Schedule) -> list[Comparison]:
+    work = f"Function with {handlers.CPU_S * 1000:g} ms of CPU time"
+    return [rates(work, _measure(handlers.computing, schedule), None)]
+
+
+def rates(
+    work: str, results: dict[Contender, list[Turn]], target_ratio: float | None
+) -> Comparison:
+    return Comparison.of_turns(
+        work, "requests/s", results, reference=FASTAPI, target_ratio=target_ratio
+    )
+
+
+def handler_file(handler: Handler) -> str:
+    """Return the text of a `handler.py` for one of `handlers`."""
+    return f"{inspect.getsource(handlers)}\n\nhandle = {handler.__name__}\n"
+
+
+def uvicorn_arguments(port: int) -> list[str]:
+    """Return the interpreter's arguments that serve `handlers` with FastAPI."""
+    app = "benchmarks.rivals.apps.fastapi_hello:app"
+    return ["-m", "uvicorn", app, f"--port={port}", f"--workers={WORKERS}", "--no-access-log"]
+
+
+def _measure(handler: Handler, schedule: Schedule) -> dict[Contender, list[Turn]]:
+    with _local() as (rig, gateway, home), _fastapi(home, handler) as fastapi:
+        funker = _funker(rig, gateway, handler, "none")
+        return schedule.run({NO_ISOLATION: funker, FASTAPI: partial(_load, rig, fastapi)})
+
+
+@contextlib.contextmanager
+def _local() -> Iterator[tuple[LocalRig, str, Path]]:
+    """Yield a controller, the address of its gateway, and a home directory for the rivals."""
+    with tempfile.TemporaryDirectory(prefix="funker-bench-") as home, LocalRig() as rig:
+        yield rig, rig.start_gateway(), Path(home)
 
 
 def _load(rig: LocalRig, server: Server, seconds: int) -> Turn:
     before = cpu_seconds(*server.pids)
     load = rig.run("wrk.py", server.url, CONNECTIONS, seconds, EXPECTED)
     time.sleep(server.settle_s)
-    return Turn(load["rate"], (cpu_seconds(*server.pids) - before) / load["requests"] * 1e6)
+    cpu_us = (cpu_seconds(*server.pids) - before) / load["requests"] * 1e6
+    return Turn(load["rate"], load["p99_ms"], cpu_us)
 
 
-def _funker(rig: LocalRig, gateway: str, isolation: str) -> Server:
+def _funker(rig: LocalRig, gateway: str, handler: Handler, isolation: str) -> Load:
     name = f"hello-{isolation}"
-    rig.deploy(name, HANDLER, "--public", "--isolation", isolation)
-    return Server(f"http://{gateway}/function/{name}{QUERY}", [rig.agent_pid], HISTORY_DELAY_S)
+    rig.deploy(name, handler_file(handler), "--public", "--isolation", isolation)
+    server = Server(f"http://{gateway}/function/{name}{QUERY}", [rig.agent_pid], HISTORY_DELAY_S)
+    return partial(_load, rig, server)
 
 
 @contextlib.contextmanager
-def _fastapi(home: Path) -> Iterator[Server]:
+def _fastapi(home: Path, handler: Handler) -> Iterator[Server]:
     port = free_port()
-    command = [str(installed.python()), "-m", "uvicorn", "benchmarks.rivals.apps.fastapi_hello:app"]
-    command += [f"--port={port}", f"--workers={WORKERS}", "--no-access-log"]
     app = f"127.0.0.1:{port}"
     address = f"127.0.0.1:{free_port()}"
+    path = f"/{handler.__name__}{QUERY}"
     with (
         running(
-            command,
+            [installed.python(), *uvicorn_arguments(port)],
             env=installed.environment(home),
-            is_ready=lambda: responds(f"http://{app}/{QUERY}"),
+            is_ready=lambda: responds(f"http://{app}{path}"),
         ) as app_pid,
-        traefik.proxy(address, app, path=f"/{QUERY}") as proxy_pid,
+        traefik.proxy(address, app, path=path) as proxy_pid,
     ):
-        yield Server(f"http://{address}/{QUERY}", [proxy_pid, app_pid])
+        yield Server(f"http://{address}{path}", [proxy_pid, app_pid])
 
 
 @contextlib.contextmanager

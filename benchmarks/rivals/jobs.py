@@ -18,13 +18,10 @@ from benchmarks.rig.local import LocalRig
 from benchmarks.rig.processes import running
 from benchmarks.rivals import installed
 from benchmarks.rivals.apps.client import STEPS
-from benchmarks.rivals.comparison import Comparison, Contender, take_turns
+from benchmarks.rivals.comparison import Comparison, Contender, Schedule, Turn
 from benchmarks.rivals.installed import WORKERS
 from tests import postgres
 
-#: Jobs and workflows in each turn.
-JOBS = 300
-WORKFLOWS = 11
 #: Targets: a ratio to Celery's rate, and a ratio to DBOS's duration.
 MIN_RATE_RATIO = 1.0
 MAX_WORKFLOW_RATIO = 2.0
@@ -56,6 +53,12 @@ PROCESS_ISOLATION = Contender(
     "a fresh process per job",
     "The same, and each job runs in a fresh, sandboxed process.",
 )
+CONTAINER_ISOLATION = Contender(
+    "Funker, isolation container (default)",
+    "a fresh replica per job",
+    "The same, and each job runs in a fresh replica. On the local backend, that is a process.",
+)
+ISOLATIONS = {NO_ISOLATION: "none", PROCESS_ISOLATION: "process", CONTAINER_ISOLATION: "container"}
 CELERY = Contender(
     "Celery",
     "Redis with fsync",
@@ -84,50 +87,62 @@ class Client:
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
 
-    def measure(self, load: str, count: int) -> float:
+    def measure(self, load: str, seconds: int) -> Turn:
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        print(load, count, file=self._process.stdin, flush=True)
+        print(load, seconds, file=self._process.stdin, flush=True)
         result = self._process.stdout.readline()
         if not result:
             raise RuntimeError(f"{self._process.args!r} failed, see above")
         time.sleep(SETTLE_S)
-        return float(result)
+        return Turn(*map(float, result.split()))
 
 
-def compare_jobs(*, turns: int) -> list[Comparison]:
+def compare_jobs(schedule: Schedule) -> list[Comparison]:
     with contextlib.ExitStack() as stack:
         clients = stack.enter_context(_funker(JOB_HANDLER))
         clients[CELERY] = stack.enter_context(_celery())
         clients[DBOS] = stack.enter_context(_dbos())
         clients[RQ] = stack.enter_context(_rq())
-        rates = _measure(clients, "jobs", JOBS, turns)
-    work = "Background jobs"
-    return [Comparison(work, "jobs/s", rates, CELERY, MIN_RATE_RATIO, higher_is_better=True)]
+        loads = {name: partial(client.measure, "jobs") for name, client in clients.items()}
+        results = schedule.run(
+            {name: loads[name] for name in (NO_ISOLATION, CELERY)},
+            {name: loads[name] for name in (DBOS, RQ, PROCESS_ISOLATION, CONTAINER_ISOLATION)},
+        )
+    return [
+        Comparison.of_turns(
+            "Background jobs", "jobs/s", results, reference=CELERY, target_ratio=MIN_RATE_RATIO
+        )
+    ]
 
 
-def compare_workflows(*, turns: int) -> list[Comparison]:
+def compare_workflows(schedule: Schedule) -> list[Comparison]:
     with contextlib.ExitStack() as stack:
         clients = stack.enter_context(_funker(WORKFLOW_HANDLER))
         clients[CELERY] = stack.enter_context(_celery())
         clients[DBOS] = stack.enter_context(_dbos())
-        durations = _measure(clients, "workflows", WORKFLOWS, turns)
-    work = f"Workflow of {STEPS} steps"
-    return [Comparison(work, "ms", durations, DBOS, MAX_WORKFLOW_RATIO, higher_is_better=False)]
-
-
-def _measure(
-    clients: Mapping[Contender, Client], load: str, count: int, turns: int
-) -> dict[Contender, list[float]]:
-    loads = {name: partial(client.measure, load, count) for name, client in clients.items()}
-    return take_turns(loads, turns)
+        loads = {name: partial(client.measure, "workflows") for name, client in clients.items()}
+        results = schedule.run(
+            {name: loads[name] for name in (NO_ISOLATION, DBOS)},
+            {name: loads[name] for name in (CELERY, CONTAINER_ISOLATION)},
+        )
+    return [
+        Comparison.of_turns(
+            f"Workflow of {STEPS} steps",
+            "ms",
+            results,
+            reference=DBOS,
+            target_ratio=MAX_WORKFLOW_RATIO,
+            higher_is_better=False,
+        )
+    ]
 
 
 @contextlib.contextmanager
 def _funker(handler: str) -> Iterator[dict[Contender, Client]]:
     with LocalRig() as rig, contextlib.ExitStack() as stack:
         clients = {}
-        for contender, isolation in ((NO_ISOLATION, "none"), (PROCESS_ISOLATION, "process")):
+        for contender, isolation in ISOLATIONS.items():
             name = f"work-{isolation}"
             rig.deploy(name, handler, "--isolation", isolation)
             env = {**rig.user_environment, "FUNCTION": name}

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from benchmarks.rig.publishing import rounded
-from benchmarks.rivals.comparison import Comparison
+from benchmarks.rivals.comparison import Comparison, Contender
 
-HEADER = "| Work | Funker | Rivals | Ratio to the first rival | Target |\n|---|---|---|---|---|"
+HEADER = "| Work | Funker | Rival | Ratio | For context, one turn each |\n|---|---|---|---|---|"
 
 
 def markdown(comparisons: Sequence[Comparison]) -> str:
@@ -15,23 +15,24 @@ def markdown(comparisons: Sequence[Comparison]) -> str:
 
 
 def _row(comparison: Comparison) -> str:
-    ours, *others = comparison.samples
-    value = comparison.median(ours)
-    funker = [f"**{rounded(value)}**"]
-    funker += [
-        f"{rounded(comparison.median(contender))} with {contender.name.removeprefix('Funker, ')}"
-        for contender in others
-        if contender.is_funker
+    ours = comparison.subject
+    rival = comparison.reference
+    context = [
+        f"{contender.name.removeprefix('Funker, ')}: {_figure(comparison, contender)}"
+        for contender in comparison.samples
+        if contender not in (ours, rival)
     ]
-    rivals = [contender for contender in others if not contender.is_funker]
-    rivals.sort(key=lambda rival: rival != comparison.reference)
-    target = comparison.target(ours)
-    assert target is not None
     cells = [
-        f"{comparison.work}: {comparison.unit}",
-        "; ".join(funker),
-        "; ".join(f"{rival.name} {rounded(comparison.median(rival))}" for rival in rivals),
-        f"{value / comparison.median(comparison.reference):.2f}",
-        f"{target.kind} {comparison.target_ratio:g}: {'met' if target.met_by(value) else 'missed'}",
+        f"{comparison.work}{ours.name.removeprefix('Funker')}: {comparison.unit}",
+        _figure(comparison, ours),
+        f"{rival.name}: {_figure(comparison, rival)}",
+        f"**{comparison.median(ours) / comparison.median(rival):.2f}**",
+        "<br>".join(context),
     ]
     return f"| {' | '.join(cells)} |"
+
+
+def _figure(comparison: Comparison, contender: Contender) -> str:
+    figure = rounded(comparison.median(contender))
+    p99_ms = comparison.p99_ms(contender)
+    return figure if p99_ms is None else f"{figure} (p99 {rounded(p99_ms)} ms)"

@@ -14,7 +14,7 @@ from benchmarks.rig import Rig
 from benchmarks.rig.events import until
 from benchmarks.rig.swarm import APP
 from benchmarks.rivals import installed, traefik
-from benchmarks.rivals.comparison import Comparison, Contender, take_turns
+from benchmarks.rivals.comparison import Comparison, Contender, Schedule, Turn
 from funker.spec.policies.scale_policy import ScalePolicy
 
 CONNECTIONS = (16, 64)
@@ -41,24 +41,24 @@ TRAEFIK = Contender(
 )
 
 
-def compare(*, turns: int, seconds: int) -> list[Comparison]:
+def compare(schedule: Schedule) -> list[Comparison]:
     with Rig(controlled=True, compiled=True) as rig:
         image = rig.image_with(INSTALL)
         urls = {FUNKER: _funker(rig), TRAEFIK: _traefik(rig, image)}
         rig.stand("client", ["sleep", "infinity"], image=image)
 
-        def rate(url: str, connections: int) -> float:
+        def rate(url: str, connections: int, seconds: int) -> Turn:
             load = rig.run_in("client", "wrk.py", url, connections, seconds, EXPECTED)
-            return float(load["rate"])
+            return Turn(load["rate"], load["p99_ms"])
 
         comparisons = []
         for connections in CONNECTIONS:
             loads = {name: partial(rate, url, connections) for name, url in urls.items()}
-            rates = take_turns(loads, turns)
+            rates = schedule.run(loads)
             work = f"Web app on a swarm, {connections} connections"
             comparisons.append(
-                Comparison(
-                    work, "requests/s", rates, TRAEFIK, MIN_RATE_RATIO, higher_is_better=True
+                Comparison.of_turns(
+                    work, "requests/s", rates, reference=TRAEFIK, target_ratio=MIN_RATE_RATIO
                 )
             )
     return comparisons

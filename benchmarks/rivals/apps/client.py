@@ -1,20 +1,24 @@
-"""The load on a job queue. Reads commands from standard input, and prints a number for each.
+"""The load on a job queue. Reads commands from standard input, and prints two numbers for each.
 
-jobs N        four threads submit N jobs, then fetch the results; prints jobs per second
-workflows N   runs N workflows, one at a time; prints the median in milliseconds
+jobs SECONDS        each of four threads submits a batch of jobs, fetches their results, and
+                    repeats that; prints jobs per second
+workflows SECONDS   runs workflows, one at a time; prints the median in milliseconds
 
+The second number is the 99th percentile of the milliseconds from a submission to its result.
 A job adds 1 to its input, and so does each step of a workflow. A wrong result ends the process.
 """
 
 from __future__ import annotations
 
-import statistics
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+from benchmarks.report import percentile
+
 THREADS = 4
+BATCH_SIZE = 75
 STEPS = 10
 RESULT_TIMEOUT_S = 60
 
@@ -26,32 +30,45 @@ def serve(*, job: Submit, workflow: Submit | None = None) -> None:
     # The threads last for all turns, because some clients have a connection for each thread.
     with ThreadPoolExecutor(THREADS) as threads:
         for line in sys.stdin:
-            load, count = line.split()
+            load, seconds = line.split()
             if load == "jobs":
-                print(jobs_per_second(job, int(count), threads), flush=True)
+                print(*run_jobs(job, float(seconds), threads), flush=True)
             else:
                 assert workflow is not None
-                print(workflow_ms(workflow, int(count)), flush=True)
+                print(*run_workflows(workflow, float(seconds)), flush=True)
 
 
-def jobs_per_second(submit: Submit, count: int, threads: ThreadPoolExecutor) -> float:
-    def run_share(first: int) -> None:
-        pending = {value: submit(value) for value in range(first, count, THREADS)}
-        for value, result in pending.items():
-            _check(result(), value + 1)
+def run_jobs(submit: Submit, seconds: float, threads: ThreadPoolExecutor) -> tuple[float, float]:
+    """Return jobs per second and the p99 latency. The time runs until the last result."""
+
+    def run_batches(thread: int) -> list[float]:
+        values = range(thread * BATCH_SIZE, (thread + 1) * BATCH_SIZE)
+        latencies = []
+        while time.perf_counter() < started + seconds:
+            pending = [(value, time.perf_counter(), submit(value)) for value in values]
+            for value, submitted, result in pending:
+                _check(result(), value + 1)
+                latencies.append(_ms_since(submitted))
+        return latencies
 
     started = time.perf_counter()
-    list(threads.map(run_share, range(THREADS)))
-    return count / (time.perf_counter() - started)
+    latencies = [ms for share in threads.map(run_batches, range(THREADS)) for ms in share]
+    return len(latencies) / (time.perf_counter() - started), percentile(latencies, 99)
 
 
-def workflow_ms(submit: Submit, count: int) -> float:
-    durations = []
-    for value in range(count):
-        started = time.perf_counter()
+def run_workflows(submit: Submit, seconds: float) -> tuple[float, float]:
+    """Return the median and the 99th percentile of the durations."""
+    durations: list[float] = []
+    end = time.perf_counter() + seconds
+    while (submitted := time.perf_counter()) < end:
+        value = len(durations)
         _check(submit(value)(), value + STEPS)
-        durations.append((time.perf_counter() - started) * 1000)
-    return statistics.median(durations)
+        durations.append(_ms_since(submitted))
+    return percentile(durations, 50), percentile(durations, 99)
+
+
+def _ms_since(start: float) -> float:
+    return (time.perf_counter() - start) * 1000
 
 
 def _check(result: object, expected: int) -> None:

@@ -1,11 +1,10 @@
-"""The function as a FastAPI app."""
+"""The functions as a FastAPI app. Each one's path is its name."""
 
 from fastapi import FastAPI  # type: ignore[import-not-found]
 from fastapi.responses import PlainTextResponse  # type: ignore[import-not-found]
 
+from benchmarks.rivals.apps.handlers import computing, empty, waiting
+
 app = FastAPI(telemetry={"tracing": False, "metrics": False, "logs": False})
-
-
-@app.get("/", response_class=PlainTextResponse)  # type: ignore[untyped-decorator]
-def hello(name: str) -> str:
-    return f"Hello, {name}!"
+for handler in (empty, waiting, computing):
+    app.get(f"/{handler.__name__}", response_class=PlainTextResponse)(handler)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -13,7 +12,7 @@ from benchmarks.report import Report
 from benchmarks.rig import publishing
 from benchmarks.rivals import chart, table
 from benchmarks.rivals.apps import client
-from benchmarks.rivals.comparison import Comparison, Contender, take_turns
+from benchmarks.rivals.comparison import Comparison, Contender, Schedule, Turn
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 NONE = Contender("Funker, isolation none", "", "")
@@ -24,9 +23,17 @@ RATE = Comparison("Jobs", "jobs/s", SAMPLES, RIVAL, 1.0, higher_is_better=True)
 COST = Comparison("Jobs", "ms", SAMPLES, RIVAL, 1.2, higher_is_better=False)
 
 
-def test_the_order_rotates_and_the_warm_up_turn_is_not_counted() -> None:
-    clock = partial(next, iter(range(100)))
-    assert take_turns({NONE: clock, RIVAL: clock}, 2) == {NONE: [3, 4], RIVAL: [2, 5]}
+def test_the_order_rotates_after_a_warm_up_and_the_context_comes_last() -> None:
+    durations: list[int] = []
+
+    def load(seconds: int) -> Turn:
+        durations.append(seconds)
+        return Turn(len(durations), 0)
+
+    results = Schedule(turns=2, seconds=15).run({NONE: load, RIVAL: load}, {PROCESS: load})
+    positions = {name: [turn.value for turn in turns] for name, turns in results.items()}
+    assert positions == {NONE: [3, 6], RIVAL: [4, 5], PROCESS: [8]}
+    assert durations == [3, 3, 15, 15, 15, 15, 3, 15]
 
 
 def test_only_the_median_of_the_first_contender_has_a_target() -> None:
@@ -41,18 +48,24 @@ def test_a_wrong_result_ends_the_measurement() -> None:
         return lambda: 0 if value == 7 else value + 1
 
     with ThreadPoolExecutor() as threads, pytest.raises(RuntimeError, match="0, not 8"):
-        client.jobs_per_second(submit, 10, threads)
+        client.run_jobs(submit, 1, threads)
 
 
-def test_the_table_shows_a_missed_target() -> None:
-    assert table.markdown([COST]).splitlines()[-1] == (
-        "| Jobs: ms | **1,500**; 250 with isolation process | A & B 1,000 | 1.50"
-        " | at most 1.2: missed |"
+def test_the_table_shows_the_p99_latency_beside_each_rate() -> None:
+    results = {
+        NONE: [Turn(1400, 9), Turn(1500, 30), Turn(9000, 8)],
+        RIVAL: [Turn(1000, 12.34)],
+        PROCESS: [Turn(250, 1200)],
+    }
+    rates = Comparison.of_turns("Jobs", "jobs/s", results, reference=RIVAL, target_ratio=None)
+    assert table.markdown([rates]).splitlines()[-1] == (
+        "| Jobs, isolation none: jobs/s | 1,500 (p99 9 ms) | A & B: 1,000 (p99 12.3 ms) | **1.50**"
+        " | isolation process: 250 (p99 1,200 ms) |"
     )
 
 
 def test_the_bars_are_proportional_to_the_medians() -> None:
-    svg = ElementTree.fromstring(chart.draw([[RATE, COST]], ["<machine>"], turns=3))
+    svg = ElementTree.fromstring(chart.draw([[RATE, COST]], ["<machine>"]))
     _, *bars = svg.findall("{*}rect")
     widths = [float(bar.attrib["width"]) for bar in bars]
     assert [width / widths[-1] for width in widths] == pytest.approx([1.5, 0.25, 1], rel=0.01)
