@@ -12,6 +12,7 @@ http        the HTTP/1.1 server
 app         handles all requests that aren't proxied: calls, jobs and the gateway's endpoints
 request     routing, header filtering, sessions and tracing; builds the call
 response    builds the response: errors, streaming, CORS, cookie and redirect rewriting
+leased      sends the calls of quick, busy functions straight to their replicas
 proxy       the reverse proxy to web apps
 adopted     the proxy port for adopted services, their probes, and Traefik's HTTP provider
 api         the gateway's own endpoints: dashboard, events, MCP, metrics, OpenAPI, OpenFaaS

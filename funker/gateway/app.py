@@ -35,6 +35,8 @@ from funker.gateway.api.sign_in import handle_sign_in
 from funker.gateway.http.cycle import RequestCycle, run_asgi
 from funker.gateway.http.parser import Head
 from funker.gateway.http.response import error_response
+from funker.gateway.leased.caller import LeasedCaller
+from funker.gateway.leased.leases import may_use_lease
 from funker.gateway.request.cache_refresh import NO_LIST_ERROR, FunctionCacheRefresher
 from funker.gateway.request.forwarded import ClientAddresses
 from funker.gateway.request.function_request import URL_HINT, Request, is_function_name
@@ -118,10 +120,12 @@ class App:
         refresher: FunctionCacheRefresher,
         clients: ClientAddresses,
         sessions: Sessions,
+        leased: LeasedCaller | None = None,
         tracer: Tracer | None = None,
         max_buffered_bytes: int = MAX_BUFFERED_BYTES,
     ) -> None:
         self._router = router
+        self._leased = leased
         self._tracer = tracer
         self._timeout_s = timeout_s
         self._tracebacks = tracebacks
@@ -314,6 +318,8 @@ class App:
         self, call: Call, body: AsyncIterator[bytes] | None
     ) -> Result | Error | AsyncStreamReader:
         """Make the call and return its outcome, unless the dashboard cache has a fresh result."""
+        if self._leased is not None and may_use_lease(call):
+            return await self._leased.begin(call)
         if (cached := self._dashboard_cache.get(call)) is not None:
             return cached
         outcome = await self._router.begin_routed(call, body=body)

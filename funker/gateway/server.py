@@ -36,6 +36,7 @@ from typing import NamedTuple
 
 import uvloop
 
+from funker.client.caller_settings import max_body, router_address
 from funker.client.transport.event_loop import LoopTransport
 from funker.client.transport.router_session import TAKEOVER_WAIT_S
 from funker.gateway.access_log import AccessLog
@@ -45,6 +46,7 @@ from funker.gateway.adopted.proxy_port import ProxyPort
 from funker.gateway.api import on_demand_tls
 from funker.gateway.app import MAX_BUFFERED_BYTES, App
 from funker.gateway.http.listener import Listener
+from funker.gateway.leased.caller import LeasedCaller
 from funker.gateway.proxy.dispatch import Dispatcher
 from funker.gateway.proxy.leases import Leases
 from funker.gateway.request.cache_refresh import FunctionCacheRefresher
@@ -132,6 +134,8 @@ async def serve(environ: Mapping[str, str], sockets: Sockets, workers: Workers) 
         refresher = FunctionCacheRefresher(router, host_name(environ.get("FUNKER_PAGE_HOST", "")))
         await stack.enter_async_context(on_demand_tls.serving(sockets.tls_checks, refresher))
         leases = Leases(router, timeout_s=request_timeout_s)
+        leased = LeasedCaller(router, router_address=router_address(environ), max_body=max_body())
+        stack.callback(leased.close)
         app = App(
             router,
             timeout_s=request_timeout_s,
@@ -139,6 +143,7 @@ async def serve(environ: Mapping[str, str], sockets: Sockets, workers: Workers) 
             refresher=refresher,
             clients=clients,
             sessions=sessions,
+            leased=leased,
             tracer=tracer,
             max_buffered_bytes=MAX_BUFFERED_BYTES // workers.size,
         )

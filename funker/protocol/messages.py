@@ -68,7 +68,7 @@ _is_hex128 = re.compile(r"[0-9a-f]{32}").fullmatch
 _PAIR_TYPES = (list, tuple)
 
 
-def _is_id(value: object) -> bool:
+def is_id(value: object) -> bool:
     return type(value) is str and _is_hex128(value) is not None
 
 
@@ -124,8 +124,8 @@ def is_http_response(value: object) -> bool:
 _VALIDATORS: dict[str, Callable[[object], bool]] = {
     "str": _is_str,
     "bool": _is_bool,
-    "Id": _is_id,
-    "Id | None": lambda value: value is None or _is_id(value),
+    "Id": is_id,
+    "Id | None": lambda value: value is None or is_id(value),
     "Count": _is_count,
     "Count | None": lambda value: value is None or _is_count(value),
     "Strings": _is_strs,
@@ -244,6 +244,8 @@ class Call(Message, kind="CALL"):
     #: Requests a lease: the gateway holds a slot and proxies requests to the replica's web server
     #: until it ends the call's body. The first chunk of the result is the server's address.
     visit: bool = False
+    #: From a gateway to a replica: the id of the LEASE that permits this call.
+    lease: str = ""
     #: Session affinity: the `affinity_id` of the replica to use if it has a free slot.
     affinity: str = ""
     #: An uptime monitor's request. It neither starts a replica nor keeps one from scaling to zero.
@@ -365,7 +367,10 @@ class Ack(Message, kind="ACK"):
 
 
 class Cancel(Message, kind="CANCEL"):
-    """Cancel a call. From a router to a gateway: release this lease after its current request."""
+    """Cancel a call, or a replica's LEASE.
+
+    From a router to a gateway: release this lease after its current request.
+    """
 
     id: Id
 
@@ -379,14 +384,29 @@ class Withdraw(Message, kind="WITHDRAW"):
     id: Id
 
 
+class Lease(Message, kind="LEASE"):
+    """From a router to a replica: connect to this gateway, and accept its calls for a while."""
+
+    #: Also the secret with which the replica proves to the gateway that it has this message.
+    id: Id
+    #: Where the gateway listens, as in `grants.pinned_tls.Endpoint`.
+    endpoint: str
+    #: The `caller` of the calls.
+    caller: str = ""
+    #: The upper bound of their `max_answer`.
+    max_answer: Count = MAX_BODY
+
+
 class Served(Message, kind="SERVED"):
     """A gateway's report of the requests that it proxied under a lease since its last report.
 
     `funker.telemetry.proxy_stats` defines the body.
     """
 
-    #: The id of the lease's call.
+    #: The id of the lease.
     id: Id
+    #: The lease is for calls, and `funker.telemetry.leased_calls` defines the body.
+    for_calls: bool = False
     body: bytes | None = None
 
 
@@ -444,6 +464,8 @@ class Ready(Message, kind="READY"):
     residue: str = ""
     #: The replica runs a web server and supports leases (`Call.visit`).
     visits: bool = False
+    #: The replica supports leases for calls (LEASE).
+    call_leases: bool = False
     #: The hex SHA-256 of the HTTP token that is derived from the replica's key.
     credential: str = ""
     protocol: Count = PROTOCOL
@@ -544,9 +566,10 @@ class Query(Message, kind="QUERY"):
     - `call`: the record of the call `id`
     - `metrics`: counters and histograms by function
     - `function`: what the name `function` resolves to for the sender, or for the service `id`
-    - `key`: whether the router accepts the public key `id`
+    - `key`: whether the router accepts the public key `id`, or the key may still have a grant
 
-    Gateways also query `upstreams` and `probes` (`funker.protocol.upstreams`).
+    Gateways also query `upstreams` and `probes` (`funker.protocol.upstreams`), and request a
+    `lease` with a new `id` for calls of `function` (`funker.telemetry.leased_calls`).
 
     The job service also queries `receipts` (call records), `minutes` (rollups), `contents` (payload
     samples), `replicas` (changes of replica counts), and the `grants` of the key named `id`.
@@ -570,6 +593,10 @@ class Query(Message, kind="QUERY"):
     #: With `controller`, from the job service: its health reports, as a JSON list of
     #: `funker.protocol.status.HealthReport`. Empty in a plain query.
     facts: str = ""
+    #: With `lease`: see `Call.access_tag`.
+    access_tag: str = ""
+    #: With `lease`: see `Lease.endpoint`.
+    endpoint: str = ""
 
 
 class Snapshot(Message, kind="SNAPSHOT"):

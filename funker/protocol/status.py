@@ -164,6 +164,8 @@ class FunctionStatus:
     circle: Sequence[str] = ()
     #: Number of finished calls.
     calls: int = 0
+    #: Number of finished calls that have bypassed the router under a lease.
+    leased: int = 0
     #: Number of finished calls that failed.
     errors: int = 0
     #: Failures caused by the function itself: handler errors and HTTP 5xx responses. Excludes lost

@@ -73,6 +73,7 @@ from funker.router.failover.dispatch_log_file import DispatchLogFile
 from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
 from funker.router.settings import RouterSettings, settings
 from funker.router.sockets import Listener
+from funker.telemetry.leased_calls import LEASE_QUERY
 from funker.util import malloc_trim, process_log
 
 log = logging.getLogger(__name__)
@@ -268,6 +269,8 @@ class RouterServer:
             if isinstance(event.message, Query) and peer[:FINGERPRINT_BYTES] in self._gateways:
                 self._gateway_at = now
             match event.message:
+                case Query(what=what) if what == LEASE_QUERY:
+                    pass  # the core replies
                 case Query() as query if self._core.long_polls.hold(peer, query, now):
                     return
                 case Query(what=what) as query if what in self._log.outboxes:
@@ -316,13 +319,14 @@ class RouterServer:
             elif type(action) is LogDispatch:
                 self._pending_dispatches.append(action)
             elif type(action) is LogCall:
-                record, header, downstream_ms, sample = action
+                record, header, downstream_ms, sample, age_s = action
                 self._log.add(
                     record,
                     at=time.time(),
                     header=header,
                     downstream_ms=downstream_ms,
                     sample=sample,
+                    age_s=age_s,
                 )
                 self._core.long_polls.changed("calls", record.function)
             elif type(action) is CountCalls:
@@ -473,7 +477,8 @@ class RouterServer:
             case "grants":
                 return self._core.access.grants(peer, query.id)
             case "key":
-                return self._core.access.may_connect(query.id)
+                has_grant = self._core.grants.outlive_key(query.id, time.monotonic())
+                return has_grant or self._core.access.may_connect(query.id)
             case what:
                 names = ("call", "calls", "controller", "function", "grants", "key", "metrics")
                 supported = ", ".join(sorted({*names, "status", *self._log.outboxes}))

@@ -16,17 +16,15 @@ from collections.abc import Callable
 from typing import cast
 
 from funker.protocol.errors import ProtocolError
-from funker.protocol.grants.limits import MAX_GRANTED_BODY_BYTES
+from funker.protocol.grants.limits import MAX_GRANTED_MESSAGE_BYTES
 from funker.protocol.grants.message_stream import MessageReader
 from funker.protocol.grants.pinned_tls import Endpoint, fingerprint_of, own_address
-from funker.protocol.messages import MAX_HEADER_BYTES, Message
+from funker.protocol.messages import Message
 
 #: Seconds in which a new connection must complete its handshake and show a grant.
 ADMISSION_TIMEOUT_S = 5.0
 #: Maximum number of connections without a grant. One more closes the oldest.
 MAX_UNADMITTED = 128
-#: The size limit of a message, unless the connection raises it.
-MAX_MESSAGE_BYTES = MAX_GRANTED_BODY_BYTES + 2 * MAX_HEADER_BYTES
 #: Pause after a failed `accept`, usually for lack of file descriptors.
 ACCEPT_RETRY_DELAY_S = 0.1
 
@@ -37,7 +35,7 @@ class GrantConnection(asyncio.Protocol):
     transport: asyncio.Transport
 
     def __init__(self) -> None:
-        self._reader = MessageReader(MAX_MESSAGE_BYTES)
+        self._reader = MessageReader(MAX_GRANTED_MESSAGE_BYTES)
         #: Set once the connection has shown a grant, or has closed.
         self.is_decided = asyncio.Event()
 
@@ -45,7 +43,7 @@ class GrantConnection(asyncio.Protocol):
         """Handle a message. Raising `ProtocolError` closes the connection."""
         raise NotImplementedError
 
-    def admit(self, *, max_message_bytes: int = MAX_MESSAGE_BYTES) -> None:
+    def admit(self, *, max_message_bytes: int = MAX_GRANTED_MESSAGE_BYTES) -> None:
         """Keep the connection open, because it has shown a valid grant."""
         self._reader.max_bytes = max_message_bytes
         self.is_decided.set()

@@ -510,7 +510,7 @@ def struck_while_prefetching(world: World, strike: Callable[[SimulatedReplica], 
 
     def look() -> None:
         for replica in [*world.replicas]:
-            if replica.machine._prefetched and world.random.random() < 0.1:
+            if replica.machine._waiting and world.random.random() < 0.1:
                 strike(replica)
                 world.after(world.some(0.1, 1), lambda: world.routers or SimulatedRouter(world))
         if not world.settled or world.now < 3:
@@ -531,7 +531,7 @@ def _kill_both(replica: SimulatedReplica) -> None:
 
 def _cancel(replica: SimulatedReplica) -> None:
     for caller in replica.world.callers:
-        for id in caller.calls.keys() & replica.machine._prefetched:
+        for id in caller.calls.keys() & replica.machine._waiting:
             caller.feed(CancelRequested(id))
 
 

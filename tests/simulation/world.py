@@ -565,7 +565,7 @@ class SimulatedReplica(SimulatedMachine):
 
     def feed(self, event: served.Event) -> None:
         super().feed(event)
-        self.world.prefetched.update(self.machine._prefetched)
+        self.world.prefetched.update(self.machine._waiting)
 
     def _send(self, peer: bytes, message: Message) -> bool:
         if peer == served.ROUTER:

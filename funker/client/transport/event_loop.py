@@ -217,6 +217,14 @@ class LoopTransport:
         )
         return json_value(await self._send_query(query))
 
+    async def request_lease(
+        self, id: str, function: str, *, credential: str, access_tag: str, endpoint: str
+    ) -> Any:
+        """Request a lease for a gateway's calls. Return its terms, or None if it is refused."""
+        query = Query(number=0, what="lease", id=id, function=function, credential=credential)
+        query = query.replace(access_tag=access_tag, endpoint=endpoint)
+        return json_value(await self._send_query(query))
+
     async def report_facts(self, facts: Iterable[HealthReport]) -> None:
         """Send the job service's health reports to the router. An empty list means healthy."""
         text = json.dumps([report.to_json() for report in facts])

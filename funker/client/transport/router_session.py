@@ -261,7 +261,8 @@ class _PendingCall:
         self.routers: dict[str, int] = dict(call.routers)
         # Routers that the session left while the call was open. It may still be queued there.
         self.left: frozenset[str] = frozenset()
-        self.accepted_by = ""
+        # Set from the start if a replica has handed the call over (see `Call.lease`).
+        self.accepted_by = call.accepted_by
         # When the call was first resent with no ACCEPT since, on a clock that pauses while there is
         # no router.
         self.missing_since: float | None = None

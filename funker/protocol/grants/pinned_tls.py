@@ -8,11 +8,14 @@ lack it.
 from __future__ import annotations
 
 import functools
+import re
 import socket
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     import ssl
+
+_ENDPOINT = r"([0-9]{1,3}(?:\.[0-9]{1,3}){3}):([0-9]{1,5})/([0-9a-f]{64})"
 
 
 class Endpoint(NamedTuple):
@@ -20,6 +23,16 @@ class Endpoint(NamedTuple):
     port: int
     #: The hex SHA-256 of the listener's certificate.
     fingerprint: str
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.port}/{self.fingerprint}"
+
+    @classmethod
+    def parse(cls, text: str) -> Endpoint:
+        """Parse `IPV4:PORT/FINGERPRINT`. Raises `ValueError`."""
+        if (match := re.fullmatch(_ENDPOINT, text)) is None or int(match[2]) > 65535:
+            raise ValueError(f"invalid endpoint {text!r:.100}")
+        return cls(match[1], int(match[2]), match[3])
 
 
 def fingerprint_of(certificate: bytes) -> str:

@@ -15,6 +15,7 @@ call_state  the state machine of a call, with its transition table; start readin
 recovery    locates calls that a previous router may have dispatched
 takeover    decides when a standby router takes over
 leases      replica slots that gateways use to proxy requests to web servers
+call_leases lets gateways send quick calls straight to replicas
 adopted     stand-ins for the tasks of adopted services, and the routes that Traefik has loaded
 long_polls  queries that wait for the next change
 fast_codec  fast paths for the headers of the most frequent messages

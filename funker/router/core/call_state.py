@@ -67,6 +67,7 @@ from funker.router.core.events import Action, LogCall, LogDispatch, Send
 from funker.router.core.fast_codec import encode_call_header, read_stats
 from funker.router.core.functions.access import UNDECIDED, Access
 from funker.router.core.functions.function_lookup import FunctionLookup
+from funker.router.core.functions.grants import Grants
 from funker.router.core.leases import Leases, leases_unsupported
 from funker.router.core.recovery import RECHECK_INTERVAL_S, Location, Lost, NextStep, Recovery
 from funker.router.core.scheduling.deadlocks import DeadlockDetector
@@ -154,6 +155,7 @@ class CallStates:
         callers: Callers,
         replicas: Replicas,
         access: Access,
+        grants: Grants,
         limits: Limits,
         epoch: str,
     ) -> None:
@@ -171,6 +173,7 @@ class CallStates:
         self._callers = callers
         self._replicas = replicas
         self._access = access
+        self._grants = grants
         self._limits = limits
         self._epoch = epoch
 
@@ -414,6 +417,8 @@ class CallStates:
         call.caller_name = caller_name = self._access.caller(
             call.caller.peer, call.message.credential, call.message.caller
         )
+        if call.function == JOBS:  # its result may have a ticket
+            self._grants.record(caller_name, now)
         forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
         self.actions += [LogDispatch(call.id, replica.peer), Send(replica.peer, forwarded, call.id)]
 
@@ -550,6 +555,7 @@ class CallStates:
         self.on_accept(peer, id, frames, now)
         if call is not None and replica is not None and _grants_lease(call, peer, frames):
             self._leases.record_grant(call)
+            self._grants.record(call.caller_name or "", now)
             self.dispatch(replica.pool, now)
 
     def _mark_streaming(self, call: OpenCall, now: float) -> None:
@@ -821,7 +827,7 @@ class CallStates:
         enter(call, Phase.RUNNING)
         self._replicas.release_orphan(call.id)
         self._assign(call, replica)
-        self._replicas.add_running(replica, call.id)
+        self._replicas.run_in_slot(replica, call.id)
 
     def _assign(self, call: OpenCall, replica: Replica) -> None:
         replica.calls[call.id] = call

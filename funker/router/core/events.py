@@ -67,6 +67,8 @@ class LogCall(NamedTuple):
     #: Milliseconds that the call spent calling other functions, by function name.
     downstream_ms: Mapping[str, int] = {}
     sample: RawPayloadSample | None = None
+    #: Seconds since the call ended, if a gateway has reported it.
+    age_s: float = 0.0
 
 
 class CountCalls(NamedTuple):

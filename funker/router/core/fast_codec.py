@@ -32,6 +32,7 @@ _ROUTER_FIELDS = {
     "credential",
     "access_tag",
     "caller",
+    "lease",
     "affinity",
     "probe",
 }

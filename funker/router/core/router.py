@@ -29,6 +29,7 @@ from funker.protocol.messages import (
     Ping,
     Probed,
     Provided,
+    Query,
     Ready,
     Result,
     Served,
@@ -46,6 +47,7 @@ from funker.protocol.upstreams import (
 )
 from funker.router.core.adopted.providers import Providers
 from funker.router.core.adopted.stand_ins import UNCONFIRMED_ROUTES_TIMEOUT_S, StandIns
+from funker.router.core.call_leases import CallLeases
 from funker.router.core.call_state import CallStates
 from funker.router.core.events import (
     Action,
@@ -60,6 +62,7 @@ from funker.router.core.fast_codec import encode_pong, json_text
 from funker.router.core.functions.access import STAND_IN_KEY, Access
 from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges, NameResolver
 from funker.router.core.functions.function_lookup import FunctionLookup
+from funker.router.core.functions.grants import Grants
 from funker.router.core.leases import Leases, recall_leases
 from funker.router.core.long_polls import LongPolls
 from funker.router.core.recovery import Recovery
@@ -77,6 +80,7 @@ from funker.router.core.state.liveness import (
 from funker.router.core.state.open_calls import Caller, Callers, OpenCall, Phase
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
+from funker.telemetry.leased_calls import LEASE_QUERY, LeaseReport
 from funker.telemetry.proxy_stats import ProxyStats
 
 #: Maximum length of a function name, which is repeated in the header of every call.
@@ -120,7 +124,15 @@ class Router:
             epoch=epoch,
             now=now,
         )
+        self.grants = Grants(now)
         self._leases = Leases(calls=self._open, replicas=self._replicas)
+        self._call_leases = CallLeases(
+            replicas=self._replicas,
+            lookup=self._lookup,
+            access=self.access,
+            grants=self.grants,
+            max_body=limits.body,
+        )
         self._stand_ins = StandIns(self._replicas)
         #: When the routes of adopted services stop counting as current.
         self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
@@ -137,6 +149,7 @@ class Router:
             callers=self._callers,
             replicas=self._replicas,
             access=self.access,
+            grants=self.grants,
             limits=limits,
             epoch=epoch,
         )
@@ -328,7 +341,12 @@ class Router:
                 self._calls.on_cancel(peer, id, now)
             case Withdraw(id=id):
                 self._calls.on_withdraw(peer, id, now)
-            case Served(id=id, body=body):
+            case Query(what=what) if what == LEASE_QUERY:
+                self._calls.actions += self._call_leases.on_request(peer, message, now)
+            case Served(for_calls=True, body=body) if self.access.acts_as_gateway(peer):
+                report = LeaseReport.from_json(body or b"")
+                self._calls.actions += self._call_leases.on_served(report, now)
+            case Served(id=id, for_calls=False, body=body):
                 served = ProxyStats.from_json(body or b"")
                 self._calls.actions += self._leases.on_served(peer, id, served, now)
             case Probed(task=task, problem=problem) if self.access.acts_as_gateway(peer):
@@ -476,6 +494,7 @@ class Router:
         self._lookup.jobs_problem = catalogue.jobs_problem
         self._resolve_unknown(now)
         self._calls.fail_unserved(now)
+        self._calls.actions += self._call_leases.recall_invalid(now)
 
     def _update_upstreams(self, changes: Mapping[str, UpstreamReport | None]) -> None:
         for name, report in changes.items():
@@ -490,9 +509,10 @@ class Router:
         self._is_catalogue_cached = catalogue.is_cached
         self.long_polls.changed(UPSTREAMS_QUERY, "")  # the first catalogue may have none
         self._names.update(catalogue.functions, now, catalogue.environments)
-        self.access.update(
+        removed_keys = self.access.update(
             catalogue.keys, catalogue.public, catalogue.partly_public, is_cached=catalogue.is_cached
         )
+        self.grants.on_keys_removed(removed_keys, now)
         for replica in self._replicas:
             if not replica.draining and not self.access.may_serve(replica.peer, replica.function):
                 self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid
@@ -560,6 +580,7 @@ class Router:
             elif caller.calls and caller.is_ping_due(now):
                 self._send(caller.peer, Ping(number=0))
         self._calls.fail_blocked_calls(now)
+        self._calls.actions += self._call_leases.recall_invalid(now)
         if self._names.is_overdue(now):
             self._resolve_unknown(now)  # don't keep waiting for a catalogue
         self._calls.ended.prune(now)

@@ -9,6 +9,7 @@ events              the events and actions of these state machines
 idle_peers          the peers that need a BYE before the replica exits (pure)
 settings            the replica's environment variables
 router_connection   the connection to the router
+leases              the leases under which gateways send calls without the router
 parent_pipe         the connection to the process that started the replica
 scratch_copy        a writable copy of the source, for replicas without a container
 health              the readiness signal for a container's health check

@@ -209,6 +209,13 @@ class Reconnect(Record):
     """Drop the connection to the router, and connect again."""
 
 
+class ConnectToGateway(Record):
+    """Connect to a gateway's endpoint. Messages to `peer` wait until the connection is open."""
+
+    peer: bytes
+    endpoint: str
+
+
 class WriteLog(Record):
     """Write a line to the replica's log."""
 
@@ -228,6 +235,7 @@ Action = (
     | Release
     | Kill
     | Reconnect
+    | ConnectToGateway
     | WriteLog
     | Exit
 )

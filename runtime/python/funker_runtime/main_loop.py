@@ -7,6 +7,7 @@ in its poll.
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import signal
@@ -29,6 +30,7 @@ from funker_runtime.events import (
     ROUTER,
     Action,
     CloseStreams,
+    ConnectToGateway,
     Died,
     Event,
     Exit,
@@ -56,6 +58,7 @@ from funker_runtime.settings import Settings
 
 if TYPE_CHECKING:
     from funker_runtime.isolation.base import Workers
+    from funker_runtime.leases.gateway_connections import GatewayConnections
     from funker_runtime.parent_pipe import ParentPipe
     from funker_runtime.router_connection import RouterConnection
     from funker_runtime.streams import BodyStreams, ResultStreams
@@ -103,6 +106,8 @@ class MainLoop:
         # Created on the first streamed result and the first streamed body, respectively.
         self._result_streams: ResultStreams | None = None
         self._body_streams: BodyStreams | None = None
+        # Created for the first lease.
+        self._gateways: GatewayConnections | None = None
         self._poller = zmq.Poller()
         for source in (self._socket, self._signal_fd):
             self._poller.register(source, zmq.POLLIN)
@@ -123,6 +128,9 @@ class MainLoop:
             self._step()
 
     def _step(self) -> None:
+        while self._gateways is not None and (disconnects := self._gateways.flush()):
+            for disconnect in disconnects:
+                self._dispatch(disconnect)
         now = time.monotonic()
         wakeup = min(self._replica.wakeup(), self._workers.wakeup())
         if self._router is not None:
@@ -147,8 +155,8 @@ class MainLoop:
             self._dispatch(event)
         if self._socket in ready:
             self._receive()
-        if self._router is not None:
-            for event in self._router.events(ready):
+        for connections in (self._router, self._gateways):
+            for event in connections.events(ready) if connections is not None else ():
                 self._dispatch(event)
         if time.monotonic() >= self._replica.wakeup():
             self._dispatch(Tick())
@@ -234,6 +242,8 @@ class MainLoop:
             case Reconnect() if self._router is not None:
                 self._router.redial()
                 self._dispatch(PeerDisconnected(ROUTER))
+            case ConnectToGateway(peer, endpoint):
+                self._connect_to_gateway(peer, endpoint)
             case WriteLog(text):
                 self._log.message(f"funker: {text}\n")
                 if self._parent_pipe is not None and self._replica.crash:
@@ -259,12 +269,22 @@ class MainLoop:
                 continue
             self._dispatch(Received(peer, message))
 
+    def _connect_to_gateway(self, peer: bytes, endpoint: str) -> None:
+        """After a failure, the first message to the peer reveals that it is gone."""
+        with contextlib.suppress(ImportError, OSError, ValueError):  # some images have no `ssl`
+            from funker_runtime.leases.gateway_connections import GatewayConnections
+
+            self._gateways = self._gateways or GatewayConnections(self._poller)
+            self._gateways.connect(peer, endpoint)
+
     def _send(self, peer: bytes, message: Message) -> bool:
         """Send a message. Return False if the peer is gone."""
         if peer == ROUTER:
             if self._candidate and isinstance(message, Failed):
                 return True
             return self._router is not None and self._router.send(message)
+        if self._gateways is not None and self._gateways.send(peer, message):
+            return True
         try:
             send(self._socket, [peer, *encode(message)])
         except zmq.ZMQError as error:

@@ -19,9 +19,12 @@ Invariants:
 - The router is a peer like any other, with three exceptions. A router outage doesn't cancel calls,
   because the router will be back. The router is sent READY instead of probing with PING. And it is
   sent ACCEPT only for calls that are still running after a short delay.
-- With `isolation: none` and one slot, the router may send calls while the slot is busy. Such a
-  prefetched call has not run until it gets the slot, and is rejected with BUSY if that takes longer
-  than `PREFETCH_TIMEOUT_S`.
+- A call may wait for a slot if the router has prefetched it, or if gateways with leases compete for
+  the slots. It has not run until it gets one, and is rejected with BUSY if that takes longer than
+  `MAX_WAIT_S`.
+- A gateway with a lease (`leases`) gets one response to each call: BUSY, a small RESULT that isn't
+  held, or ACCEPT. ACCEPT hands the call over: from then on, its caller is the router. So only the
+  router sees errors, streams, and calls that take long, such as those in a deadlock.
 - A process that exits while it waits for a call has crashed. The replica logs the crash and reports
   it to the router before any BYE.
 - Shutdown is graceful: SIGTERM never interrupts a call, and DRAINING begins only when no running
@@ -34,11 +37,13 @@ Invariants:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S, CallLedger, Identity, Verdict
 from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, LOAD_FAILURE_DELAY_S
+from funker.protocol.grants.limits import HANDOVER_AFTER_S, MAX_GRANTED_BODY_BYTES
 from funker.protocol.heartbeat import ACCEPT_DELAY_S, NEVER, RouterHeartbeat
 from funker.protocol.messages import (
     Ack,
@@ -46,6 +51,7 @@ from funker.protocol.messages import (
     Cancel,
     Crashed,
     Error,
+    Lease,
     Message,
     More,
     Output,
@@ -59,6 +65,7 @@ from funker_runtime.events import (
     Action,
     BodyConsumed,
     CloseStreams,
+    ConnectToGateway,
     Died,
     Event,
     Exit,
@@ -83,6 +90,7 @@ from funker_runtime.events import (
     WriteLog,
 )
 from funker_runtime.idle_peers import IdlePeers
+from funker_runtime.leases.lease_table import LeaseTable
 from funker_runtime.slot import (
     HEARTBEAT_INTERVAL_S,
     RECONNECT_GRACE_S,
@@ -112,9 +120,11 @@ DRAIN_TIMEOUT_S = 8.0
 MAX_HELD_CALLS = 256
 #: Maximum number of prefetched calls.
 MAX_PREFETCHED_CALLS = 16
-#: How long a prefetched call may wait behind a slow call before the router gets it back. Several
-#: times the wait that the router expects, because a busy machine delays every process.
-PREFETCH_TIMEOUT_S = 0.05
+#: Maximum number of calls that wait for a slot while gateways have leases.
+MAX_WAITING_CALLS = 128
+#: How long a call may wait for a slot before its sender gets it back. Several times the wait that
+#: the router expects, because a busy machine delays every process.
+MAX_WAIT_S = 0.05
 #: The hint for an oversized request body or result.
 TOO_LARGE_HINT = "stream it, or deploy the function with a larger `--max-body`"
 #: How many call ids are remembered after their outcomes are dropped. A router may still query them
@@ -176,8 +186,9 @@ class Replica:
         # Running calls and calls with a held outcome, by id. In a closed replica, the last call
         # stays here until the process exits.
         self._runs: dict[str, Run] = {}
-        # The calls in `_runs` that wait for the slot, by id, oldest first.
-        self._prefetched: dict[str, Run] = {}
+        self._leases = LeaseTable()
+        # The calls in `_runs` that wait for a slot, by id, oldest first.
+        self._waiting: dict[str, Run] = {}
         # A lower bound on the next timer of any call or slot. Saves scanning thousands of them.
         self._next_timer_at = NEVER
         for slot in self._slots:
@@ -231,6 +242,7 @@ class Replica:
                     )
                     self._fail_call(run, error, now)
             case RouterConnected():
+                self._leases.revoke_all()  # another router couldn't recall them
                 self._router.connected(now)
                 self._register_with_router(now)
                 self._send(ROUTER, self._router.ping(now))
@@ -253,8 +265,8 @@ class Replica:
                 # Timers run only on a Tick, not after other events: a worker that looks overdue may
                 # already have exited, and the next event may bring its replacement.
                 self._on_tick(now)
-        if self._prefetched and self._slots[0].is_free:
-            self._assign(self._prefetched.pop(next(iter(self._prefetched))), self._slots[0], now)
+        while self._waiting and (free_slot := self._free_slot()) is not None:
+            self._assign(self._waiting.pop(next(iter(self._waiting))), free_slot, now)
         if self._stage is State.DRAINING:
             peers_notified = self._peers.all_acknowledged(now) and not self._is_awaited(now)
             if (
@@ -295,6 +307,9 @@ class Replica:
     def _on_message(self, peer: bytes, message: Message, now: float) -> None:
         if peer == ROUTER:
             self._router.record_activity(now)
+        elif peer in self._leases.gateways:
+            self._on_gateway_message(peer, message, now)
+            return
         elif not self._settings.direct:
             self._refuse_caller(peer, message)
             return
@@ -323,7 +338,10 @@ class Replica:
                 if self.state is State.IDLE:
                     self._peers.record(peer, now)
                 self._send(peer, self._pong(number))
+            case Lease() if peer == ROUTER and self._grants_leases and self._accepts_calls():
+                self._on_lease(message, now)
             case Cancel(id=id):
+                self._leases.revoke(id)
                 run = self._runs.get(id)
                 if run is not None and run.is_undecided:
                     reason = "the caller cancelled it"
@@ -348,6 +366,7 @@ class Replica:
     def _on_call(self, peer: bytes, call: Call, now: float) -> None:
         if (run := self._runs.get(call.id)) is not None:
             run.caller = peer
+            run.is_leased = False
             run.caller_gone_at = None
             self._schedule(run)
             if run.outcome is None and run.started_at is not None:
@@ -357,17 +376,73 @@ class Replica:
             self._retransmit(run)
             return
         slot = self._free_slot()
+        has_room = slot is not None or (peer == ROUTER and self._may_wait(call))
         verdict = self._ledger.check_admission(
             call,
             link=self._router.link,
-            is_free=slot is not None or (peer == ROUTER and self._may_prefetch(call)),
+            is_free=has_room and self._accepts_calls(),
             is_closed=self._closed,
             failure=self._load_error() if self._stage is State.FAILED else None,
         )
         if verdict is Verdict.ACCEPT:
-            self._accept(peer, call, slot, now)
+            if call.caller and peer != ROUTER:  # only the router verifies the name
+                call = call.replace(caller="")
+            self._accept(Run(call, peer, settings=self._settings, now=now), slot, now)
         elif not isinstance(verdict, Verdict):
             self._send(peer, verdict)
+
+    @property
+    def _grants_leases(self) -> bool:
+        """A single call isn't worth a lease, and a web server has leases of its own kind."""
+        return not (self._once or self._settings.accepts_leases)
+
+    def _on_lease(self, lease: Lease, now: float) -> None:
+        if (gateway := self._leases.gateway_at(lease.endpoint)) is None:
+            gateway = self._leases.add_gateway(lease)
+            self._actions.append(ConnectToGateway(gateway, lease.endpoint))
+        self._leases.grant(lease, gateway, now)
+        self._peers.record(gateway, now)
+        self._send(gateway, self._identity.accept(lease.id))
+
+    def _on_gateway_message(self, gateway: bytes, message: Message, now: float) -> None:
+        if type(message) is Ack:  # of BYE
+            self._peers.forget(gateway)
+        elif type(message) is Call and message.id not in self._runs:
+            call = self._leases.authorize(gateway, message, now)
+            slot = None if self._waiting else self._free_slot()
+            if call is None or not self._has_room_for_leased(call, slot):
+                self._send(gateway, self._ledger.busy(message))
+                return
+            run = Run(call, gateway, settings=self._settings, now=now)
+            run.is_leased = True
+            run.reject_at = now + MAX_WAIT_S
+            self._accept(run, slot, now)
+
+    def _has_room_for_leased(self, call: Call, slot: Slot | None) -> bool:
+        """If not, the gateway sends the call to the router, which explains any error."""
+        fits = not call.upload and len(call.body or b"") <= self._settings.max_body
+        has_room = slot is not None or len(self._waiting) < MAX_WAITING_CALLS
+        return fits and has_room and self._accepts_calls()
+
+    def _hand_over(self, run: Run) -> None:
+        """Make the router the caller of a leased call that has started."""
+        gateway = run.caller
+        run.caller = ROUTER
+        run.is_leased = False
+        run.accept_at = NEVER
+        accept = self._identity.accept(run.call.id)
+        if self._router.is_up:  # otherwise the next READY lists the call
+            self._send(ROUTER, accept)
+        if gateway in self._leases.gateways:
+            self._send(gateway, accept)
+
+    def _end_leased_calls(self, runs: Iterable[Run], now: float) -> None:
+        """Hand over the leased calls among these that have started, and reject the others."""
+        for run in [run for run in runs if run.is_leased and run.outcome is None]:
+            if run.started_at is None:
+                self._reject_call(run, now)
+            else:
+                self._hand_over(run)
 
     def _load_error(self) -> Error:
         failure = self._failure
@@ -377,6 +452,8 @@ class Replica:
         self._peers.forget(peer)
         if peer == ROUTER:
             self._router.disconnected()
+        elif self._leases.gateways.pop(peer, None) is not None:
+            self._end_leased_calls((run for run in self._runs.values() if run.caller == peer), now)
         for run in self._runs.values():
             if run.caller != peer:
                 continue
@@ -387,16 +464,16 @@ class Replica:
                 self._schedule(run)
 
     def _is_free(self) -> bool:
-        return self._free_slot() is not None
+        return self._accepts_calls() and self._free_slot() is not None
 
     def _accepts_calls(self) -> bool:
         is_full = len(self._runs) >= max(MAX_HELD_CALLS, 2 * len(self._slots))
         return self._stage is State.IDLE and not self._closed and not is_full
 
     def _free_slot(self) -> Slot | None:
-        """Return a slot that can accept a call, preferably one with an idle worker."""
+        """Return a slot without a call, preferably one with an idle worker."""
         refilling = None
-        for slot in self._slots if self._accepts_calls() else ():
+        for slot in self._slots:
             if slot.is_free:
                 if slot.worker is WorkerState.IDLE:
                     return slot
@@ -410,24 +487,23 @@ class Replica:
         is_sequential = settings.isolation == "none" and len(self._slots) == 1
         return MAX_PREFETCHED_CALLS if is_sequential and not settings.accepts_leases else 0
 
-    def _may_prefetch(self, call: Call) -> bool:
-        has_room = len(self._prefetched) < self._prefetch_limit
-        return has_room and not call.upload and self._accepts_calls()
+    def _may_wait(self, call: Call) -> bool:
+        """Return whether a call from the router may wait for a slot."""
+        if self._leases.gateways and any(run.is_leased for run in self._runs.values()):
+            return True  # the router doesn't know of these calls, and they must not starve its own
+        return len(self._waiting) < self._prefetch_limit and not call.upload
 
-    def _accept(self, peer: bytes, call: Call, slot: Slot | None, now: float) -> None:
-        """Take on a call. Without a `slot`, the call is prefetched."""
-        if call.caller and peer != ROUTER:  # only the router verifies the name
-            call = call.replace(caller="")
-        run = Run(call, peer, settings=self._settings, now=now)
-        self._runs[call.id] = run
+    def _accept(self, run: Run, slot: Slot | None, now: float) -> None:
+        """Take on a call. Without a `slot`, the call waits for one."""
+        self._runs[run.call.id] = run
         if slot is None:
-            run.reject_at = now + PREFETCH_TIMEOUT_S
-            self._prefetched[call.id] = run
+            run.reject_at = now + MAX_WAIT_S
+            self._waiting[run.call.id] = run
             self._schedule(run)
         else:
             self._assign(run, slot, now)
         if self._once:
-            self._peers.forget(peer)  # the caller needs no BYE
+            self._peers.forget(run.caller)  # the caller needs no BYE
             self._close(now)
 
     def _assign(self, run: Run, slot: Slot, now: float) -> None:
@@ -440,7 +516,9 @@ class Replica:
     def _start(self, slot: Slot, run: Run, now: float) -> None:
         # Start the worker first: sending ACCEPT takes time, and the caller can't tell the order.
         self._actions.append(slot.start(now))
-        if run.caller != ROUTER:
+        if run.is_leased:
+            run.accept_at = now + HANDOVER_AFTER_S
+        elif run.caller != ROUTER:
             self._send(run.caller, self._identity.accept(run.call.id))
         elif self._router.is_up:
             run.accept_at = now + ACCEPT_DELAY_S
@@ -486,6 +564,8 @@ class Replica:
             return
         from funker.protocol.flow_control import FlowSender
 
+        if run.is_leased:
+            self._hand_over(run)
         first_chunk = Part(
             id=run.call.id,
             content_type=started.content_type,
@@ -580,6 +660,9 @@ class Replica:
         self._schedule(run)
 
     def _stop_call(self, run: Run, error: Error, now: float) -> None:
+        if run.started_at is None and run.is_leased:
+            self._reject_call(run, now)
+            return
         if run.started_at is None:
             self._finish(run, error.replace(retry_safe=True), now)
             return
@@ -648,8 +731,10 @@ class Replica:
     def _finish(self, run: Run, outcome: Result | Error, now: float) -> None:
         if isinstance(outcome, Error):
             outcome = self._ledger.with_identity(outcome.replace(id=run.call.id))
+        if run.is_leased and not _is_small_result(outcome):
+            self._hand_over(run)
         run.outcome = outcome
-        self._prefetched.pop(run.call.id, None)
+        self._waiting.pop(run.call.id, None)
         if run.call.body:  # frees memory
             run.call = run.call.replace(body=None)
         # A gateway that has lost its router doesn't need the outcome of a lease.
@@ -665,8 +750,11 @@ class Replica:
                 self._actions.append(CloseStreams(slot.number))
             slot.free(now)
             self._schedule(slot)
-        self._schedule(run)
         self._send(run.caller, outcome)
+        if run.is_leased:
+            del self._runs[run.call.id]  # nobody acknowledges the result, or asks for it again
+        else:
+            self._schedule(run)
 
     def _drop_outcome(self, run: Run, now: float) -> None:
         """Drop an outcome that has been acknowledged, has expired, or has no caller any more."""
@@ -679,16 +767,16 @@ class Replica:
     def _reject_call(self, run: Run, now: float) -> None:
         """Reject a call that never got a worker with BUSY, which guarantees that it didn't run."""
         del self._runs[run.call.id]
-        self._prefetched.pop(run.call.id, None)
+        self._waiting.pop(run.call.id, None)
         if run.slot is not None:
             run.slot.free(now)
         self._send(run.caller, self._ledger.busy(run.call))
         if self._closed and not self._runs:
             self._start_draining(now)
 
-    def _reject_prefetched(self, now: float) -> None:
-        """Return all prefetched calls, newest first: the router puts each at its queue's head."""
-        for run in reversed([*self._prefetched.values()]):
+    def _reject_waiting(self, now: float) -> None:
+        """Return all waiting calls, newest first: the router puts each at its queue's head."""
+        for run in reversed([*self._waiting.values()]):
             self._reject_call(run, now)
 
     def _on_terminate(self, now: float) -> None:
@@ -731,7 +819,8 @@ class Replica:
         self._register_with_router(now)
 
     def _close(self, now: float) -> None:
-        self._reject_prefetched(now)
+        self._reject_waiting(now)
+        self._end_leased_calls(self._runs.values(), now)  # a gateway takes BYE as BUSY for all
         self._closed = True
         self._send_bye(now)
 
@@ -788,14 +877,18 @@ class Replica:
         gone = is_stranded or now >= run.reconnect_deadline()
         if run.is_undecided and now >= run.timeout_at:
             self._stop_call(run, run.timeout_error(), now)
+            if run.call.id not in self._runs:
+                return
         if run.is_undecided and gone:
             self._stop_call(run, Error(code="cancelled", message="its caller is gone"), now)
         if run.is_undecided and now >= run.reject_at:
-            self._reject_prefetched(now)  # they would only wait for the same slot
+            self._reject_waiting(now)  # they would only wait for the same slot
             if run.call.id in self._runs:
                 self._reject_call(run, now)
             return
-        if now >= run.accept_at:
+        if now >= run.accept_at and run.is_leased:
+            self._hand_over(run)
+        elif now >= run.accept_at:
             run.accept_at = NEVER
             self._send(ROUTER, self._identity.accept(run.call.id))
         if run.is_undecided and now >= run.remind_at:
@@ -840,6 +933,7 @@ class Replica:
             once=self._once,
             residue=self._sandbox_status,
             visits=self._settings.accepts_leases,
+            call_leases=self._grants_leases,
             parts=True,
         )
         self._send(ROUTER, ready)
@@ -849,9 +943,10 @@ class Replica:
             self._send_bye(now)
 
     def _send_output(self, run: Run, output_tail: str) -> None:
-        """Send the router the output of a successful call. An ERROR already includes it."""
-        if run.caller == ROUTER and output_tail and isinstance(run.outcome, Result):
-            self._send(ROUTER, Output(id=run.call.id, text=output_tail))
+        """Send the output of a successful call for its record. An ERROR already includes it."""
+        is_recorded = run.caller == ROUTER or run.caller in self._leases.gateways
+        if is_recorded and output_tail and isinstance(run.outcome, Result):
+            self._send(run.caller, Output(id=run.call.id, text=output_tail))
 
     def _send(self, peer: bytes, message: Message) -> None:
         self._actions.append(Send(peer, message))
@@ -872,6 +967,10 @@ class Replica:
         return self._identity.pong(
             number, state.value, message=failure.message, traceback=failure.traceback
         )
+
+
+def _is_small_result(outcome: Result | Error) -> bool:
+    return isinstance(outcome, Result) and len(outcome.body or b"") <= MAX_GRANTED_BODY_BYTES
 
 
 def _death_before_call(death: Died | PoolDied) -> LoadFailed:

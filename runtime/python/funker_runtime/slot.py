@@ -61,6 +61,7 @@ class Run:
         "deadline_at",
         "hold_until",
         "idle_timeout_s",
+        "is_leased",
         "is_streamed",
         "next_heartbeat_at",
         "outcome",
@@ -79,7 +80,9 @@ class Run:
     def __init__(self, call: Call, caller: bytes, *, settings: Settings, now: float) -> None:
         self.call = call
         self.caller = caller
-        #: None while a prefetched call waits for a slot, and once the call has an outcome.
+        #: Whether the caller is a gateway with a lease, and the call hasn't been handed over.
+        self.is_leased = False
+        #: None while the call waits for a slot, and once the call has an outcome.
         self.slot: Slot | None = None
         self.caller_gone_at: float | None = None
         timeout = settings.timeout
@@ -92,7 +95,7 @@ class Run:
         #: When to reject the call with BUSY if it still has no worker.
         self.reject_at = now + REFILL_TIMEOUT_S
         self.next_heartbeat_at = now + HEARTBEAT_INTERVAL_S
-        #: When to send ACCEPT to the router. NEVER if already sent or the caller isn't the router.
+        #: When to send ACCEPT to the router, or to hand a leased call over. Otherwise NEVER.
         self.accept_at = NEVER
         #: An error that is held back until the worker has exited, so it can include the last
         #: output.

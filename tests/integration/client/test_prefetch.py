@@ -78,7 +78,7 @@ def fail_with_prefetched_calls(pool, hub, tmp_path):
     def run(code):
         # With these limits, a busy machine would decide how many calls are prefetched.
         hub.start(without=["funker.router.core.scheduling.prefetch:PREFETCH_WINDOW_S"])
-        command = without_limits("funker_runtime", "funker_runtime.replica:PREFETCH_TIMEOUT_S")
+        command = without_limits("funker_runtime", "funker_runtime.replica:MAX_WAIT_S")
         (served,) = pool(code=WORK + code, command=command, FUNKER_ISOLATION="none")
         return served, asyncio.run(call_all(served.front)), runs()
 

@@ -19,7 +19,7 @@ from funker_runtime.events import (
     Start,
     Terminate,
 )
-from funker_runtime.replica import MAX_PREFETCHED_CALLS, PREFETCH_TIMEOUT_S, Replica
+from funker_runtime.replica import MAX_PREFETCHED_CALLS, MAX_WAIT_S, Replica
 from funker_runtime.settings import Settings
 from tests.unit.runtime.test_replica import ANN, FUNCTION, REPLICA, SESSION, Life, a_call
 
@@ -86,15 +86,15 @@ def test_direct_calls_and_calls_beyond_the_limit_are_rejected_at_once() -> None:
 
 def test_calls_behind_a_slow_call_go_back_to_the_router_newest_first() -> None:
     life = with_calls(3)
-    assert returned(life.waits(0.9 * PREFETCH_TIMEOUT_S)) == []
+    assert returned(life.waits(0.9 * MAX_WAIT_S)) == []
     life.hears(a_call(IDS[3]), peer=ROUTER)
-    assert returned(life.waits(0.2 * PREFETCH_TIMEOUT_S)) == [IDS[3], IDS[2], IDS[1]]
+    assert returned(life.waits(0.2 * MAX_WAIT_S)) == [IDS[3], IDS[2], IDS[1]]
     assert started(finish(life)) == []
 
 
 def test_a_crash_fails_only_the_running_call() -> None:
     life = with_calls(3)
-    actions = life.sees(Died("exited with status 7", "")) + life.waits(1.1 * PREFETCH_TIMEOUT_S)
+    actions = life.sees(Died("exited with status 7", "")) + life.waits(1.1 * MAX_WAIT_S)
     assert [(error.id, error.code) for error in sent(actions, Error)] == [
         (IDS[0], "function_crashed")
     ]

@@ -170,6 +170,7 @@ def ready(free: int, *held: str) -> Send:
             residue="enforced",
             many_acks=True,
             parts=True,
+            call_leases=True,
         ),
     )
 

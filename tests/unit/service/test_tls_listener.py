@@ -85,7 +85,7 @@ def test_silent_connections_dont_keep_others_out(with_listener, monkeypatch):
 
 
 def test_a_large_message_closes_the_connection(with_listener):
-    large = Call(id="0" * 32, function="f", body=bytes(tls_listener.MAX_MESSAGE_BYTES))
+    large = Call(id="0" * 32, function="f", body=bytes(tls_listener.MAX_GRANTED_MESSAGE_BYTES))
 
     def client(endpoint):
         with connect(endpoint, timeout_s=30) as connection:

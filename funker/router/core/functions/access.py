@@ -83,11 +83,13 @@ class Access:
         partly_public: Collection[str] = (),
         *,
         is_cached: bool = False,
-    ) -> None:
+    ) -> list[Key]:
         """Replace the set of keys, except the static ones, and the list of public functions.
 
         `is_cached` means that a previous router received this catalogue, so newer keys may exist.
+        Returns the keys that this removes.
         """
+        previous = self._keys
         self._has_all_keys = not is_cached
         self.has_all_tokens = self.has_all_tokens and not is_cached
         self._keys = {fingerprint(key.public): key for key in keys} | self._static_keys
@@ -103,6 +105,7 @@ class Access:
         self._names = {ANONYMOUS_OWNER: [self._anonymous]}
         for key in keys:
             self._names.setdefault(key.name, []).append(key)
+        return [key for owner, key in previous.items() if owner not in self._keys]
 
     def add_token(self, peer: bytes, credential: str) -> None:
         """Register a token for the peer's key. This way, function tokens needn't be stored."""

@@ -45,10 +45,13 @@ class FunctionLookup:
             self.access_generation += 1
         self._access_tags = tags
 
+    def is_stale(self, access_tag: str) -> bool:
+        """Return whether the HTTP settings with this tag are known to have changed."""
+        return bool(access_tag and self._access_tags) and access_tag not in self._access_tags
+
     def stale_access_error(self, call: OpenCall) -> Error | None:
         """Return an error if a gateway has applied outdated HTTP settings to the call."""
-        tag = call.message.access_tag
-        if not tag or tag in self._access_tags or not self._access_tags:
+        if not self.is_stale(call.message.access_tag):
             return None
         return Error(
             code=STALE_ACCESS,

@@ -158,14 +158,16 @@ class DemandMeter:
     def rate(self, window: int, now: float) -> float:
         return self._rate.over(window, now)
 
-    def served(self, service_s: float, usage: Mapping[str, int], now: float) -> None:
-        """Record a call that has ended. `usage` is the `process` field of its outcome."""
+    def served(
+        self, service_s: float, usage: Mapping[str, int], now: float, number: int = 1
+    ) -> None:
+        """Record `number` calls that have ended. `usage` is the `process` field of an outcome."""
         uncontended_us = usage.get("uncontended_us")
         uncontended_s = service_s if uncontended_us is None else uncontended_us / 1e6
-        self.service.add(service_s, now)
-        self.uncontended.add(uncontended_s, now)
-        self._recent_uncontended.add(uncontended_s, now)
-        self._recent_cpu.add(usage.get("cpu_us", 0) / 1e6, now)
+        self.service.add(service_s, now, number)
+        self.uncontended.add(uncontended_s, now, number)
+        self._recent_uncontended.add(uncontended_s, now, number)
+        self._recent_cpu.add(usage.get("cpu_us", 0) / 1e6, now, number)
 
     @property
     def cpu_share(self) -> float:

@@ -200,6 +200,8 @@ class FunctionPool:
         self.draining = 0
         #: Number of calls that may be running.
         self.inflight = 0
+        #: Number of calls that have bypassed the router under a lease.
+        self.leased_calls = 0
         self.demand = DemandMeter(since)
         self.free: OrderedDict[bytes, Replica] = OrderedDict()
         self.queue = queue
@@ -254,6 +256,7 @@ class FunctionPool:
             draining=self.draining,
             slots=self.slots,
             visits=self.supports_leases,
+            leased=self.leased_calls,
             arrivals=round(demand.rate(STABLE_WINDOW_S, now), 6),
             arrivals_fast=round(demand.rate(PANIC_WINDOW_S, now), 6),
             service_s=_rounded(demand.service.value),

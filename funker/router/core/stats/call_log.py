@@ -167,16 +167,17 @@ class CallLog:
         header: bytes = b"",
         downstream_ms: Mapping[str, int] = _NO_STATS,
         sample: RawPayloadSample | None = None,
+        age_s: float = 0.0,
     ) -> None:
-        """Add a finished call. `at` is a Unix timestamp.
+        """Add a call that finished `age_s` before the current Unix time `at`.
 
         `downstream_ms` is the time spent calling other functions, by function name.
         """
-        entry = CallRow(record, at, header)
+        entry = CallRow(record, at - age_s, header)
         if not is_reserved(record.function):  # calls to built-in functions aren't stored
             self.record_outbox.add(entry)
             if sample is not None:
-                self.outboxes["contents"].add(PayloadSampleRow(record, at, header, sample))
+                self.outboxes["contents"].add(PayloadSampleRow(record, entry.at, header, sample))
         calls = self._functions.get(record.function)
         if calls is None:
             calls = self._functions[record.function] = deque()

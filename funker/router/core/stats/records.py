@@ -83,6 +83,8 @@ class RawPayloadSample(NamedTuple):
     body_type: str
     result: bytes = b""
     traceback: str = ""
+    #: Applies unless the RESULT's header, which the router sees only for routed calls, has one.
+    result_type: str = JSON
 
 
 class PayloadSampleRow(Row):
@@ -108,7 +110,7 @@ class PayloadSampleRow(Row):
             sample_text(raw.body),
             raw.body_type,
             sample_text(raw.result),
-            str(header.get("content_type", JSON)) if raw.result else "",
+            str(header.get("content_type", raw.result_type)) if raw.result else "",
             truncate_middle(raw.traceback),
         )
 

@@ -1,0 +1,132 @@
+"""Decides when to request a lease for calls, and which replica gets a call. Pure."""
+
+from __future__ import annotations
+
+import math
+from typing import Generic, Protocol, TypeVar
+
+from funker.protocol.grants.limits import GRANT_TTL_S, HANDOVER_AFTER_S, MAX_GRANTED_BODY_BYTES
+from funker.protocol.key_permissions import is_reserved
+from funker.protocol.messages import Call, Result
+from funker.telemetry.leased_calls import LeaseTerms
+
+#: Interval between ticks. Each one halves the scores.
+TICK_INTERVAL_S = 0.25
+#: A call is quick if it returns a result within this time, so that it needn't be handed over.
+MAX_QUICK_MS = HANDOVER_AFTER_S * 1000 / 2
+#: The score at which a lease is requested. 100 quick calls a second reach it.
+MIN_SCORE = 50
+#: What any other call subtracts. Handing a call over costs more than routing it.
+PENALTY = 4
+#: Minimum interval between two requests. New replicas get leased calls after the next one.
+RENEWAL_INTERVAL_S = 1.0
+
+
+class Link(Protocol):
+    """A replica's connection."""
+
+    #: The name of the replica.
+    replica: str
+    #: The connection takes no calls until this time.
+    paused_until: float
+
+    def __len__(self) -> int:
+        """Return the number of calls that wait for a response."""
+
+
+L = TypeVar("L", bound=Link)
+
+
+class CallLease(Generic[L]):
+    """A lease that was requested at the time `now`."""
+
+    def __init__(self, id: str, now: float) -> None:
+        self.id = id
+        # Counted from the request, so that the lease ends here before the router expects it to.
+        self.expires_at = now + GRANT_TTL_S
+        #: None until the router has granted the lease.
+        self.terms: LeaseTerms | None = None
+        #: The connections of the replicas that have accepted the lease.
+        self.links: list[L] = []
+
+    def select(self, now: float) -> L | None:
+        """Return the usable connection with the fewest calls, if one has room for another."""
+        if self.terms is None or now >= self.expires_at:
+            return None
+        best = None
+        fewest = self.terms.concurrency
+        for link in self.links:
+            if now >= link.paused_until and (calls := len(link)) < fewest:
+                best = link
+                fewest = calls
+        return best
+
+
+class LeasePool(Generic[L]):
+    """The leases for calls with the same function, credential and access tag."""
+
+    def __init__(self) -> None:
+        #: Newest first. An older one stays in use until the replicas have accepted the newest.
+        self.leases: list[CallLease[L]] = []
+        self._score = 0.0
+        self._requested_at = -math.inf
+
+    def select(self, now: float) -> tuple[CallLease[L], L] | None:
+        for lease in self.leases:
+            if (link := lease.select(now)) is not None:
+                return lease, link
+        return None
+
+    def on_outcome(self, now: float, *, is_quick: bool) -> bool:
+        """Record a call's outcome, and return whether to request a lease now."""
+        self._score = self._score + 1 if is_quick else max(0.0, self._score - PENALTY)
+        if self._score < MIN_SCORE or now < self._requested_at + RENEWAL_INTERVAL_S:
+            return False
+        self._requested_at = now
+        return True
+
+    def on_tick(self, now: float) -> bool:
+        """Return whether the pool is still in use."""
+        self._score /= 2
+        self.leases = [lease for lease in self.leases if now < lease.expires_at]
+        return self._score >= 1 or bool(self.leases)
+
+
+def may_use_lease(call: Call) -> bool:
+    """Return whether a call may bypass the router.
+
+    A nested call may not, because deadlock detection needs it. Nor may a probe, which isn't load.
+    """
+    is_small = not call.upload and len(call.body or b"") <= MAX_GRANTED_BODY_BYTES
+    return is_small and call.parent is None and not (call.probe or is_reserved(call.function))
+
+
+def is_quick(outcome: object) -> bool:
+    """Return whether a call with this outcome needs no handover under a lease."""
+    return (
+        type(outcome) is Result
+        and outcome.times.get("run", math.inf) <= MAX_QUICK_MS
+        and len(outcome.body or b"") <= MAX_GRANTED_BODY_BYTES
+    )
+
+
+def for_replica(call: Call, lease: CallLease[L], *, max_answer: int) -> Call:
+    """Return the CALL to send under a lease. A replica must not learn the credential."""
+    assert lease.terms is not None
+    return call.replace(
+        lease=lease.id,
+        function=lease.terms.function,
+        credential="",
+        access_tag="",
+        max_answer=max_answer,
+    )
+
+
+def for_router(call: Call, *, spent_s: float, accepted_by: str) -> Call:
+    """Return the CALL to send to the router after `spent_s` under a lease.
+
+    `accepted_by` names the replica that may have started the call. The router then only fetches the
+    outcome, unless the function's policy allows a retry.
+    """
+    deadline_ms = call.deadline_ms and max(1, call.deadline_ms - round(spent_s * 1000))
+    return call.replace(deadline_ms=deadline_ms, resend=bool(accepted_by), accepted_by=accepted_by)
