@@ -2,7 +2,7 @@
 
 A benchmark is a module `benchmarks/NAME.py`, run by `scripts/bench NAME`:
 
-    from benchmarks.report import Report, at_most, main, percentile
+    from benchmarks.report import Report, at_most_times, main, percentile
 
     def measure(report: Report) -> None:
         floor = percentile(bare_round_trips(), 50)
@@ -10,7 +10,7 @@ A benchmark is a module `benchmarks/NAME.py`, run by `scripts/bench NAME`:
         report.add(
             "direct call, median", value, "ms",
             floor=floor, floor_is="bare ZeroMQ connect and round trip, same overlay",
-            target=at_most(floor + 1.0, "floor + 1 ms"),
+            target=at_most_times(1.5, floor),
         )
 
     if __name__ == "__main__":
@@ -59,13 +59,23 @@ class Target:
 
 
 def at_most(bound: float, rule: str) -> Target:
-    """For costs: at_most(floor + 120, "floor + 120 ms")."""
+    """For sizes and counts: at_most(0, "no request is lost")."""
     return Target("at most", bound, rule)
 
 
 def at_least(bound: float, rule: str) -> Target:
-    """For rates and shares: at_least(0.85 * floor, "0.85 of the floor")."""
+    """For counts and shares: at_least(calls, "all of them")."""
     return Target("at least", bound, rule)
+
+
+def at_most_times(ratio: float, floor: float) -> Target:
+    """For times and costs. A ratio to a floor from the same run holds on any machine."""
+    return at_most(ratio * floor, f"{ratio:g} times the floor")
+
+
+def at_least_times(ratio: float, floor: float) -> Target:
+    """For rates."""
+    return at_least(ratio * floor, f"{ratio:g} of the floor")
 
 
 @dataclass(frozen=True)

@@ -4,5 +4,6 @@ rig       the swarm, the controller, Traefik, a client, and services with Traefi
 wake_up   the first request to a sleeping service, beside `docker service scale`
 idle      the CPU time that sleeping and idle services cost
 stops     the requests that fail while tasks stop, beside Traefik alone
-rate      requests per second of an awake service, beside Traefik alone
+
+`benchmarks.rivals.adopted` measures the requests per second.
 """

@@ -9,12 +9,12 @@ import os
 from collections.abc import Callable
 from functools import partial
 
-from benchmarks.adopted import idle, rate, stops, wake_up
+from benchmarks.adopted import idle, stops, wake_up
 from benchmarks.adopted.rig import ProxiedSwarm, proxied_swarm, two_node_lab
 from benchmarks.report import Report, main
 from benchmarks.rig import publishing
 
-PARTS = ("wake-up", "idle", "stops", "rate")
+PARTS = ("wake-up", "idle", "stops")
 
 
 def measure(report: Report, *, only: str, turns: int, window: float) -> None:
@@ -23,7 +23,6 @@ def measure(report: Report, *, only: str, turns: int, window: float) -> None:
         "wake-up": partial(wake_up.measure, turns=turns),
         "idle": partial(idle.measure, window_s=window),
         "stops": stops.measure,
-        "rate": partial(rate.measure, turns=turns),
     }
     with two_node_lab() as cluster, proxied_swarm(cluster) as swarm:
         for name in PARTS if only == "all" else [only]:

@@ -12,14 +12,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from benchmarks.adopted.rig import SLEEPING, ProxiedSwarm, Service
-from benchmarks.report import Report, at_most
+from benchmarks.report import Report, at_most_times
 from benchmarks.rig.processes import cpu_seconds
 
 SLEEPING_SERVICES = 50
 AWAKE_SERVICES = 20
-#: Targets: the CPU milliseconds per second that these services add to the controller.
-MAX_SLEEPING_MS = 5
-MAX_AWAKE_MS = 20
+#: Targets: the controller's CPU time with these services, as a ratio to that without services.
+MAX_SLEEPING_RATIO = 1.2
+MAX_AWAKE_RATIO = 1.8
 #: A multiple of the intervals at which the controller and Traefik list all services.
 WINDOW_S = 30.0
 #: The time for the work that a change causes, as a fraction of a window.
@@ -43,7 +43,7 @@ def measure(report: Report, swarm: ProxiedSwarm, *, window_s: float) -> None:
     usage = _usage(swarm, window_s)
     swarm.wait_for_tasks(*sleeping)
     name = f"{SLEEPING_SERVICES} sleeping services"
-    _report_controller(report, name, usage, empty, MAX_SLEEPING_MS)
+    _report_controller(report, name, usage, empty, MAX_SLEEPING_RATIO)
     _report_others(report, name, usage, empty, "no services")
     swarm.remove_services()
 
@@ -57,13 +57,13 @@ def measure(report: Report, swarm: ProxiedSwarm, *, window_s: float) -> None:
     usage = _usage(swarm, window_s)
     swarm.wait_for_tasks(*awake)
     name = f"{AWAKE_SERVICES} awake and idle services"
-    _report_controller(report, name, usage, empty, MAX_AWAKE_MS)
+    _report_controller(report, name, usage, empty, MAX_AWAKE_RATIO)
     _report_others(report, name, usage, unlabelled, "the same services without Funker's labels")
 
 
 def _usage(swarm: ProxiedSwarm, window_s: float) -> Usage:
     time.sleep(window_s * SETTLE_RATIO)
-    groups = (swarm.controller_pids(), swarm.engine_pids(), [swarm.traefik.attrs["State"]["Pid"]])
+    groups = (swarm.controller_pids(), swarm.engine_pids, [swarm.traefik.attrs["State"]["Pid"]])
     before = [cpu_seconds(*pids) for pids in groups]
     time.sleep(window_s)
     used = (cpu_seconds(*pids) - earlier for pids, earlier in zip(groups, before, strict=True))
@@ -71,7 +71,7 @@ def _usage(swarm: ProxiedSwarm, window_s: float) -> Usage:
 
 
 def _report_controller(
-    report: Report, name: str, usage: Usage, empty: Usage, max_extra_ms: float
+    report: Report, name: str, usage: Usage, empty: Usage, max_ratio: float
 ) -> None:
     report.add(
         f"{name}: CPU time of the controller",
@@ -79,7 +79,7 @@ def _report_controller(
         "ms/s",
         floor=empty.controller,
         floor_is="no services",
-        target=at_most(empty.controller + max_extra_ms, f"{max_extra_ms} ms/s more"),
+        target=at_most_times(max_ratio, empty.controller),
     )
 
 

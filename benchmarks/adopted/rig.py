@@ -25,7 +25,6 @@ from benchmarks.rig import controller
 from benchmarks.rig.events import until
 from benchmarks.rig.swarm import APP, PROGRAMS
 from benchmarks.rivals import installed, traefik
-from benchmarks.rivals.web_app import INSTALL
 from funker.backends.proxy_setup import ENDPOINT
 from funker.protocol.key_permissions import TRAEFIK
 from tests.cluster import Cluster, new_lab
@@ -50,7 +49,11 @@ SLEEPING = {**ADOPTED, "funker.scale.min": "0", "funker.scale.idle": "1s"}
 #: Traefik's default interval for reading the swarm's services and tasks.
 TRAEFIK_REFRESH_S = 15
 
-_PROGRAMS = ("slow_posts.py", "slow_server.py", "wake_up.py", "website.py", "wrk.py")
+#: The arguments of `funker` that print a token for Traefik.
+CREATE_KEY = ("keys", "create", "bench-traefik", "--replace", "--call", TRAEFIK, "--json")
+
+_PROGRAMS = ("slow_posts.py", "slow_server.py", "wake_up.py")
+_INSTALL = "RUN apt-get update && apt-get install -y --no-install-recommends curl gunicorn iproute2"
 _PINNED = {"funker.scale.pinned": "true"}
 #: Time for Traefik's next health check of the gateway, or for the reconciler's next decision.
 _CONFIRMATION_S = 3.0
@@ -79,12 +82,13 @@ class Service:
 
 @dataclass(frozen=True)
 class ProxiedSwarm:
-    cluster: Cluster
     #: The manager first.
     engines: Sequence[docker.DockerClient]
     image: str
     traefik: Container
     client: Container
+    #: The engines' daemons. Only a lab knows them.
+    engine_pids: Sequence[int] = ()
 
     @property
     def _api(self) -> Any:
@@ -214,9 +218,6 @@ class ProxiedSwarm:
     def controller_pids(self) -> list[int]:
         return [container.attrs["State"]["Pid"] for container in self._containers(_COMPONENT_LABEL)]
 
-    def engine_pids(self) -> list[int]:
-        return [int(file.read_text()) for file in self.cluster.directory.glob("*/dockerd.pid")]
-
     def _containers(self, label: str) -> list[Container]:
         return [
             container
@@ -259,41 +260,73 @@ def proxied_swarm(cluster: Cluster) -> Iterator[ProxiedSwarm]:
             raise SystemExit(f"the lab in {cluster.directory} is in use: unset FUNKER_LAB_DIR")
         image = _build_image(manager, cluster)
         worker.images.pull(image)
-        ipam = IPAMConfig(pool_configs=[IPAMPool(subnet=SUBNET)])
-        network = manager.networks.create(NETWORK, driver="overlay", attachable=True, ipam=ipam)
-        stack.callback(network.remove)
-
-        def start(engine: docker.DockerClient, command: Sequence[str], **options: Any) -> Container:
-            container: Container = engine.containers.create(
-                image, entrypoint=[*command], init=True, network=NETWORK, **options
-            )
-            stack.callback(container.remove, force=True)
-            container.start()
-            container.reload()
-            return container
-
+        stack.enter_context(proxy_network(manager))
         token = stack.enter_context(_controller(cluster, manager, worker))
-        socket = f"{cluster.env['FUNKER_DOCKER_SOCKET']}:/var/run/docker.sock"
-        start(worker, ["sleep", "infinity"])
-        swarm = ProxiedSwarm(
-            cluster,
-            engines,
+        stack.enter_context(_container(worker, image, ["sleep", "infinity"]))
+        socket = cluster.env["FUNKER_DOCKER_SOCKET"]
+        swarm = stack.enter_context(behind_traefik(engines, image, token=token, socket=socket))
+        pids = [int(file.read_text()) for file in cluster.directory.glob("*/dockerd.pid")]
+        yield replace(swarm, engine_pids=pids)
+
+
+@contextlib.contextmanager
+def proxy_network(manager: docker.DockerClient) -> Iterator[str]:
+    """Create the overlay network of Traefik and its services, and yield its name."""
+    ipam = IPAMConfig(pool_configs=[IPAMPool(subnet=SUBNET)])
+    network = manager.networks.create(NETWORK, driver="overlay", attachable=True, ipam=ipam)
+    try:
+        yield NETWORK
+    finally:
+        network.remove()
+
+
+@contextlib.contextmanager
+def behind_traefik(
+    engines: Sequence[docker.DockerClient], image: str, *, token: str, socket: str
+) -> Iterator[ProxiedSwarm]:
+    """Start Traefik and the client on the first engine, whose Docker socket is at `socket`.
+
+    The gateway must be on `proxy_network`. Leaving the block also removes the services.
+    """
+    manager = engines[0]
+    docker_socket = f"{socket}:/var/run/docker.sock"
+    with (
+        _container(
+            manager,
             image,
-            traefik=start(
-                manager,
-                ["/traefik", *_traefik_options(token)],
-                volumes=[f"{installed.traefik()}:/traefik:ro", socket],
-            ),
-            client=start(manager, ["sleep", "infinity"], volumes=[socket], cap_add=["NET_ADMIN"]),
-        )
-        stack.callback(swarm.remove_services)
-        yield swarm
+            ["/traefik", *_traefik_options(token)],
+            volumes=[f"{installed.traefik()}:/traefik:ro", docker_socket],
+        ) as proxy,
+        _container(
+            manager, image, ["sleep", "infinity"], volumes=[docker_socket], cap_add=["NET_ADMIN"]
+        ) as client,
+    ):
+        swarm = ProxiedSwarm(engines, image, proxy, client)
+        try:
+            yield swarm
+        finally:
+            swarm.remove_services()
+
+
+@contextlib.contextmanager
+def _container(
+    engine: docker.DockerClient, image: str, command: Sequence[str], **options: Any
+) -> Iterator[Container]:
+    container: Container = engine.containers.create(
+        image, entrypoint=[*command], init=True, network=NETWORK, **options
+    )
+    try:
+        container.start()
+        container.reload()
+        yield container
+    finally:
+        container.remove(force=True)
 
 
 def _build_image(manager: docker.DockerClient, cluster: Cluster) -> str:
     """Build the image of all servers and clients, and push it to the lab's registry."""
     name = f"{cluster.registry}/bench-adopted:latest"
-    steps = [f"FROM {cluster.env['FUNKER_BASE']}", f"{INSTALL} curl gunicorn iproute2"]
+    steps = [f"FROM {cluster.env['FUNKER_BASE']}", _INSTALL]
     files = {program: (PROGRAMS / program).read_bytes() for program in _PROGRAMS}
     files["Dockerfile"] = "\n".join([*steps, f"COPY *.py {APP}/"]).encode()
     context = io.BytesIO(controller.archive(files))
@@ -318,8 +351,7 @@ def _controller(
         # The worker pulls the controller's image for its anchor, which would disturb a measurement.
         anchor: dict[str, Any] = {"label": f"{_COMPONENT_LABEL}=anchor"}
         until(lambda: bool(worker.api.containers(filters=anchor)), "the worker's anchor")
-        key = ("bench-traefik", "--replace", "--call", TRAEFIK, "--json")
-        yield json.loads(funker(ROOT, environ, "keys", "create", *key))["token"]
+        yield json.loads(funker(ROOT, environ, *CREATE_KEY))["token"]
     finally:
         funker(ROOT, environ, "down", "-y")
 

@@ -1,8 +1,8 @@
-"""Measures a server's maximum request rate with wrk: wrk.py URL CONNECTIONS SECONDS [BODY].
+"""Measures a server's maximum request rate: wrk.py URL CONNECTIONS SECONDS [BODY [HEADER]].
 
 Prints {"requests": responses, "rate": responses per second, "p99_ms": the 99th percentile of their
-latency, "busy": the fraction of one core that wrk used}. Fails if a request fails, or if BODY is
-given and any response has another body.
+latency, "busy": the fraction of one core that wrk used}. Fails if a request fails, or if any
+response has another body than BODY, or lacks the header with the name HEADER.
 """
 
 from __future__ import annotations
@@ -18,13 +18,15 @@ import urllib.request
 
 PATIENCE_S = 30.0
 MS_BY_UNIT = {"us": 0.001, "ms": 1, "s": 1000}
-#: A script for wrk that counts the responses with status 200 and the expected body.
+#: A script for wrk that counts the responses with status 200, the expected body and header.
 CHECK = """
 local threads = {}
 function setup(thread) table.insert(threads, thread) end
-function init(arguments) expected, correct = arguments[1], 0 end
+function init(arguments) expected, header, correct = arguments[1], arguments[2], 0 end
 function response(status, headers, body)
-  if status == 200 and body == expected then correct = correct + 1 end
+  if status == 200 and body == expected and (not header or headers[header]) then
+    correct = correct + 1
+  end
 end
 function done() print("Correct: " .. threads[1]:get("correct")) end
 """
@@ -43,22 +45,22 @@ def until_answered(url: str) -> None:
         time.sleep(0.05)
 
 
-def main(url: str, connections: str, seconds: str, body: str | None = None) -> None:
+def main(url: str, connections: str, seconds: str, *expected: str) -> None:
     until_answered(url)
     command = ["wrk", "--threads", "1", "--connections", connections, "--duration", seconds]
     command += ["--latency", "--timeout", f"{PATIENCE_S:.0f}"]
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(CHECK)
         script.flush()
-        command += [url] if body is None else ["--script", script.name, url, "--", body]
+        command += ["--script", script.name, url, "--", *expected] if expected else [url]
         told = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     rate = re.search(r"Requests/sec: +([\d.]+)", told)
     requests = re.search(r"([1-9]\d*) requests in", told)
     p99 = re.search(r"^ +99% +([\d.]+)(us|ms|s)", told, re.MULTILINE)
     if not (rate and requests and p99) or "Non-2xx" in told or "Socket errors" in told:
         sys.exit(told)
-    if body is not None and f"Correct: {requests[1]}\n" not in told:
-        sys.exit(f"{told}not every response was {body!r}")
+    if expected and f"Correct: {requests[1]}\n" not in told:
+        sys.exit(f"{told}not every response had {expected}")
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     busy = (used.ru_utime + used.ru_stime) / int(seconds)
     p99_ms = float(p99[1]) * MS_BY_UNIT[p99[2]]

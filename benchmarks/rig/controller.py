@@ -74,7 +74,9 @@ class Keys:
 
 
 @contextlib.contextmanager
-def brought_up(engine: Engine, *, compiled: bool = False) -> Iterator[Router]:
+def brought_up(
+    engine: Engine, *, compiled: bool = False, proxy_network: str = ""
+) -> Iterator[Router]:
     """Bring up the engine's own controller. Take it down at the end.
 
     With `compiled`, the image is built like a released one, which takes some minutes.
@@ -83,6 +85,8 @@ def brought_up(engine: Engine, *, compiled: bool = False) -> Iterator[Router]:
         raise SystemExit(f"a controller is up at {engine.host}: run scripts/bench instead")
     backend = Swarm(engine)
     settings = {"FUNKER_BASE": os.environ.get("FUNKER_BASE", "")}
+    if proxy_network:
+        settings["FUNKER_PROXY_NETWORK"] = proxy_network
     if compiled:
         settings["FUNKER_IMAGE"] = _compiled_image(engine, settings["FUNKER_BASE"])
     backend.up(settings)

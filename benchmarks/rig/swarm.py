@@ -30,6 +30,7 @@ import io
 import json
 import os
 import secrets
+import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
@@ -50,6 +51,7 @@ from funker.images import builder, controller_image
 from funker.protocol.key_files import ROUTER_NAME
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.spec import FunctionSpec, Secret
+from tests.releases import ROOT, funker
 
 #: The source of the image: the function, the callers and the bare programs.
 PROGRAMS = Path(__file__).parent.parent / "programs"
@@ -66,10 +68,16 @@ KEY = "funker-client-key"
 class Rig:
     """The services, containers and network of one benchmark, in the environment's engine."""
 
-    def __init__(self, *, controlled: bool = False, compiled: bool = False) -> None:
-        """With `controlled`, start the engine's own controller, `compiled` as in a release."""
+    def __init__(
+        self, *, controlled: bool = False, compiled: bool = False, proxy_network: str = ""
+    ) -> None:
+        """With `controlled`, start the engine's own controller, `compiled` as in a release.
+
+        Its gateway joins `proxy_network`, which must exist.
+        """
         self._controlled = controlled
         self._compiled = compiled
+        self._proxy_network = proxy_network
         #: The address and the key of the engine's own router.
         self.controller = Router(ROUTER_NAME)
         self._suffix = secrets.token_hex(3)
@@ -93,7 +101,9 @@ class Rig:
             ).id
             if self._controlled:
                 self.controller = stack.enter_context(
-                    controller.brought_up(self._engine, compiled=self._compiled)
+                    controller.brought_up(
+                        self._engine, compiled=self._compiled, proxy_network=self._proxy_network
+                    )
                 )
                 (self.network,) = self._docker.networks.list(names=[NETWORK])
             else:
@@ -112,6 +122,25 @@ class Rig:
     def full_name(self, name: str) -> str:
         """Return the name in the engine for this benchmark's `name`."""
         return f"bench-{self._suffix}-{name}"
+
+    # The command line, for functions with the defaults that users get
+
+    def deploy(self, name: str, handler: str, *options: str) -> None:
+        """Run `funker deploy` for a `handler.py` with this text."""
+        self._cleanup.callback(self.remove, name)
+        with tempfile.TemporaryDirectory(prefix="funker-bench-") as source:
+            Path(source, "handler.py").write_text(handler)
+            self.command("deploy", *options, source, self.full_name(name))
+
+    def command(self, *words: str) -> str:
+        """Run a `funker` command on this swarm, and return its output."""
+        # Leave out the user's own routers and keys.
+        environ = {
+            name: value
+            for name, value in os.environ.items()
+            if name == "FUNKER_BASE" or not name.startswith("FUNKER_")
+        }
+        return funker(ROOT, {**environ, "FUNKER_BACKEND": "swarm"}, *words)
 
     # Routers
 

@@ -3,66 +3,91 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Callable
-from functools import partial
+import time
+from collections.abc import Callable, Mapping
 
 from benchmarks.report import Report, main
 from benchmarks.rig import publishing
-from benchmarks.rivals import chart, function, installed, jobs, table, web_app
+from benchmarks.rivals import (
+    adopted,
+    chart,
+    function,
+    installed,
+    jobs,
+    results,
+    swarm_function,
+    table,
+    web_app,
+)
 from benchmarks.rivals.comparison import Comparison, Schedule
+from benchmarks.rivals.results import GroupResult
 
-#: Values of `--only` for several groups. `local` is all groups that need no swarm.
-ALL = "all"
-LOCAL = "local"
-WEB_APP = "web-app"
+#: In the order of the table. `scripts/bench` also knows which of them need a swarm.
+GROUPS: dict[str, Callable[[Schedule], list[Comparison]]] = {
+    "function": function.compare_empty,
+    "swarm-function": swarm_function.compare,
+    "waiting": function.compare_waiting,
+    "computing": function.compare_computing,
+    "web-app": web_app.compare,
+    "adopted": adopted.compare,
+    "jobs": jobs.compare_jobs,
+    "workflow": jobs.compare_workflows,
+}
+ON_SWARM = ("swarm-function", "web-app", "adopted")
+#: By value of `--only`, the groups to measure.
+SELECTIONS = {
+    "all": [*GROUPS],
+    "local": [name for name in GROUPS if name not in ON_SWARM],
+    "swarm": [*ON_SWARM],
+    **{name: [name] for name in GROUPS},
+}
 CHART_FILE = "rivals.svg"
 
 
 def measure(report: Report, *, only: str, turns: int, seconds: int) -> None:
-    if report.publish and only != ALL:
-        raise SystemExit("--publish needs all groups, including the web app on a swarm")
-    schedule = Schedule(turns, seconds)
-    groups: dict[str, Callable[[], list[Comparison]]] = {
-        "function": partial(function.compare_empty, schedule),
-        "waiting": partial(function.compare_waiting, schedule),
-        "computing": partial(function.compare_computing, schedule),
-        WEB_APP: partial(web_app.compare, schedule),
-        "jobs": partial(jobs.compare_jobs, schedule),
-        "workflow": partial(jobs.compare_workflows, schedule),
-    }
     installed.python()
     versions = ", ".join(f"{name} {version}" for name, version in installed.versions().items())
-    machine = publishing.machine()
-    print(f"{machine}\n{versions}", flush=True)
+    conditions = [publishing.machine(), f"{versions}."]
+    print(*conditions, sep="\n", flush=True)
 
-    results: dict[str, list[Comparison]] = {}
-    for name, compare in groups.items():
-        if only in (ALL, name) or (only == LOCAL and name != WEB_APP):
-            print(f"\n== {name}", flush=True)
-            results[name] = compare()
-            for comparison in results[name]:
-                comparison.add_to(report)
-            _print_guarantees(results[name][0])
-    if left_out := [name for name in groups if name not in results]:
+    measured: dict[str, GroupResult] = {}
+    for name in SELECTIONS[only]:
+        print(f"\n== {name}", flush=True)
+        started = time.monotonic()
+        comparisons = GROUPS[name](Schedule(turns, seconds))
+        for comparison in comparisons:
+            comparison.add_to(report)
+        _print_guarantees(comparisons)
+        print(f"\n{name} took {time.monotonic() - started:.0f} s", flush=True)
+        measured[name] = GroupResult(comparisons, conditions)
+        if report.publish:  # at once, so that a later group's failure doesn't discard this one
+            _publish(report, results.load(results.FILE) | measured)
+    if left_out := [name for name in GROUPS if name not in measured]:
         print(f"\nnot measured: {', '.join(left_out)}")
-
-    svg = chart.draw(list(results.values()), [machine, versions])
     if report.plot:
-        report.plot.write_text(svg)
-    if report.publish:
-        (report.publish / CHART_FILE).write_text(svg)
-        rows = table.markdown([row for group in results.values() for row in group])
-        image = f"![Funker beside its rivals: the figures of the table below]({CHART_FILE})"
-        publishing.replace_section(report, f"{image}\n\n{rows}\n\n{machine}\n{versions}.")
+        report.plot.write_text(_chart(measured))
 
 
-def _print_guarantees(comparison: Comparison) -> None:
+def _publish(report: Report, groups: Mapping[str, GroupResult]) -> None:
+    assert report.publish is not None
+    groups = {name: groups[name] for name in GROUPS if name in groups}
+    results.save(groups, results.FILE)
+    (report.publish / CHART_FILE).write_text(_chart(groups))
+    image = f"![Funker beside its rivals: the figures of the table below]({CHART_FILE})"
+    rows = table.markdown([row for group in groups.values() for row in group.comparisons])
+    publishing.replace_section(report, "\n\n".join([image, rows, *results.footnotes(groups)]))
+
+
+def _chart(groups: Mapping[str, GroupResult]) -> str:
+    return chart.draw([group.comparisons for group in groups.values()], results.footnotes(groups))
+
+
+def _print_guarantees(comparisons: list[Comparison]) -> None:
     print("\nWhat each one guarantees:")
-    for contender in comparison.samples:
+    for contender in dict.fromkeys(name for row in comparisons for name in row.samples):
         text = f"{contender.name}: {contender.guarantees}"
         print(textwrap.fill(text, 100, initial_indent="  ", subsequent_indent="    "), flush=True)
 
 
 if __name__ == "__main__":
-    choices = (ALL, LOCAL, "function", "waiting", "computing", WEB_APP, "jobs", "workflow")
-    main("rivals", measure, publishes=True, only=choices, turns=3, seconds=15)
+    main("rivals", measure, publishes=True, only=tuple(SELECTIONS), turns=3, seconds=15)

@@ -51,9 +51,14 @@ def has_traefik() -> bool:
     return bool(shutil.which("micromamba") or shutil.which("traefik"))
 
 
+def pins() -> dict[str, str]:
+    """Return the version of each Python package."""
+    return dict(re.findall(r"^([\w-]+)==(\S+)", REQUIREMENTS.read_text(), re.MULTILINE))
+
+
 def versions() -> dict[str, str]:
     """Return the version of each rival."""
-    pinned = dict(re.findall(r"^([\w-]+)==(\S+)", REQUIREMENTS.read_text(), re.MULTILINE))
+    pinned = pins()
     names = ("FastAPI", "Uvicorn", "functions-framework", "Celery", "RQ", "DBOS")
     traefik_version = subprocess.check_output([traefik(), "version"], text=True).split()[1]
     return {"Traefik": traefik_version, **{name: pinned[name.lower()] for name in names}}

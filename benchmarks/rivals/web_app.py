@@ -7,27 +7,20 @@ controller's image is built like a released one, because that is what a swarm pu
 from __future__ import annotations
 
 import json
-import shlex
-from functools import partial
 
 from benchmarks.rig import Rig
 from benchmarks.rig.events import until
 from benchmarks.rig.swarm import APP
-from benchmarks.rivals import installed, traefik
-from benchmarks.rivals.comparison import Comparison, Contender, Schedule, Turn
+from benchmarks.rivals import containers
+from benchmarks.rivals.comparison import Comparison, Contender, Schedule
 from funker.spec.policies.scale_policy import ScalePolicy
 
 CONNECTIONS = (16, 64)
 #: Target, as a ratio to Traefik.
 MIN_RATE_RATIO = 1.0
 PORT = 3000
-#: The app listens on all interfaces, like the server of any image.
-COMMAND = ["python3", f"{APP}/website.py", str(PORT), "0.0.0.0"]
 EXPECTED = "Hello, World!"
-INSTALL = (
-    "RUN apt-get update && apt-get install -y --no-install-recommends"
-    " python3-httptools python3-uvicorn python3-uvloop wrk"
-)
+INSTALL = f"{containers.INSTALL_WRK} curl python3-httptools python3-uvicorn python3-uvloop"
 
 FUNKER = Contender(
     "Funker",
@@ -43,25 +36,29 @@ TRAEFIK = Contender(
 
 def compare(schedule: Schedule) -> list[Comparison]:
     with Rig(controlled=True, compiled=True) as rig:
-        image = rig.image_with(INSTALL)
-        urls = {FUNKER: _funker(rig), TRAEFIK: _traefik(rig, image)}
-        rig.stand("client", ["sleep", "infinity"], image=image)
-
-        def rate(url: str, connections: int, seconds: int) -> Turn:
-            load = rig.run_in("client", "wrk.py", url, connections, seconds, EXPECTED)
-            return Turn(load["rate"], load["p99_ms"])
-
+        urls = {FUNKER: _funker(rig), TRAEFIK: _traefik(rig)}
+        client = containers.Client(rig)
         comparisons = []
         for connections in CONNECTIONS:
-            loads = {name: partial(rate, url, connections) for name, url in urls.items()}
-            rates = schedule.run(loads)
-            work = f"Web app on a swarm, {connections} connections"
+            loads = {
+                contender: client.load(f"{url}/hello", connections, EXPECTED)
+                for contender, url in urls.items()
+            }
             comparisons.append(
                 Comparison.of_turns(
-                    work, "requests/s", rates, reference=TRAEFIK, target_ratio=MIN_RATE_RATIO
+                    f"Web app on a swarm, {connections} connections",
+                    "requests/s",
+                    schedule.run(loads),
+                    reference=TRAEFIK,
+                    target_ratio=MIN_RATE_RATIO,
                 )
             )
     return comparisons
+
+
+def command(port: int) -> list[str]:
+    """Return the app's command. It listens on all interfaces, like the server of any image."""
+    return ["python3", f"{APP}/website.py", str(port), "0.0.0.0"]
 
 
 def _funker(rig: Rig) -> str:
@@ -69,25 +66,16 @@ def _funker(rig: Rig) -> str:
         "website",
         replicas=1,
         router=rig.controller,
-        image=rig.image_with(INSTALL, f"ENV FUNKER_COMMAND='{json.dumps(COMMAND)}'"),
+        image=rig.image_with(INSTALL, f"ENV FUNKER_COMMAND='{json.dumps(command(PORT))}'"),
         port=PORT,
         isolation="none",
         public=True,
         scale=ScalePolicy(),
     )
     until(lambda: rig.known("website").free > 0, "the web app")
-    return f"http://funker-gateway:8080/function/{rig.full_name('website')}/hello"
+    return containers.function_url(rig, "website")
 
 
-def _traefik(rig: Rig, image: str) -> str:
-    rig.stand("app", COMMAND, image=image)
-    program = f"{APP}/traefik"
-    routes = f"{APP}/routes.yaml"
-    files = {
-        program: installed.traefik().read_bytes(),
-        routes: traefik.routes(f"{rig.full_name('app')}:{PORT}").encode(),
-    }
-    # The rig's files aren't executable.
-    start = f"chmod +x {program} && exec {program} {shlex.join(traefik.options(':80', routes))}"
-    rig.stand("traefik", ["sh", "-c", start], image=image, files=files)
-    return f"http://{rig.full_name('traefik')}/hello"
+def _traefik(rig: Rig) -> str:
+    rig.stand("app", command(PORT), image=rig.image_with(INSTALL))
+    return containers.start_traefik(rig, "app", PORT)

@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.report import Report
 from benchmarks.rig import publishing
-from benchmarks.rivals import chart, table
+from benchmarks.rivals import chart, results, table
 from benchmarks.rivals.apps import client
 from benchmarks.rivals.comparison import Comparison, Contender, Schedule, Turn
 
@@ -30,8 +30,8 @@ def test_the_order_rotates_after_a_warm_up_and_the_context_comes_last() -> None:
         durations.append(seconds)
         return Turn(len(durations), 0)
 
-    results = Schedule(turns=2, seconds=15).run({NONE: load, RIVAL: load}, {PROCESS: load})
-    positions = {name: [turn.value for turn in turns] for name, turns in results.items()}
+    measured = Schedule(turns=2, seconds=15).run({NONE: load, RIVAL: load}, {PROCESS: load})
+    positions = {name: [turn.value for turn in turns] for name, turns in measured.items()}
     assert positions == {NONE: [3, 6], RIVAL: [4, 5], PROCESS: [8]}
     assert durations == [3, 3, 15, 15, 15, 15, 3, 15]
 
@@ -52,16 +52,34 @@ def test_a_wrong_result_ends_the_measurement() -> None:
 
 
 def test_the_table_shows_the_p99_latency_beside_each_rate() -> None:
-    results = {
+    measured = {
         NONE: [Turn(1400, 9), Turn(1500, 30), Turn(9000, 8)],
         RIVAL: [Turn(1000, 12.34)],
         PROCESS: [Turn(250, 1200)],
     }
-    rates = Comparison.of_turns("Jobs", "jobs/s", results, reference=RIVAL, target_ratio=None)
+    rates = Comparison.of_turns("Jobs", "jobs/s", measured, reference=RIVAL, target_ratio=None)
     assert table.markdown([rates]).splitlines()[-1] == (
         "| Jobs, isolation none: jobs/s | 1,500 (p99 9 ms) | A & B: 1,000 (p99 12.3 ms) | **1.50**"
         " | isolation process: 250 (p99 1,200 ms) |"
     )
+
+
+def test_saved_results_are_loaded_unchanged(tmp_path: Path) -> None:
+    measured = {NONE: [Turn(2, 9)], RIVAL: [Turn(1, 12)]}
+    rates = Comparison.of_turns("Jobs", "jobs/s", measured, reference=RIVAL, target_ratio=None)
+    groups = {"jobs": results.GroupResult([rates, COST], ["2 cores."])}
+    file = tmp_path / "results.json"
+    assert results.load(file) == {}
+    results.save(groups, file)
+    assert results.load(file) == groups
+
+
+def test_groups_from_different_runs_name_their_own_conditions() -> None:
+    groups = {
+        "jobs": results.GroupResult([RATE], ["2 cores.", "Celery 5."]),
+        "workflow": results.GroupResult([COST], ["8 cores.", "Celery 5."]),
+    }
+    assert results.footnotes(groups) == ["jobs: 2 cores.", "workflow: 8 cores.", "Celery 5."]
 
 
 def test_the_bars_are_proportional_to_the_medians() -> None:
