@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import time
 
-from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.report import Report, at_least, at_most_times, main, percentile
 from benchmarks.rig import Rig
 from benchmarks.rig.events import until
 from funker.spec import ScalePolicy
 
 TURNS = 9
-#: Milliseconds that the first call may take beyond the floor.
-OURS_MS = 150
+#: Target for the first call, as a ratio to the floor.
+MAX_RATIO = 1.3
 POLICY = ScalePolicy(min=0, max=4)
 
 
@@ -43,7 +43,7 @@ def measure(report: Report, *, turns: int) -> None:
         "ms",
         floor=floor,
         floor_is="the swarm's own start of a first replica, median",
-        target=at_most(floor + OURS_MS, f"floor + {OURS_MS} ms"),
+        target=at_most_times(MAX_RATIO, floor),
     )
     report.add(
         "first call, slowest", max(answered), "ms", floor=max(starts), floor_is="slowest start"

@@ -17,7 +17,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, at_most_times, main, percentile
 from benchmarks.rig.local import LocalRig
 from benchmarks.rig.processes import free_port
 from benchmarks.rig.swarm import PROGRAMS
@@ -29,8 +29,8 @@ TURNS, CALLS, GAP_S = 10, 41, 0.02
 CALLERS, ROUNDS = 32, 3
 #: The function's slots, and the number of echo peers.
 SLOTS, REPLICAS = 8, 64
-#: Target: milliseconds more than over ZeroMQ.
-MORE_MS = 0.5
+#: Target: the latency over HTTP, as a ratio to that over ZeroMQ.
+MAX_LATENCY_RATIO = 1.17
 
 GATEWAY = "funker.gateway"
 ALONE = "benchmarks.echo.gateway"
@@ -63,7 +63,7 @@ def latency(report: Report, rig: LocalRig, gateway: Serving, alone: Serving) -> 
             "ms",
             floor=floor,
             floor_is="the same call over ZeroMQ",
-            target=at_most(floor + MORE_MS, f"{MORE_MS:g} ms more") if share == 50 else None,
+            target=at_most_times(MAX_LATENCY_RATIO, floor) if share == 50 else None,
         )
     report.add(
         "request that the server answers by itself, median", percentile(times["alone"], 50), "ms"

@@ -17,16 +17,15 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, at_most_times, main, percentile
 from benchmarks.rig.local import LocalRig
 from funker.images.source.reader import read_source
 
 #: Turns, and the seconds before each, in which the function's next process gets ready.
 TURNS, SETTLE_S = 30, 0.15
-#: Milliseconds that a call may take beyond the run by hand.
-BEYOND_MS = 5.0
-#: These take tens of milliseconds to start, and that varies by more than `BEYOND_MS`.
-WITHOUT_TARGET = ("PHP", "Java", "Ruby")
+#: Targets, as ratios to the run by hand. The faster a program starts, the more the call adds. The
+#: start of the other languages varies by more than a call adds.
+MAX_RATIOS = {"Python": 1.0, "JavaScript": 1.0, "Bash": 2.1, "Perl": 2.25, "Go": 3.0}
 BODY = b"to be or not to be"
 
 
@@ -112,14 +111,14 @@ def beside(
         if not int(answer) == int(done.stdout) == len(BODY):
             raise AssertionError(f"{language}: {answer!r}, {done.stdout!r}")
     floor = percentile(programs, 50)
-    target = at_most(floor + BEYOND_MS, f"floor + {BEYOND_MS:.0f} ms")
+    max_ratio = MAX_RATIOS.get(language)
     report.add(
         f"warm call in {language}, median",
         percentile(calls, 50),
         "ms",
         floor=floor,
         floor_is="the same program run by hand",
-        target=None if language in WITHOUT_TARGET else target,
+        target=at_most_times(max_ratio, floor) if max_ratio else None,
     )
 
 

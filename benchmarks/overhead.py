@@ -14,14 +14,15 @@ import subprocess
 import sys
 import time
 
-from benchmarks.report import Figure, Report, at_most, main, percentile
+from benchmarks.report import Figure, Report, at_most_times, main, percentile
 from benchmarks.rig import publishing
 from benchmarks.rig.local import FUNKER, LocalRig
 from benchmarks.rig.processes import cpu_seconds
 
-#: Targets: CPU milliseconds per second of an idle controller, and those that the functions add.
-MAX_IDLE_MS = 15
-MAX_EXTRA_MS = 20
+#: Target: an idle controller's CPU time per second, as a ratio to that of one `import typer`.
+MAX_IDLE_RATIO = 0.18
+#: Target: its CPU time with the sleeping functions, as a ratio to that without.
+MAX_SLEEPING_RATIO = 2
 #: Target: a command's CPU time as a multiple of that of `import typer`.
 MAX_COMMAND_RATIO = 3
 
@@ -32,6 +33,7 @@ WINDOW_S = 10
 WINDOWS = 3
 COMMAND_TURNS = 15
 BASELINE = 'python -c "import typer"'
+BASELINE_COMMAND = [sys.executable, "-c", "import typer"]
 
 
 def measure(report: Report, *, only: str, functions: int) -> None:
@@ -44,7 +46,7 @@ def measure(report: Report, *, only: str, functions: int) -> None:
     if only in ("all", "commands"):
         commands(report)
     if report.publish:
-        header = ["| Figure | Funker | Baseline | Target |", "|---|---|---|---|"]
+        header = ["| Figure | Funker | Baseline | Ratio |", "|---|---|---|---|"]
         rows = [*header, *map(_row, report.figures)]
         publishing.replace_section(report, "\n".join([*rows, "", machine]))
 
@@ -57,12 +59,16 @@ def idle(report: Report, functions: int) -> None:
         agents = (empty.agent_pid, full.agent_pid)
         time.sleep(SETTLE_S)
         windows = [_idle_ms(agents) for _ in range(WINDOWS)]
+        starts = [_cpu_ms(BASELINE_COMMAND, empty) for _ in range(COMMAND_TURNS)]
+    baseline = percentile(starts, 50)
     without, with_functions = (percentile(samples, 50) for samples in zip(*windows, strict=True))
     report.add(
         "CPU time of an idle controller",
         without,
         "ms/s",
-        target=at_most(MAX_IDLE_MS, f"{MAX_IDLE_MS / 10:g} % of a core"),
+        floor=baseline,
+        floor_is=f"one `{BASELINE}` per second",
+        target=at_most_times(MAX_IDLE_RATIO, baseline),
     )
     report.add(
         f"CPU time with {functions:,} sleeping functions",
@@ -70,7 +76,7 @@ def idle(report: Report, functions: int) -> None:
         "ms/s",
         floor=without,
         floor_is="no functions",
-        target=at_most(without + MAX_EXTRA_MS, f"{MAX_EXTRA_MS} ms/s more"),
+        target=at_most_times(MAX_SLEEPING_RATIO, without),
     )
 
 
@@ -84,7 +90,7 @@ def _idle_ms(agents: tuple[int, ...]) -> list[float]:
 def commands(report: Report) -> None:
     # By name, the command and a part of its expected output.
     programs = {
-        BASELINE: ([sys.executable, "-c", "import typer"], ""),
+        BASELINE: (BASELINE_COMMAND, ""),
         "funker call": ([FUNKER, "call", "add", "x=20", "y=22"], "42"),
         "funker ls": ([FUNKER, "ls"], "add"),
         "funker --help": ([FUNKER, "--help"], "deploy"),
@@ -94,13 +100,7 @@ def commands(report: Report) -> None:
         rig.function("add", replicas=1, isolation="none")
         for _ in range(COMMAND_TURNS + 1):
             for name, (command, expected) in programs.items():
-                before = _children_cpu_ms()
-                done = subprocess.run(
-                    command, env=rig.user_environment, capture_output=True, text=True, check=False
-                )
-                samples[name].append(_children_cpu_ms() - before)
-                if done.returncode or expected not in done.stdout:
-                    raise RuntimeError(f"{name} failed:\n{done.stdout}{done.stderr}")
+                samples[name].append(_cpu_ms(command, rig, expected))
     # The first turn fills caches.
     medians = {name: percentile(measured[1:], 50) for name, measured in samples.items()}
     floor = medians.pop(BASELINE)
@@ -111,8 +111,19 @@ def commands(report: Report) -> None:
             "ms",
             floor=floor,
             floor_is=f"`{BASELINE}`",
-            target=at_most(MAX_COMMAND_RATIO * floor, f"{MAX_COMMAND_RATIO} times the baseline"),
+            target=at_most_times(MAX_COMMAND_RATIO, floor),
         )
+
+
+def _cpu_ms(command: list[str], rig: LocalRig, expected: str = "") -> float:
+    """Run a command whose output must contain `expected`, and return its CPU time."""
+    before = _children_cpu_ms()
+    done = subprocess.run(
+        command, env=rig.user_environment, capture_output=True, text=True, check=False
+    )
+    if done.returncode or expected not in done.stdout:
+        raise RuntimeError(f"{command} failed:\n{done.stdout}{done.stderr}")
+    return _children_cpu_ms() - before
 
 
 def _children_cpu_ms() -> float:
@@ -121,13 +132,10 @@ def _children_cpu_ms() -> float:
 
 
 def _row(figure: Figure) -> str:
-    assert figure.target is not None
-    baseline = ""
-    if figure.floor is not None:
-        baseline = f"{publishing.rounded(figure.floor)} {figure.unit} with {figure.floor_is}"
+    assert figure.floor is not None
     value = f"{publishing.rounded(figure.value)} {figure.unit}"
-    target = f"at most {figure.target.rule}: {'met' if figure.met else 'missed'}"
-    return f"| {figure.name} | {value} | {baseline} | {target} |"
+    baseline = f"{publishing.rounded(figure.floor)} {figure.unit} with {figure.floor_is}"
+    return f"| {figure.name} | {value} | {baseline} | {figure.ratio:.2f} |"
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 import zmq
 
-from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.report import Report, at_least_times, at_most, main, percentile
 from benchmarks.rig.processes import free_port
 
 #: Calls per measurement, calls before it that don't count, and open calls at a time.
@@ -41,8 +41,8 @@ WAITING, BUSY_S = 10_000, 0.01
 #: scheduler as much as on the router, so the median round counts.
 PROBES, PAUSE_S, ROUNDS = 400, 0.002, 9
 IDLE_REPLICAS = 1000
-#: Target: calls per second with one function.
-WANTED = 10_000
+#: Target: calls per second with one function, as a ratio to the bare forwarder's.
+MIN_RATE_RATIO = 0.41
 PATIENCE_S = 60.0
 
 
@@ -70,7 +70,7 @@ def throughput(report: Report, functions: int, *, curve: bool = False) -> None:
         "per second",
         floor=floor,
         floor_is="bare ROUTER forwarder in Python, the same six messages" + ", no CURVE" * curve,
-        target=at_least(WANTED, "callers never wait for the router itself") if has_target else None,
+        target=at_least_times(MIN_RATE_RATIO, floor) if has_target else None,
     )
     report.add(
         f"{what}: computing time of the router for a call",

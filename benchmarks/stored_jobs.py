@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, at_most_times, main, percentile
 from funker.jobs.db.schema import jobs
 from funker.jobs.queue.store import NewJob, State, Store, Transition
 from tests.postgres import programs, server
@@ -24,8 +24,8 @@ FEW = 1_000
 MANY = 1_000_000
 #: Repetitions of each operation.
 TIMES = 100
-#: Targets for many jobs: a multiple of the time with few jobs, and milliseconds that don't matter.
-FACTOR, SLACK_MS = 2.0, 1.0
+#: Target for many jobs, as a ratio to the time with few jobs.
+MAX_RATIO = 2.0
 #: This operation has no target: it runs in the background, and no caller waits for it.
 REMOVAL = "remove the 500 oldest"
 #: Bytes of a job's input, and of its answer.
@@ -43,7 +43,7 @@ def measure(report: Report, *, store: str, jobs: int) -> None:
     many = _fill_and_measure(store, jobs)
     for what, value in many.items():
         floor = few[what]
-        target = at_most(FACTOR * floor + SLACK_MS, f"{FACTOR:g} floors + {SLACK_MS:g} ms")
+        target = at_most_times(MAX_RATIO, floor)
         report.add(
             f"{store}, {jobs:,} jobs: {what}", value, "ms",
             floor=floor, floor_is=f"with {FEW:,}",
@@ -95,7 +95,6 @@ def _measured(store: Store, number: int, now: float) -> Medians:
         "submit a job": submit,
         "begin and end a job": run,
         "look for jobs that are due": lambda: store.due(now, limit=512, saturated=["busy"]),
-        "renew a process's lease": store.renew_lease,
         "get a job": lambda: store.get(random.choice(ids)),
         "list the latest": store.ls,
         "list a function's dead": lambda: store.ls(function="f7", state=State.DEAD),
@@ -103,6 +102,8 @@ def _measured(store: Store, number: int, now: float) -> Medians:
         "add up the sizes of 800": lambda: store.done_sizes(_ended_at(1000, number, now)),
         REMOVAL: lambda: store.remove_old(now),
     }
+    if store.is_shared:
+        work["renew a process's lease"] = store.renew_lease
     return {what: _median(do, 1 if what == REMOVAL else TIMES) for what, do in work.items()}
 
 

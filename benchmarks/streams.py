@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.gateway import GATEWAY, Serving, serving
-from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.report import Report, at_least_times, at_most, at_most_times, main, percentile
 from benchmarks.rig.local import LocalRig
 from benchmarks.rig.swarm import PROGRAMS
 
@@ -27,8 +27,11 @@ ALONE_IS = "the gateway makes them by itself"
 TURNS, SELDOM, MANY = 5, 50, 50_000
 #: Seconds between parts with pauses.
 PAUSE_S = 0.02
-#: Targets: milliseconds, parts per second, megabytes.
-LATE_MS, RATE, MEMORY_MB = 10, 10_000, 64
+#: Targets, as ratios to the floor: the 99th percentile of a part's age, and parts per second.
+MAX_AGE_RATIO = 25
+MIN_RATE_RATIO = 0.5
+#: Target for each process.
+MEMORY_MB = 64
 MEGABYTE = 1_000_000
 
 
@@ -64,21 +67,23 @@ def ticks(report: Report, gateway: Serving, alone: Serving) -> None:
                 late[name] += seldom["late_ms"]
                 rates[name].append(often["bytes"] / often["seconds"])
     for share, name in ((50, "median"), (99, "99 %")):
+        floor = percentile(late["alone"], share)
         report.add(
             f"from a part's making to its client, {name}",
             percentile(late["ours"], share),
             "ms",
-            floor=percentile(late["alone"], share),
+            floor=floor,
             floor_is=ALONE_IS,
-            target=at_most(LATE_MS, "a person notices no shorter delay") if share == 99 else None,
+            target=at_most_times(MAX_AGE_RATIO, floor) if share == 99 else None,
         )
+    floor = percentile(rates["alone"], 50)
     report.add(
         "small parts of one handler",
         percentile(rates["ours"], 50),
         "per second",
-        floor=percentile(rates["alone"], 50),
+        floor=floor,
         floor_is=ALONE_IS,
-        target=at_least(RATE, "more than a language model writes"),
+        target=at_least_times(MIN_RATE_RATIO, floor),
     )
 
 

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, at_most_times, main, percentile
 from benchmarks.rig.processes import free_port
 from funker.backends.local.backend import Local
 from funker.deploy.keys import create_key
@@ -22,8 +22,9 @@ from funker.project.reader import read_function_settings
 from funker.spec import FunctionConfig
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
-#: Targets in milliseconds: more than over HTTP, and for `print(1)`.
-MORE_MS, SANDBOX_MS = 1.0, 100.0
+#: Targets for a tool call and for `print(1)`, as ratios to a plain call over HTTP.
+MAX_TOOL_RATIO = 1.4
+MAX_SANDBOX_RATIO = 40
 
 
 def measure(report: Report, *, calls: int) -> None:
@@ -71,7 +72,7 @@ def compare(report: Report, gateway: http.client.HTTPConnection, token: str, cal
         "ms",
         floor=floor,
         floor_is="the same call over HTTP",
-        target=at_most(floor + MORE_MS, f"{MORE_MS:g} ms more"),
+        target=at_most_times(MAX_TOOL_RATIO, floor),
     )
     run = way("/function/sandbox", {"code": "print(1)"}, b"1\\n")
     report.add(
@@ -80,7 +81,7 @@ def compare(report: Report, gateway: http.client.HTTPConnection, token: str, cal
         "ms",
         floor=floor,
         floor_is="a call that adds",
-        target=at_most(SANDBOX_MS, "a model doesn't notice"),
+        target=at_most_times(MAX_SANDBOX_RATIO, floor),
     )
 
 

@@ -12,12 +12,12 @@ import tempfile
 from pathlib import Path
 
 from benchmarks.programs.usage import tree
-from benchmarks.report import Report, at_most, main, percentile
+from benchmarks.report import Report, at_most_times, main, percentile
 from benchmarks.rig.local import LocalRig
 from funker.protocol.messages import JSON
 
-#: The target: additional CPU time of a typed call, in microseconds.
-MAX_EXTRA_US = 100.0
+#: Target: the CPU time of a typed call, as a ratio to an untyped one.
+MAX_RATIO = 1.1
 SOURCES = {
     "untyped": "def handle(order, note=''): return order['count']",
     "typed": """
@@ -58,7 +58,7 @@ def measure(report: Report, *, calls: int, turns: int) -> None:
         "µs",
         floor=untyped,
         floor_is="an untyped call",
-        target=at_most(untyped + MAX_EXTRA_US, f"{MAX_EXTRA_US:g} µs more"),
+        target=at_most_times(MAX_RATIO, untyped),
     )
 
 

@@ -10,10 +10,10 @@ import time
 from dataclasses import replace
 
 from benchmarks.adopted.rig import PORT, SLEEPING, ProxiedSwarm, Service
-from benchmarks.report import Report, at_most, number, percentile
+from benchmarks.report import Report, at_most_times, number, percentile
 
-#: Target: the milliseconds that a wake-up may take beyond the floor.
-MAX_EXTRA_MS = 300
+#: Target for a wake-up, as a ratio to the floor.
+MAX_RATIO = 1.5
 #: The engine finishes its work for one task before the next measurement begins.
 PAUSE_S = 0.5
 
@@ -49,7 +49,7 @@ def measure(report: Report, swarm: ProxiedSwarm, *, turns: int) -> None:
             "ms",
             floor=floor,
             floor_is="`docker service scale` until the server responds",
-            target=at_most(floor + MAX_EXTRA_MS, f"floor + {MAX_EXTRA_MS} ms"),
+            target=at_most_times(MAX_RATIO, floor),
         )
         report.add(
             f"wake-up, {case}, slowest",
