@@ -85,6 +85,10 @@ class JobsContext:
         job = job._replace(function=function, callback=callback)
 
         def add(store: Store) -> tuple[str, list[str], list[Job]]:
+            if job.debounce and (stored := store.locked(job.id)):
+                # A repeated request must not withdraw its own job, or a later one.
+                dispatched = store.dispatched_before(job)
+                return job.id, [], [old for old in dispatched if old.created_at < stored.created_at]
             replaced = store.replaced_by(job)
             (id,) = store.add([anonymous_keys.with_scoped_key(store, job)], time.time())
             if id == job.id:
