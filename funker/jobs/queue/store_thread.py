@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+import queue
+import threading
 import time
+import weakref
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, TypeVar
 
 from funker.jobs.db.database import Deadlock, StoreUnreachable
@@ -23,51 +27,67 @@ MAX_BATCH_SIZE = 512
 #: How often to retry a query whose transaction deadlocks with another process.
 DEADLOCK_RETRIES = 3
 
+#: A query, and the future for its result.
+_Query = tuple[Callable[[Store], Any], asyncio.Future[Any]]
+
 
 class StoreThread:
     """Runs a store's queries in a dedicated thread. Bound to one event loop."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="funker-jobs-store")
-        self._queue: list[tuple[Callable[[Store], Any], asyncio.Future[Any]]] = []
-        self._drain_task: asyncio.Task[None] | None = None
-        self._batch_started_at = 0.0
+        self._waiting: list[_Query] = []
+        # None while no batch is running or about to start.
+        self._batch_started_at: float | None = None
+        # Not an executor, whose futures and locks take as long as a short transaction.
+        self._tasks: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        threading.Thread(
+            target=_run_tasks, args=(self._tasks,), name="funker-jobs-store", daemon=True
+        ).start()
+        weakref.finalize(self, self._tasks.put, None)
 
     @property
     def transaction_age_s(self) -> float:
         """How long the current batch of queries has been running. 0 if there is none."""
-        return time.monotonic() - self._batch_started_at if self._drain_task else 0.0
+        return 0.0 if self._batch_started_at is None else time.monotonic() - self._batch_started_at
 
     async def run(self, work: Callable[[Store], T]) -> T:
         """Run `work` in a transaction, and return the result after the commit.
 
         Propagates exceptions from `work` and from the store.
         """
-        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._queue.append((work, future))
-        if self._drain_task is None:
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[T] = loop.create_future()
+        self._waiting.append((work, future))
+        if self._batch_started_at is None:
             self._batch_started_at = time.monotonic()
-            self._drain_task = asyncio.create_task(self._drain())
+            loop.call_soon(self._start_batch)  # the other ready tasks may add their queries
         return await future
 
-    async def _drain(self) -> None:
-        loop = asyncio.get_running_loop()
-        while self._queue:
-            batch = self._queue[:MAX_BATCH_SIZE]
-            self._queue = self._queue[MAX_BATCH_SIZE:]
-            outcomes = await loop.run_in_executor(
-                self._thread, self._commit, [work for work, _ in batch]
-            )
-            self._batch_started_at = time.monotonic()
-            for (_, future), outcome in zip(batch, outcomes, strict=True):
-                if future.done():
-                    continue  # the caller has been cancelled
-                if isinstance(outcome, Exception):
-                    future.set_exception(outcome)
-                else:
-                    future.set_result(outcome)
-        self._drain_task = None
+    def _start_batch(self) -> None:
+        batch = self._waiting[:MAX_BATCH_SIZE]
+        del self._waiting[:MAX_BATCH_SIZE]
+        self._batch_started_at = time.monotonic()
+        self._tasks.put(partial(self._run_batch, batch, asyncio.get_running_loop()))
+
+    def _finish_batch(self, batch: list[_Query], outcomes: list[Any]) -> None:
+        for (_, future), outcome in zip(batch, outcomes, strict=True):
+            if future.done():
+                continue  # the caller has been cancelled
+            if isinstance(outcome, Exception):
+                future.set_exception(outcome)
+            else:
+                future.set_result(outcome)
+        self._batch_started_at = None
+        if self._waiting:
+            self._start_batch()
+
+    # In the store's thread
+
+    def _run_batch(self, batch: list[_Query], loop: asyncio.AbstractEventLoop) -> None:
+        outcomes = self._commit([work for work, _ in batch])
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(self._finish_batch, batch, outcomes)
 
     def _commit(
         self, batch: list[Callable[[Store], Any]], retries: int = DEADLOCK_RETRIES
@@ -85,6 +105,12 @@ class StoreThread:
                 return [error]
         # One query failed and rolled back the batch, so run each in its own transaction.
         return [outcome for work in batch for outcome in self._commit([work])]
+
+
+def _run_tasks(tasks: queue.SimpleQueue[Callable[[], None] | None]) -> None:
+    while task := tasks.get():
+        task()
+        del task  # it refers to its `StoreThread`, and to the bodies of its jobs
 
 
 async def retry_until_available(attempt: Callable[[], Awaitable[T]]) -> T:
