@@ -75,6 +75,14 @@ class FailedJobCounts(TypedDict):
     unauthorized: dict[str, FailureCount]
 
 
+class TicketCallCounts(TypedDict):
+    """The calls of `funker.jobs` that have used a ticket, which the router doesn't count."""
+
+    #: The job service that has responded. Each counts only its own calls, since its start.
+    replica: str
+    outcomes: dict[str, int]
+
+
 def functions(*, bypass_cache: bool = True) -> BuiltinRequest[FunctionSummaries]:
     """The cache is the one that dashboards share."""
     return BuiltinRequest(DASHBOARD_FUNCTION, "functions", new=bypass_cache)
@@ -82,6 +90,10 @@ def functions(*, bypass_cache: bool = True) -> BuiltinRequest[FunctionSummaries]
 
 def failed_jobs() -> BuiltinRequest[FailedJobCounts]:
     return BuiltinRequest(DASHBOARD_FUNCTION, "failed_jobs")
+
+
+def ticket_calls() -> BuiltinRequest[TicketCallCounts]:
+    return BuiltinRequest(DASHBOARD_FUNCTION, "ticket_calls")
 
 
 def function(name: str, *, minutes: int) -> BuiltinRequest[FunctionDetails]:

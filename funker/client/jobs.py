@@ -4,7 +4,7 @@
     job.result()                                      # or `await job`
     funker.function("add").later(delay=60, priority=1).submit(x=1, y=2)
 
-Results are fetched by long polling.
+Results are fetched by long polling. Short requests bypass the router if the process has a ticket.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from funker.client.caller_settings import max_body, own_service
 from funker.client.transport import pool
 from funker.protocol.errors import DeadlineExceeded
 from funker.protocol.key_permissions import JOBS
-from funker.protocol.messages import Call, Error
+from funker.protocol.messages import Call, Error, Result
 
 T = TypeVar("T")
 
@@ -68,7 +68,7 @@ class Job:
         Only the first signal for each name counts. Later ones return False.
         """
         content_type, body = call_encoding.encode_value(value)
-        return bool(self._send(jobs_api.complete_step(self.id, name, content_type, body))["is_new"])
+        return bool(self._send(jobs_api.signal(self.id, name, content_type, body))["is_new"])
 
     def answer(self, name: str, value: Any = None, /) -> bool:
         """Alias for `signal`."""
@@ -89,35 +89,29 @@ class Job:
         seconds.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
+        max_wait_s = jobs_api.SHORT_POLL_S  # only a short poll may use a ticket
         while True:
-            request = self._result_request(deadline)
-            if self._send is send_jobs_request and request["wait"] < LONG_POLL_S:
+            left_s = LONG_POLL_S if deadline is None else max(deadline - time.monotonic(), 0.0)
+            request = jobs_api.result(self.id, wait_s=min(left_s, max_wait_s))
+            if self._send is send_jobs_request and left_s < LONG_POLL_S:
                 # The timeout also limits the wait for an unavailable router.
-                reply = send_jobs_request(request, deadline=request["wait"] + TIMEOUT_GRACE_S)
+                reply = send_jobs_request(request, deadline=left_s + TIMEOUT_GRACE_S)
             else:
                 reply = self._send(request)
             if self._has_ended(reply, deadline):
                 return decode_job_result(reply)
+            max_wait_s = LONG_POLL_S
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._result().__await__()
 
     async def _result(self) -> Any:
-        from funker.client.transport import event_loop  # importing asyncio takes 25 ms
-
+        wait_s = jobs_api.SHORT_POLL_S
         while True:
-            outcome = await event_loop.run(build_jobs_call(self._result_request(None)))
-            reply = call_encoding.decode_result(outcome)
+            reply = await send_jobs_request_async(jobs_api.result(self.id, wait_s=wait_s))
             if self._has_ended(reply, None):
                 return decode_job_result(reply)
-
-    def _result_request(self, deadline: float | None) -> BuiltinRequest[jobs_api.JobResult]:
-        wait_s = (
-            LONG_POLL_S
-            if deadline is None
-            else min(max(deadline - time.monotonic(), 0.0), LONG_POLL_S)
-        )
-        return jobs_api.result(self.id, wait_s=wait_s)
+            wait_s = LONG_POLL_S
 
     def _has_ended(self, reply: Mapping[str, Any], deadline: float | None) -> bool:
         if reply["state"] in FINAL:
@@ -165,4 +159,24 @@ def send_jobs_request(
 ) -> T:
     """Send a request to `funker.jobs`, and return the result. Raises a `CallError`."""
     call = build_jobs_call(request, deadline=deadline)
-    return cast("T", call_encoding.decode_result(pool.transport().run(call)))
+    if isinstance(request, jobs_api.RepeatableRequest):
+        outcome = pool.ticketed().run(call, _run_routed)
+    else:
+        outcome = _run_routed(call)
+    return cast("T", call_encoding.decode_result(outcome))
+
+
+def _run_routed(call: Call) -> Result | Error:
+    return pool.transport().run(call)
+
+
+async def send_jobs_request_async(request: BuiltinRequest[T]) -> T:
+    """Like `send_jobs_request`, over the running event loop's shared connection."""
+    from funker.client.transport import event_loop  # importing asyncio takes 25 ms
+
+    call = build_jobs_call(request)
+    if isinstance(request, jobs_api.RepeatableRequest):
+        outcome = await pool.ticketed().run_async(call, event_loop.run, pool.threads())
+    else:
+        outcome = await event_loop.run(call)
+    return request.result(outcome)

@@ -8,10 +8,19 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from typing import Any, NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict, TypeVar
 
 from funker.client.builtin_request import BuiltinRequest
 from funker.protocol.key_permissions import JOBS
+
+T_co = TypeVar("T_co", covariant=True)
+
+#: The longest wait of a poll that may use a ticket.
+SHORT_POLL_S = 1.0
+
+
+class RepeatableRequest(BuiltinRequest[T_co]):
+    """A short request that may be executed twice, with the same effect. It may use a ticket."""
 
 
 class Submitted(TypedDict):
@@ -122,7 +131,7 @@ def submit(
     debounce: str | None = None,
 ) -> BuiltinRequest[Submitted]:
     """`share` is the concurrency key, and `at_once` the concurrency limit."""
-    return BuiltinRequest(
+    return RepeatableRequest(
         JOBS,
         "submit",
         function=function,
@@ -147,16 +156,17 @@ def publish(
     events: Sequence[Mapping[str, Any]], *, environment: str | None = None
 ) -> BuiltinRequest[list[Published]]:
     """`events` are in the JSON format of CloudEvents."""
-    return BuiltinRequest(JOBS, "publish", events=events, environment=environment or None)
+    return RepeatableRequest(JOBS, "publish", events=events, environment=environment or None)
 
 
 def status(id: str) -> BuiltinRequest[JobStatus]:
-    return BuiltinRequest(JOBS, "status", id=id)
+    return RepeatableRequest(JOBS, "status", id=id)
 
 
 def result(id: str, *, wait_s: float) -> BuiltinRequest[JobResult]:
     """A long poll: the response comes when the job has finished, or after `wait_s`."""
-    return BuiltinRequest(JOBS, "result", id=id, wait=wait_s)
+    request_class = RepeatableRequest if wait_s <= SHORT_POLL_S else BuiltinRequest
+    return request_class(JOBS, "result", id=id, wait=wait_s)
 
 
 def cancel(id: str) -> BuiltinRequest[JobStatus]:
@@ -164,20 +174,28 @@ def cancel(id: str) -> BuiltinRequest[JobStatus]:
 
 
 def steps(id: str) -> BuiltinRequest[list[StepStatus]]:
-    return BuiltinRequest(JOBS, "steps", id=id)
+    return RepeatableRequest(JOBS, "steps", id=id)
 
 
 def complete_step(
     id: str, name: str, content_type: str, body: bytes
 ) -> BuiltinRequest[CompletedStep]:
-    """Store the result of a step, or send the signal that a wait expects."""
+    """Store the result of a step. Its `is_new` may be false because the request was repeated."""
+    encoded = b64encode(body).decode()
+    return RepeatableRequest(
+        JOBS, "answer", id=id, name=name, body=encoded, content_type=content_type
+    )
+
+
+def signal(id: str, name: str, content_type: str, body: bytes) -> BuiltinRequest[CompletedStep]:
+    """Send the signal that a wait expects. It uses no ticket, because senders rely on `is_new`."""
     encoded = b64encode(body).decode()
     return BuiltinRequest(JOBS, "answer", id=id, name=name, body=encoded, content_type=content_type)
 
 
 def load_journal(id: str, *, run: str) -> BuiltinRequest[Journal]:
     """`run` identifies this run of the handler."""
-    return BuiltinRequest(JOBS, "journal", id=id, run=run, load=True)
+    return RepeatableRequest(JOBS, "journal", id=id, run=run, load=True)
 
 
 def update_journal(
@@ -188,13 +206,13 @@ def update_journal(
     begin: Sequence[Mapping[str, Any]],
 ) -> BuiltinRequest[Journal]:
     """Record the outcomes that the handler has seen, begin steps, and fetch new outcomes."""
-    return BuiltinRequest(JOBS, "journal", id=id, run=run, seen=seen, begin=begin)
+    return RepeatableRequest(JOBS, "journal", id=id, run=run, seen=seen, begin=begin)
 
 
 def fail_step(
     id: str, name: str, *, run: str, failure: Mapping[str, Any]
 ) -> BuiltinRequest[JournalEntry]:
-    return BuiltinRequest(JOBS, "fail", id=id, name=name, run=run, failure=failure)
+    return RepeatableRequest(JOBS, "fail", id=id, name=name, run=run, failure=failure)
 
 
 def progress(id: str, fraction: float, text: str) -> BuiltinRequest[object]:

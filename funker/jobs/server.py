@@ -62,6 +62,7 @@ from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
 from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
 from funker.service.builtin_function import BuiltinFunction, BuiltinServer
+from funker.service.ticket_server import TicketServer
 from funker.util import process_log
 
 log = logging.getLogger(__name__)
@@ -124,10 +125,17 @@ async def serve(environ: Mapping[str, str]) -> None:
     hosts = AllowedHosts.parse(environ.get(ALLOWLIST_VARIABLE, ""), controller_networks)
     jobs = JobsContext(store_thread, runner, triggers, history, hosts)
     overview = Overview(store_thread, Baselines(rollup_store), router, watchdog.is_store_healthy)
-    dashboard = DashboardContext(overview, rollup_store, history, store_thread, router)
     limit = max_body()
-    functions = [
+    tickets = TicketServer(
         BuiltinFunction(JOBS, partial(jobs_function.handle, jobs), SLOTS, max_json_size(limit)),
+        router=address,
+        max_body=limit,
+    )
+    dashboard = DashboardContext(
+        overview, rollup_store, history, store_thread, router, tickets.outcomes
+    )
+    functions = [
+        tickets.routed,
         BuiltinFunction(ASYNC, AsyncFunctions(jobs, router), SLOTS, limit),
         BuiltinFunction(
             CALLBACK, callback_sender.CallbackSender(hosts), callback_sender.SLOTS, limit
@@ -149,7 +157,7 @@ async def serve(environ: Mapping[str, str]) -> None:
         if task.done():
             task.result()  # raises the task's error
     await history.close()
-    await server.close(SHUTDOWN_TIMEOUT_S)
+    await asyncio.gather(server.close(SHUTDOWN_TIMEOUT_S), tickets.close(SHUTDOWN_TIMEOUT_S))
     with contextlib.suppress(FunkerError, TimeoutError):
         async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
             await store_thread.run(Store.release_lease)

@@ -162,7 +162,7 @@ class BuiltinServer:
         for action in actions:
             match action:
                 case StartHandler(call):
-                    task = self._loop.create_task(_outcome(served.function, call))
+                    task = self._loop.create_task(outcome_of(served.function, call))
                     served.tasks[call.id] = task
                     task.add_done_callback(functools.partial(self._on_task_done, served, call.id))
                 case CancelHandler(id):
@@ -232,7 +232,8 @@ class _Link(NamedTuple):
     channels: Mapping[bytes, _Served]
 
 
-async def _outcome(function: BuiltinFunction, call: Call) -> Result | Error:
+async def outcome_of(function: BuiltinFunction, call: Call) -> Result | Error:
+    """Run a call within its time limits, and convert the handler's result or exception."""
     limits = [ms / 1000 for ms in (call.timeout_ms, call.deadline_ms) if ms is not None]
     try:
         async with asyncio.timeout(min(limits, default=None)) as timeout:

@@ -60,6 +60,13 @@ class Finished:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Requested:
+    """A request to the job service that may use a ticket has got its outcome."""
+
+    used_ticket: bool
+
+
+@dataclass(frozen=True, kw_only=True)
 class Injected:
     """A fault that has happened."""
 
@@ -82,6 +89,7 @@ class Ledger:
     ended: list[Ended] = field(default_factory=list)
     started: list[Started] = field(default_factory=list)
     finished: list[Finished] = field(default_factory=list)
+    requested: list[Requested] = field(default_factory=list)
 
 
 def read(directory: Path) -> Ledger:
@@ -92,6 +100,7 @@ def read(directory: Path) -> Ledger:
         "ended": (Ended, ledger.ended),
         "started": (Started, ledger.started),
         "finished": (Finished, ledger.finished),
+        "requested": (Requested, ledger.requested),
     }
     for name in (CALLS, RUNS):
         file = directory / name

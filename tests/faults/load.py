@@ -24,8 +24,10 @@ from pathlib import Path
 from typing import Any
 
 import funker
+from funker.client import jobs_api
 from funker.client.events import build_event
 from funker.client.jobs import FINAL, decode_job_result, send_jobs_request
+from funker.client.transport.ticketed import Ticketed
 
 #: Letters in a call's text, without the key.
 LENGTHS = (10, 100, 2000)
@@ -159,6 +161,7 @@ class Submitters(Callers):
 
     def run(self) -> None:
         """Submit jobs, wait for all of them, and check that no final state has changed."""
+        record_ticket_use(self._calls)
         super().run()
         with ThreadPoolExecutor(self._order["callers"]) as threads:
             for queue in (self._promised, self._long):
@@ -178,7 +181,7 @@ class Submitters(Callers):
         job = funker.function(name).later(idempotency_key=key, retries=function.get("retries"))
         try:
             if "subscribers" in function:
-                (told,) = self._ask({"do": "publish", "events": [event]})
+                (told,) = self._ask(jobs_api.publish([event]))
                 ids = told["jobs"]
             else:
                 ids = {name: self._patiently(lambda: job.submit(**given)).id}
@@ -207,9 +210,9 @@ class Submitters(Callers):
 
     def _await(self, promised: tuple[str, str]) -> None:
         key, id = promised
-        state = ""
+        state = self._ask(jobs_api.result(id, wait_s=jobs_api.SHORT_POLL_S))["state"]
         while state not in FINAL:
-            state = self._ask({"do": "result", "id": id, "wait": 30.0})["state"]
+            state = self._ask(jobs_api.result(id, wait_s=30.0))["state"]
         self._ended.append((key, id, state))
 
     def _look_again(self, ended: tuple[str, str, str]) -> None:
@@ -224,6 +227,27 @@ class Submitters(Callers):
             self._note_error(key, error.fields(), at=at)
         else:
             self._note(what="ended", key=key, code="ok", value=value, at=at)
+
+
+def record_ticket_use(ledger: int) -> None:
+    """Record each of this process's requests that may use a ticket in the file `ledger`.
+
+    The job service's own count is lost whenever it is killed.
+    """
+    run = Ticketed.run
+
+    def recording_run(self: Ticketed, call: Any, routed: Callable[[Any], Any]) -> Any:
+        event = {"what": "requested", "used_ticket": True}
+
+        def route(call: Any) -> Any:
+            event["used_ticket"] = False
+            return routed(call)
+
+        outcome = run(self, call, route)
+        os.write(ledger, json.dumps(event).encode() + b"\n")
+        return outcome
+
+    Ticketed.run = recording_run
 
 
 def main(order: dict[str, Any]) -> None:

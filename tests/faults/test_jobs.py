@@ -48,6 +48,15 @@ def test_each_job_event_and_tick_has_its_run_whoever_is_killed(
 ) -> None:
     with ticking(place, f"tick-{seed}"):
         campaign(place, partial(plans.promises, longest=LONG), seed, SECONDS, say)
+    check_ticket_use(place, say)
+
+
+def check_ticket_use(ground: Ground, say: Callable[[str], None]) -> None:
+    """Check that at least half of the requests that may use a ticket have used one."""
+    requests = ground.ledger().requested
+    ticketed = sum(request.used_ticket for request in requests)
+    say(f"{ticketed} of {len(requests)} requests used a ticket")
+    assert 2 * ticketed >= len(requests) > 0
 
 
 @contextlib.contextmanager

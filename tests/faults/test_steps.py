@@ -22,9 +22,10 @@ from funker.client.transport.base import invoke
 from funker.images.source.reader import read_source
 from funker.jobs.queue.store import Store
 from tests.effort import by_tier
+from tests.faults import load
 from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER
 from tests.faults.local_ground import LocalGround
-from tests.faults.test_jobs import jobs_of
+from tests.faults.test_jobs import check_ticket_use, jobs_of
 
 #: The steps of every finished job. It also has one of `left won` and `right won`.
 STEPS = {"first", *(f"{branch} {part}" for branch in "abc" for part in (1, 2)), "last"}
@@ -32,7 +33,10 @@ NUMBER, KILLS = by_tier((24, 8), release=(200, 60))
 HANDLER = """
 import asyncio, random
 import funker
-from notes import begin
+from load import record_ticket_use
+from notes import _RUNS, begin
+
+record_ticket_use(_RUNS)
 
 async def handle(key):
     async def work(name):
@@ -99,34 +103,41 @@ def place(request: pytest.FixtureRequest) -> Iterator[tuple[LocalGround, SecondJ
         second.kill()
 
 
+@pytest.mark.parametrize(("isolation", "count"), [("none", 2 * NUMBER), ("process", NUMBER)])
 def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
+    isolation: str,
+    count: int,
     place: tuple[LocalGround, SecondJobProcess | None],
     seed: int,
     say: Callable[[str], None],
     tmp_path: Path,
 ) -> None:
     ground, second = place
-    name, chance = f"steps-{seed}", random.Random(seed)
+    name, chance = f"steps-{isolation}-{seed}", random.Random(seed)
     (tmp_path / "handler.py").write_text(HANDLER)
     shutil.copy(PROGRAM / "handler.py", tmp_path / "notes.py")
+    shutil.copy(load.__file__, tmp_path / "load.py")
     ground.wipe()
     source = read_source(tmp_path, name=name)
-    ground.deploy(name, source=source, isolation="process", replicas=4)
+    ground.deploy(name, source=source, isolation=isolation, replicas=4)
     keys = {}
     with ground.backend.transport() as transport:
-        for number in range(NUMBER):
-            job = {"function": name, "value": {"key": number}, "delay": number * KILLS / NUMBER}
+        for number in range(count):
+            job = {"function": name, "value": {"key": number}, "delay": number * KILLS / count}
             content_type, body = encode_value({"do": "submit", **job})
             keys[decode_result(invoke(transport, "funker.jobs", body, content_type))["id"]] = number
-    for _ in range(KILLS):
+    victims = [ROUTER, JOBS, "replica", "worker"] * (KILLS // 4)
+    chance.shuffle(victims)
+    for victim in victims:
         threading.Event().wait(2 * chance.random())
-        module = chance.choice([ROUTER, JOBS, "", ""])
-        if module == JOBS and second and chance.random() < 0.5:
-            second.restart()
-        elif module:
-            ground.kill_module(module)
-        else:
+        if victim == "replica":
             ground.kill(lambda: ground.front(name, chance.random()))
+        elif victim == "worker":
+            ground.kill(lambda: ground.worker(name, chance.random()))
+        elif victim == JOBS and second and chance.random() < 0.5:
+            second.restart()
+        else:
+            ground.kill_module(victim)
         if second:
             second.restart_if_ended()
     last_kill_at = time.monotonic()
@@ -151,6 +162,8 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
         else:  # before its first step, a job is like any other
             assert job["state"] == "lost", job
             assert not done or re.search(r"the step '.*' may have run", job["error"]), job
+    if isolation == "none":  # a process for one call makes too few requests to use a ticket
+        check_ticket_use(ground, say)
     if second:
         store = Store(ground.environ["FUNKER_STORE"])
         with contextlib.closing(store), store.transaction() as connection:

@@ -12,26 +12,37 @@ import pytest
 from funker.jobs.queue import steps
 from funker.jobs.queue.store import Job, NewJob, State, Store
 from funker.protocol.messages import JSON, PAUSE, Error, Result
+from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS
 
 NAMES = [f"step {number}" for number in range(8)]
 
 
 def handler(store: Store, job: Job, now: float, run: str, ran: Counter) -> Iterator[Result | None]:
     """Take the steps, with a sleep among them. May be interrupted wherever it yields."""
+    chance = random.Random(run)
+
+    def copies() -> range:
+        """A request whose ticket's connection fails is executed again, through the router."""
+        return range(chance.choice([1, 1, 2]))
+
     for passed, name in enumerate(NAMES):
         more = {"kind": "sleep", "until": 60} if passed == 4 else {}
-        present = store.locked(job.id)
-        if (present.state, present.attempt) != (State.RUNNING, job.attempt):
-            return  # as `step_requests.HandlerRequest` says
-        step = steps.begin(store, present, now, name=name, run=run, passed=passed, **more)
+        for is_repeated in copies():
+            if is_repeated:
+                yield None
+            present = store.locked(job.id)
+            if (present.state, present.attempt) != (State.RUNNING, job.attempt):
+                return  # as `step_requests.HandlerRequest` says
+            step = steps.begin(store, present, now, name=name, run=run, passed=passed, **more)
         if step.state == State.WAITING:
             yield Result(id=job.id, content_type=PAUSE, body=name.encode())
         if step.state == State.RUNNING:
             yield None
             ran[job.id, name] += 1
             yield None
-            steps.complete(store, present, now, name=name, content_type=JSON, body=b"1")
-            yield None
+            for _ in copies():
+                steps.complete(store, present, now, name=name, content_type=JSON, body=b"1")
+                yield None
     yield Result(id=job.id, body=b"1")
 
 
@@ -66,4 +77,5 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_p
         if job.state == State.DONE:
             assert done == len(NAMES) - 1
         else:  # before its first step, a job is like any other
-            assert "may have run" in job.error or done == 0
+            keeps_crashing = job.failures >= REPLICA_LOST_MAX_ATTEMPTS
+            assert "may have run" in job.error or done == 0 or keeps_crashing

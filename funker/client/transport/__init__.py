@@ -11,6 +11,8 @@ admission            limits how many calls start per event loop iteration
 pending              matches outcomes to the callers that are waiting for them
 direct_call          the state machine for a call without a router
 direct               sockets and DNS lookups for that state machine
+ticket_policy        decides which requests to the job service bypass the router, with a ticket
+ticketed             connections to the job service for those requests
 stream               the iterator that `funker.stream` returns
 stream_reader        reads streamed results, with backpressure
 async_stream_reader  the same for coroutines

@@ -11,12 +11,14 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from funker.client.caller_settings import max_body, transport_key
+from funker.client.caller_settings import max_body, router_address, transport_key
 from funker.client.transport.direct import Direct
 from funker.client.transport.fallback import RoutedOrDirect, open_transport
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
+
+    from funker.client.transport.ticketed import Ticketed
 
 T = TypeVar("T")
 
@@ -42,6 +44,17 @@ def transport(address: str = "") -> RoutedOrDirect | Direct:
 def direct(address: str = "") -> Direct:
     """Return the transport to the replica at `address`, or to those in the network's DNS."""
     return _get_or_create(("direct", address), lambda: Direct(address=address, max_body=max_body()))
+
+
+def ticketed() -> Ticketed:
+    """Return the ticket and the connections for requests to the configured job service."""
+
+    def create() -> Ticketed:
+        from funker.client.transport.ticketed import Ticketed  # most callers use no jobs
+
+        return Ticketed(router_address(os.environ))
+
+    return _get_or_create(("ticketed", *transport_key(os.environ)), create)
 
 
 def threads() -> ThreadPoolExecutor:

@@ -41,12 +41,15 @@ class DashboardContext:
         history: CallHistory,
         store_thread: StoreThread,
         router: LoopTransport,
+        ticket_outcomes: Mapping[str, int],
     ) -> None:
         self.overview = overview
         self.rollups = rollups
         self.history = history
         self.store_thread = store_thread
         self.router = router
+        #: The number of calls of `funker.jobs` that have used a ticket, by outcome.
+        self.ticket_outcomes = ticket_outcomes
         #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
         self.function_lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
         #: The last list of functions for tools, which is used while the reconciler is unavailable.

@@ -1,12 +1,14 @@
-"""The `funker.page` request that counts failed jobs, for metrics and notifications."""
+"""The `funker.page` requests for metrics and notifications: failed jobs, and calls by ticket."""
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Collection, Iterable
 
-from funker.admin.dashboard_api import FailedJobCounts, FailureCount
+from funker.admin.dashboard_api import FailedJobCounts, FailureCount, TicketCallCounts
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.protocol.errors import RouterUnavailable
+from funker.protocol.key_permissions import JOBS
 from funker.protocol.status import RouterStatus
 
 
@@ -30,6 +32,16 @@ class FailedJobs(DashboardRequest):
                 unauthorized=_count(store.latest_failures(created, unauthorized=True), created),
             )
         )
+
+
+class TicketCalls(DashboardRequest):
+    """Count the calls of `funker.jobs` that this process has served without the router."""
+
+    do = "ticket_calls"
+
+    async def handle(self, context: DashboardContext, viewer: Viewer) -> TicketCallCounts:
+        outcomes = dict(context.ticket_outcomes) if viewer.can_see(JOBS) else {}
+        return TicketCallCounts(replica=socket.gethostname(), outcomes=outcomes)
 
 
 def _count(

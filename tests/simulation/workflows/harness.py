@@ -166,6 +166,10 @@ class Execution:
                 self._on_effect(message)
             else:
                 reply = self._apply(message["request"])
+                if self._loses_reply():
+                    self.trace.append("  the request is repeated through the router")
+                    self._after_request()
+                    reply = self._apply(message["request"])
                 if self._crashes():  # the request has been committed, but its reply is lost
                     self._on_stale_message(message)
                     return self._crash(call)
@@ -264,12 +268,15 @@ class Execution:
     def _handoff_s(self) -> float:
         return self.timeout_s / 2
 
+    def _loses_reply(self) -> bool:
+        return False
+
     def _crashes(self) -> bool:
         return False
 
 
 class InterruptedExecution(Execution):
-    """One job that is suspended and crashes at random points."""
+    """One job that is suspended, crashes and repeats requests at random points."""
 
     hour_s = HOUR_S
 
@@ -311,6 +318,10 @@ class InterruptedExecution(Execution):
 
     def _handoff_s(self) -> float:
         return self._chance.choice([0.0, 0.005, 0.02, *[self.timeout_s / 2] * 3])
+
+    def _loses_reply(self) -> bool:
+        """Decide whether a ticket's connection fails after the request has been committed."""
+        return self._chance.random() < 0.25
 
     def _crashes(self) -> bool:
         """Decide whether to crash now. Only does so where the job is meant to survive it."""

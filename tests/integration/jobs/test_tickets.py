@@ -1,0 +1,205 @@
+"""Requests that bypass the router with a ticket, on a real controller."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import funker
+from funker.client import jobs_api
+from funker.client.jobs import build_jobs_call
+from funker.client.transport import pool
+from funker.client.transport.ticket_policy import Ticket
+from funker.protocol.grants import pinned_tls
+from funker.protocol.grants.message_stream import MessageReader, pack
+from funker.protocol.messages import JSON, Busy, Call, Message, Result
+from tests import releases
+from tests.integration.jobs.test_jobs import place, runs
+from tests.integration.local.conftest import PATIENCE, Machine
+from tests.waiting import until
+
+__all__ = ["place"]
+
+STEPS = 40
+WORKFLOW = f"""
+import funker
+
+def handle():
+    return sum(funker.step(str(number), lambda: 1) for number in range({STEPS}))
+"""
+#: Submits a job, and makes more requests until it has made the number in its argument.
+CLIENT = """
+import sys, funker
+job = funker.submit("add")
+for _ in range(int(sys.argv[1]) - 2):
+    job.status()
+print(job.result(90), "ssl" in sys.modules)
+"""
+#: Parent and children make requests at the same time, after the parent has connected.
+FORKING_CLIENT = """
+import os, funker
+
+def check_own_replies():
+    job = funker.function("add").later(delay=3600).submit()
+    assert all(job.status()["id"] == job.id for _ in range(200))
+
+check_own_replies()
+children = []
+for _ in range(2):
+    if (pid := os.fork()) == 0:
+        check_own_replies()
+        raise SystemExit
+    children.append(pid)
+check_own_replies()
+assert [os.waitpid(pid, 0)[1] for pid in children] == [0, 0]
+check_own_replies()
+"""
+
+
+def ticket_calls(machine: Machine) -> int:
+    return sum(machine.call("funker.page", do="ticket_calls")["outcomes"].values())
+
+
+def use_ticket(machine: Machine, action) -> None:
+    """Repeat an action until it has used a ticket."""
+
+    def has_used_ticket() -> bool:
+        before = ticket_calls(machine)
+        for _ in range(10):
+            action()
+        return ticket_calls(machine) > before
+
+    until(has_used_ticket, "a call with a ticket")
+
+
+def python(machine: Machine, code: str, *arguments: str, **variables: str) -> str:
+    command = [sys.executable, "-P", "-c", code, *arguments]
+    environ = machine.environ | variables
+    return subprocess.check_output(command, env=environ, text=True, timeout=PATIENCE).strip()
+
+
+def new_ticket() -> Ticket:
+    def routed_result() -> str:
+        request = jobs_api.submit("note", b"{}", JSON, delay=3600)
+        return getattr(pool.transport().run(build_jobs_call(request)), "ticket", "")
+
+    return Ticket.decode(until(routed_result, "a ticket"))
+
+
+def send(ticket: Ticket, call: Call) -> Message:
+    with pinned_tls.connect(ticket.endpoint, timeout_s=PATIENCE) as connection:
+        connection.sendall(pack(call.replace(credential=ticket.credential)))
+        (reply,) = MessageReader(10_000).messages(connection.recv(10_000))
+    return reply
+
+
+def send_with_new_ticket(call: Call) -> Message:
+    def reply_unless_expired() -> Message | None:
+        return None if isinstance(reply := send(new_ticket(), call), Busy) else reply
+
+    return until(reply_unless_expired, "a reply")
+
+
+@pytest.fixture
+def shop_key(up: Machine, place: Path) -> Path:
+    """The file with a key that may only use its own jobs."""
+    file = up.sources / "shop.key"
+    file.write_text(up.funker.ok("keys", "create", "shop", "--call", "note,funker.jobs").stdout)
+    return file
+
+
+@pytest.mark.smoke
+async def test_submissions_results_and_steps_use_a_ticket(up: Machine, place: Path) -> None:
+    up.deploy(WORKFLOW, isolation="none")
+    use_ticket(up, lambda: python(up, CLIENT, "2"))  # only the handler makes enough requests
+
+    use_ticket(up, lambda: funker.submit("note", place=str(place)))
+    job = funker.submit("note", place=str(place), n=7)
+    use_ticket(up, lambda: job.result(PATIENCE))
+    before = ticket_calls(up)
+    for _ in range(100):
+        assert await job == 7
+    assert ticket_calls(up) > before
+
+
+def test_a_process_with_few_requests_does_not_import_ssl(up: Machine) -> None:
+    up.deploy("def handle():\n    return 1", isolation="none")
+    until(lambda: python(up, CLIENT, "200") == "1 True", "a ticket")
+    assert python(up, CLIENT, "2") == "1 False"
+
+
+def test_forked_children_have_their_own_connections(up: Machine) -> None:
+    python(up, FORKING_CLIENT)
+    assert ticket_calls(up) > 0
+
+
+def test_a_ticket_has_only_the_rights_of_its_key(
+    place: Path, shop_key: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    others = funker.submit("note", place=str(place))
+    monkeypatch.setenv("FUNKER_KEY_FILE", str(shop_key))
+    new_ticket()
+
+    def as_controller(request) -> Message:
+        return send_with_new_ticket(build_jobs_call(request).replace(caller="funker"))
+
+    assert as_controller(jobs_api.status(others.id)).exception_type == "NoSuchJob"
+    submitted = as_controller(jobs_api.submit("note", b"{}", JSON, delay=3600))
+    assert funker.Job(json.loads(submitted.body)["id"]).status()["caller"] == "shop"
+
+
+def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
+    up: Machine, place: Path
+) -> None:
+    up.deploy("def handle():\n    pass", replicas=0)  # its calls stay in the router's queue
+    call = build_jobs_call(jobs_api.submit("add", b"{}", JSON, debounce="page"))
+    assert isinstance(send_with_new_ticket(call), Result)
+    attempts = until(lambda: up.call("funker.jobs", do="inspect", id=call.id)["calls"], "the call")
+    with up.backend.controller() as router:
+        until(lambda: router.query("call", id=attempts[0]["id"]), "the call in the queue")
+
+    assert json.loads(pool.transport().run(call).body) == {"id": call.id}
+
+    up.backend.scale("add", 1)
+    assert funker.Job(call.id).result(PATIENCE) is None  # it hasn't debounced itself
+    assert len(up.call("funker.jobs", do="ls", function="add")) == 1
+
+
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGTERM], ids=lambda fault: fault.name)
+def test_requests_continue_with_the_next_job_service(up: Machine, place: Path, fault: int) -> None:
+    jobs = []
+
+    def submit() -> None:
+        jobs.append(funker.submit("note", place=str(place), n=len(jobs)))
+
+    use_ticket(up, submit)
+    pid = up.controller()["jobs"]
+    os.kill(pid, fault)
+    until(lambda: submit() or up.controller()["jobs"] not in (pid, None), "the next job service")
+    use_ticket(up, submit)
+    assert [job.result(PATIENCE) for job in jobs] == [*range(len(jobs))]
+    assert set(runs(place).values()) == {1}
+
+
+def test_a_client_of_an_earlier_release_ignores_tickets(up: Machine, tmp_path: Path) -> None:
+    source = releases.unpacked(releases.WITHOUT_ROLLOUT_RECORDS, tmp_path)
+    up.deploy("def handle():\n    return 1", isolation="none")
+    assert python(up, CLIENT, "200", PYTHONPATH=str(source)) == "1 False"
+    assert ticket_calls(up) == 0
+
+
+def test_a_client_works_with_a_controller_that_has_no_tickets(
+    machine: Machine, tmp_path: Path
+) -> None:
+    source = releases.unpacked(releases.WITHOUT_ROLLOUT_RECORDS, tmp_path)
+    handler = machine.write("def handle():\n    return 1")
+    environ = machine.environ | {"FUNKER_BACKEND": "local"}
+    releases.funker(source, environ, "up", "--http", "off")
+    releases.funker(source, environ, "deploy", str(handler), "add")
+    assert python(machine, CLIENT, "200") == "1 False"
