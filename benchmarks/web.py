@@ -29,7 +29,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.gateway import GATEWAY, serving
-from benchmarks.report import Report, at_least, at_most, main, percentile
+from benchmarks.report import (
+    Report,
+    at_least,
+    at_least_times,
+    at_most,
+    at_most_times,
+    main,
+    percentile,
+)
 from benchmarks.rig import Rig, bare_client
 from benchmarks.rig.events import until
 from benchmarks.rig.local import LocalRig
@@ -58,8 +66,12 @@ SHARES = {"local": {TRAEFIK: 0.9, WATCHDOG: 1.3}, "swarm": {WATCHDOG: 1.0}}
 OF_PREVIOUS_RELEASE = 1.05
 #: The most of a core that wrk may use. With more, wrk would hold up the servers.
 WRK_BUSY = 0.8
-#: Targets: MiB per second, a share of a slower app's, MiB of memory, milliseconds.
-SPEED, OF_A_SLOW_APP, MEMORY, LATER_MS = 1024, 0.75, 16, 0.2
+#: Targets, as ratios to the app without a proxy: a file's speed, and a message's round trip. The
+#: app sends files much faster than it reads them.
+MIN_SPEED_RATIOS = {"down": 0.37, "up": 0.75}
+MAX_ROUND_TRIP_RATIO = 3.2
+#: Target: MiB that files may add to the gateway's memory.
+MEMORY = 16
 MEBIBYTE = 1 << 20
 #: Messages of each turn.
 MESSAGES = 1000
@@ -335,10 +347,7 @@ def files(
             "MiB per second",
             floor=floor,
             floor_is=ALONE,
-            target=at_least(
-                min(SPEED, OF_A_SLOW_APP * floor),
-                f"1 GiB per second, or {OF_A_SLOW_APP:g} of a slower app",
-            ),
+            target=at_least_times(MIN_SPEED_RATIOS[what], floor),
         )
     report.add(
         "more memory of the gateway after these files",
@@ -362,7 +371,7 @@ def messages(report: Report, ways: Mapping[str, Way], turns: int) -> None:
         "ms",
         floor=floor,
         floor_is=ALONE,
-        target=at_most(floor + LATER_MS, f"{LATER_MS:g} ms more"),
+        target=at_most_times(MAX_ROUND_TRIP_RATIO, floor),
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Self
@@ -44,10 +45,15 @@ class Schedule:
     turns: int
     seconds: int
 
+    @property
+    def short_seconds(self) -> int:
+        """The length of a short turn."""
+        return math.ceil(self.seconds * 2 / 3)
+
     def run(
         self, compared: Mapping[Contender, Load], context: Mapping[Contender, Load] | None = None
     ) -> dict[Contender, list[Turn]]:
-        """Give each compared contender all turns, and then each one in `context` a single turn.
+        """Give each compared contender all turns, and then each one in `context` a short one.
 
         The order rotates, because each turn affects the next. A warm-up comes first, and isn't
         counted. The context comes last, because some isolations start replicas long after a load.
@@ -63,7 +69,7 @@ class Schedule:
                 results[contender].append(compared[contender](self.seconds))
         for contender, load in (context or {}).items():
             load(warm_up_s)
-            results[contender] = [load(self.seconds)]
+            results[contender] = [load(self.short_seconds)]
         return results
 
 

@@ -105,7 +105,7 @@ def compare_jobs(schedule: Schedule) -> list[Comparison]:
         clients[DBOS] = stack.enter_context(_dbos())
         clients[RQ] = stack.enter_context(_rq())
         loads = {name: partial(client.measure, "jobs") for name, client in clients.items()}
-        results = schedule.run(
+        results = _shortened(schedule).run(
             {name: loads[name] for name in (NO_ISOLATION, CELERY)},
             {name: loads[name] for name in (DBOS, RQ, PROCESS_ISOLATION, CONTAINER_ISOLATION)},
         )
@@ -122,7 +122,7 @@ def compare_workflows(schedule: Schedule) -> list[Comparison]:
         clients[CELERY] = stack.enter_context(_celery())
         clients[DBOS] = stack.enter_context(_dbos())
         loads = {name: partial(client.measure, "workflows") for name, client in clients.items()}
-        results = schedule.run(
+        results = _shortened(schedule).run(
             {name: loads[name] for name in (NO_ISOLATION, DBOS)},
             {name: loads[name] for name in (CELERY, CONTAINER_ISOLATION)},
         )
@@ -136,6 +136,11 @@ def compare_workflows(schedule: Schedule) -> list[Comparison]:
             higher_is_better=False,
         )
     ]
+
+
+def _shortened(schedule: Schedule) -> Schedule:
+    """Shorter turns suffice here, because a job's commits precede its result."""
+    return Schedule(schedule.turns, schedule.short_seconds)
 
 
 @contextlib.contextmanager

@@ -15,7 +15,6 @@ from benchmarks.rivals import containers
 from benchmarks.rivals.comparison import Comparison, Contender, Schedule
 from funker.spec.policies.scale_policy import ScalePolicy
 
-CONNECTIONS = (16, 64)
 #: Target, as a ratio to Traefik.
 MIN_RATE_RATIO = 1.0
 PORT = 3000
@@ -39,7 +38,8 @@ def compare(schedule: Schedule) -> list[Comparison]:
         urls = {FUNKER: _funker(rig), TRAEFIK: _traefik(rig)}
         client = containers.Client(rig)
         comparisons = []
-        for connections in CONNECTIONS:
+        # One turn with 64 connections keeps the whole run short.
+        for connections, turns in ((16, schedule.turns), (64, 1)):
             loads = {
                 contender: client.load(f"{url}/hello", connections, EXPECTED)
                 for contender, url in urls.items()
@@ -48,7 +48,7 @@ def compare(schedule: Schedule) -> list[Comparison]:
                 Comparison.of_turns(
                     f"Web app on a swarm, {connections} connections",
                     "requests/s",
-                    schedule.run(loads),
+                    Schedule(turns, schedule.seconds).run(loads),
                     reference=TRAEFIK,
                     target_ratio=MIN_RATE_RATIO,
                 )

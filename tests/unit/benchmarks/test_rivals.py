@@ -33,7 +33,7 @@ def test_the_order_rotates_after_a_warm_up_and_the_context_comes_last() -> None:
     measured = Schedule(turns=2, seconds=15).run({NONE: load, RIVAL: load}, {PROCESS: load})
     positions = {name: [turn.value for turn in turns] for name, turns in measured.items()}
     assert positions == {NONE: [3, 6], RIVAL: [4, 5], PROCESS: [8]}
-    assert durations == [3, 3, 15, 15, 15, 15, 3, 15]
+    assert durations == [3, 3, 15, 15, 15, 15, 3, 10]
 
 
 def test_only_the_median_of_the_first_contender_has_a_target() -> None:
