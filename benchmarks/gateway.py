@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from benchmarks.report import Report, at_most_times, main, percentile
 from benchmarks.rig.local import LocalRig
-from benchmarks.rig.processes import free_port
+from benchmarks.rig.processes import cpu_seconds, free_port
 from benchmarks.rig.swarm import PROGRAMS
-from benchmarks.router import Process, peers, router
+from benchmarks.router import Address, Process, peers
 
 #: Turns of each caller, calls per turn, and seconds between calls.
 TURNS, CALLS, GAP_S = 10, 41, 0.02
@@ -88,17 +88,28 @@ def rate(report: Report, rig: LocalRig, gateway: Serving, seconds: float) -> Non
 
 def double(report: Report, seconds: float) -> None:
     """Measure echo peers: requests per second, and the CPU time of each process per request."""
-    with router(curve=True) as there, peers(there, {"add": REPLICAS}, callers=1) as replicas:
-        replicas.ask(queue=0, serve_s=3600)
-        environment = {"FUNKER_ROUTER": there.url, "FUNKER_KEY_FILE": there.key_file}
-        with serving(GATEWAY, environment) as gateway, serving(ALONE, environment) as alone:
-            parts = {"gateway": gateway.process, "router": there, "replicas": replicas}
-            before = {name: process.cpu_s() for name, process in parts.items()}
+    # With a bare router, which has no reconciler, HTTP calls never reach the replicas.
+    with LocalRig() as rig:
+        rig.function("add", replicas=0)
+        environment = rig.environment
+        address = Address(environment["FUNKER_ROUTER"], environment["FUNKER_KEY_FILE"])
+        with (
+            peers(address, {"add": REPLICAS}, callers=1) as replicas,
+            serving(GATEWAY, environment) as gateway,
+            serving(ALONE, environment) as alone,
+        ):
+            replicas.ask(queue=0, serve_s=3600)
+            pids = {
+                "gateway": gateway.process.pid,
+                "router": rig.router_pid,
+                "replicas": replicas.pid,
+            }
+            before = {name: cpu_seconds(pid) for name, pid in pids.items()}
             ours = [requests(gateway, seconds) for _ in range(ROUNDS)]
-            cpu = {name: process.cpu_s() - before[name] for name, process in parts.items()}
-            before_alone = alone.process.cpu_s()
+            cpu = {name: cpu_seconds(pid) - before[name] for name, pid in pids.items()}
+            before_alone = cpu_seconds(alone.process.pid)
             floor = [requests(alone, seconds) for _ in range(ROUNDS)]
-            cpu_alone = alone.process.cpu_s() - before_alone
+            cpu_alone = cpu_seconds(alone.process.pid) - before_alone
     report.add(
         f"{CALLERS} callers over HTTP of replicas that cost nothing",
         percentile([load.rate for load in ours], 50),
