@@ -5,6 +5,8 @@ These are plain values. `slot` is a zero-based slot number. `isolation: containe
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from funker.protocol.messages import Call, HttpResponse, Message, ProcessStats
 from funker.util.frozen_record import Record
 
@@ -166,10 +168,15 @@ class Send(Record):
 
 
 class Start(Record):
-    """Dispatch the call to the slot's worker."""
+    """Dispatch the call to the slot's worker.
+
+    `following` are the calls that get the same worker next, in order, unless another event comes
+    first than the call's result.
+    """
 
     call: Call
     slot: int = 0
+    following: Sequence[Call] = ()
 
 
 class ExtendWindow(Record):

@@ -46,6 +46,8 @@ class Source(Protocol):
     """An output that the log thread reads. See `worker_output.Output`."""
 
     is_processing: bool
+    #: Held for each read.
+    read_lock: threading.Lock
 
     @property
     def fds(self) -> Iterable[int]: ...
@@ -174,16 +176,17 @@ class Log:
 
     def _read(self, fd: int) -> bytes:
         output = self._sources[fd]
-        output.is_processing = True
-        try:
-            data = os.read(fd, READ_SIZE)
-            if not data:
-                del self._sources[fd]  # a handler may close stdout and continue
-            output.add(fd, data)
-        except BlockingIOError:
-            return b""
-        finally:
-            output.is_processing = False
+        with output.read_lock:
+            output.is_processing = True
+            try:
+                data = os.read(fd, READ_SIZE)
+                if not data:
+                    del self._sources[fd]  # a handler may close stdout and continue
+                output.add(fd, data)
+            except BlockingIOError:
+                return b""
+            finally:
+                output.is_processing = False
         return data
 
     def _finish(self, output: Source) -> None:

@@ -2,7 +2,7 @@
 
 The loop turns messages, worker exits, signals and timeouts into events for the state machine in
 `replica.py`, and executes the actions that it returns. The loop makes no decisions, and blocks only
-in its poll.
+in its poll, and briefly for a batch of calls (`isolation.call_batch`).
 """
 
 from __future__ import annotations
@@ -185,16 +185,16 @@ class MainLoop:
             self._result_streams = ResultStreams(self._poller)
         self._result_streams.begin(started.slot, started.source)
 
-    def _start(self, call: Call, slot: int) -> None:
-        if not call.upload:
-            self._workers.start(call, slot, call.body or b"")
+    def _start(self, start: Start) -> None:
+        if not start.call.upload:
+            self._workers.start(start, start.call.body or b"")
             return
         if self._body_streams is None:
             from funker_runtime.streams import BodyStreams
 
             self._enable_malloc_trim()
             self._body_streams = BodyStreams(self._poller)
-        self._workers.start(call, slot, self._body_streams.begin(slot))
+        self._workers.start(start, self._body_streams.begin(start.slot))
 
     def _enable_malloc_trim(self) -> None:
         if self._result_streams is None and self._body_streams is None:
@@ -226,8 +226,8 @@ class MainLoop:
             case Send(peer, message):
                 if not self._send(peer, message):
                     self._dispatch(PeerDisconnected(peer))
-            case Start(call, slot):
-                self._start(call, slot)
+            case Start():
+                self._start(action)
             case Release(slot):
                 self._workers.release(slot)
             case ExtendWindow(room, slot) if self._result_streams is not None:

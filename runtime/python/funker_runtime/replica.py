@@ -37,7 +37,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
@@ -513,9 +513,15 @@ class Replica:
         else:
             self._schedule(run)
 
+    def _following(self) -> Sequence[Call]:
+        """Return the waiting calls if there is only one slot, which then runs them in order."""
+        if not self._waiting or len(self._slots) > 1:
+            return ()
+        return [run.call for run in self._waiting.values()]
+
     def _start(self, slot: Slot, run: Run, now: float) -> None:
         # Start the worker first: sending ACCEPT takes time, and the caller can't tell the order.
-        self._actions.append(slot.start(now))
+        self._actions.append(slot.start(now, self._following()))
         if run.is_leased:
             run.accept_at = now + HANDOVER_AFTER_S
         elif run.caller != ROUTER:

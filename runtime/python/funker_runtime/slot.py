@@ -14,6 +14,7 @@ Invariants:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import Enum
 from typing import TYPE_CHECKING
 
@@ -260,12 +261,12 @@ class Slot:
         self.run = run
         run.slot = self
 
-    def start(self, now: float) -> Action:
+    def start(self, now: float, following: Sequence[Call] = ()) -> Action:
         """Dispatch the call to the idle worker."""
         assert self.run is not None
         self.run.start(now)
         self.worker = WorkerState.BUSY
-        return Start(self.run.call, self.number)
+        return Start(self.run.call, self.number, following)
 
     def on_result(self, run: Run, now: float) -> None:
         """Record that the worker has returned a result and is about to exit."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import select
+import threading
 import time
 from collections.abc import Iterable
 
@@ -108,6 +109,7 @@ class Output:
         self._current = CallOutput(log)
         #: True while the log thread is processing bytes that it has read.
         self.is_processing = False
+        self.read_lock = threading.Lock()
         self._poller = select.poll()
         for fd in self._streams:
             self._poller.register(fd, select.POLLIN)
@@ -122,8 +124,19 @@ class Output:
         deadline = time.monotonic() + UNREAD_OUTPUT_TIMEOUT_S
         while self._has_unread() and time.monotonic() < deadline:
             time.sleep(0.0005)
+        self.attribute_to(call)
+
+    def attribute_to(self, call: str) -> None:
+        """Like `begin`, but also attribute the output that is still unread."""
         self._call = call
         self._current.begin(call)
+
+    def pause(self) -> None:
+        """Keep the log thread from reading, until `resume`."""
+        self.read_lock.acquire()
+
+    def resume(self) -> None:
+        self.read_lock.release()
 
     def _has_unread(self) -> bool:
         return self.is_processing or any(

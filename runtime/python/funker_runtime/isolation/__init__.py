@@ -14,6 +14,7 @@ huge_pages              makes forks cheaper with transparent huge pages
 no_isolation            `none`, main process side: one shared process for all calls
 shared_process          the main process's record of that process and its calls
 concurrent_calls        runs the calls sequentially, in threads or in an event loop
+call_batch              lets a sequential worker run waiting calls back to back
 shared_process_starter  starts the shared process and its successors
 recycling               decides when to replace the shared process (pure)
 crash_attribution       decides whether a call caused the shared process to crash (pure)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Protocol
 
 import zmq
 
 if TYPE_CHECKING:
-    from funker.protocol.messages import Call
-    from funker_runtime.events import Event
+    from funker_runtime.events import Event, Start
 
 
 class Workers(Protocol):
@@ -24,10 +24,13 @@ class Workers(Protocol):
     def wakeup(self) -> float:
         """Return the latest time at which `events` must be called."""
 
-    def events(self, ready: dict[Any, int]) -> list[Event]:
-        """Return the pending events, given the result of a poll. Never blocks."""
+    def events(self, ready: dict[Any, int]) -> Iterable[Event]:
+        """Return the pending events, given the result of a poll. Handle each before the next.
 
-    def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
+        Blocks only for the few milliseconds of a `call_batch`.
+        """
+
+    def start(self, start: Start, body: bytes | socket.socket) -> None:
         """Dispatch a call to a slot's worker. For a streamed body, `body` is a socket."""
 
     def release(self, slot: int) -> None:

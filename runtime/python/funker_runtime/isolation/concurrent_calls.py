@@ -1,13 +1,13 @@
 """`isolation: none`, worker side: the long-lived process that runs all calls.
 
-    worker → main   {"loaded": {"slots", "alone", "signal"}} | {"failed": …}
+    worker → main   {"loaded": {"slots", "alone", "sequential"}} | {"failed": …}
     main → worker   {"slot", "call": {…header}} + body     {"slot", "stop": id}     {"end": true}
     worker → main   {"slot", "heard": id}, which acknowledges a stop
                     {"slot", "answer" | "oversized" | "error" | "stopped"} + body, as in `worker`
                     {"slot", "printed": 1 or 2, "id"} + text, if there are several slots
 
-"alone" means that the process holds a port, so its successor can't run alongside it. "signal" means
-that a stop message must be followed by `STOP_SIGNAL`.
+"alone" means that the process holds a port, so its successor can't run alongside it. "sequential"
+means that it takes batches (`call_batch`), and that `STOP_SIGNAL` must follow a stop message.
 
 The handler determines how calls run:
 
@@ -27,6 +27,7 @@ import socket
 import sys
 import threading
 import time
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from funker.client import call_context
@@ -35,7 +36,7 @@ from funker_runtime.codec import error_report
 from funker_runtime.invocation import event_loop, worker_link
 from funker_runtime.invocation.handler import Handler, RawHandler, invoke, invoke_async, is_async
 from funker_runtime.invocation.output_by_call import CallContext, Streams, current
-from funker_runtime.isolation import worker
+from funker_runtime.isolation import call_batch, worker
 
 if TYPE_CHECKING:
     from funker_runtime.settings import Settings
@@ -71,7 +72,7 @@ def is_server(function: Handler) -> bool:
 
 
 class _Runner:
-    stops_by_signal = False
+    is_sequential = False
 
     def __init__(
         self,
@@ -95,7 +96,7 @@ class _Runner:
     def _send_loaded(self) -> None:
         # Two HTTP servers can't share a port.
         alone = is_server(self._function) and not is_async(self._function)
-        loaded = {"slots": self._slots, "alone": alone, "signal": self.stops_by_signal}
+        loaded = {"slots": self._slots, "alone": alone, "sequential": self.is_sequential}
         worker_link.send(self._link, {"loaded": loaded})
 
     def _begin(self, message: dict[str, Any]) -> CallContext:
@@ -129,23 +130,38 @@ class _Runner:
 class SequentialRunner(_Runner):
     """Runs one call at a time, in the main thread."""
 
-    stops_by_signal = True
+    is_sequential = True
     _running = ""
 
     def serve(self) -> NoReturn:
         self._clock = worker.uncontended_clock(self._function, keep_open=True)
+        self._pipes = call_batch.OutputPipes()
         signal.signal(STOP_SIGNAL, self._stop)
         self._send_loaded()
         while (received := worker_link.receive(self._link)) is not None:
             message, body = received
             if "call" in message:
-                self._run(message, body)
+                worker_link.send_outcome(self._link, *self._run(message["call"], body))
+            elif "batch" in message:
+                calls = call_batch.unpack(message, worker_link.require_body(body))
+                self._run_batch(calls, message["until"])
             elif "end" in message:
                 worker.exit_process(0)
         os._exit(0)
 
-    def _run(self, message: dict[str, Any], body: bytes | None) -> None:
-        call = message["call"]
+    def _run_batch(self, calls: list[tuple[dict[str, Any], bytes]], until: float) -> None:
+        for (call, body), following in zip_longest(calls, calls[1:]):
+            outcome, result_body = self._run(call, body)
+            is_small = len(result_body or b"") <= worker_link.MAX_INLINE_BYTES
+            if not (following and "answer" in outcome and is_small and self._pipes.are_empty()):
+                worker_link.send_outcome(self._link, outcome, result_body)
+                return
+            worker_link.send(self._link, {**outcome, "more": True}, result_body)
+            if time.monotonic() >= until:
+                worker_link.send(self._link, {"skipped": following[0]["id"]})
+                return
+
+    def _run(self, call: dict[str, Any], body: bytes | None) -> Outcome:
         call["outlet"] = self._link, 0, self._max_body
         # Programs that the handler starts inherit the variable.
         if trace := call.get("traceparent"):
@@ -166,7 +182,7 @@ class SequentialRunner(_Runner):
         usage = {"cpu_us": int((worker.cpu_seconds() - cpu_start) * 1e6)}
         if clock:
             usage["uncontended_us"] = max(0, clock.now_us() - started_us)
-        worker_link.send_outcome(self._link, {"slot": 0, **outcome, "process": usage}, result_body)
+        return {"slot": 0, **outcome, "process": usage}, result_body
 
     def _stop(self, *_: object) -> None:
         """Handle the signal that follows a "stop" message. The call may have finished by now."""

@@ -27,7 +27,7 @@ from funker_runtime.isolation.worker_events import (
 from funker_runtime.worker_output import Output
 
 if TYPE_CHECKING:
-    from funker.protocol.messages import Call
+    from funker_runtime.events import Start
     from funker_runtime.log import Log
 
 
@@ -73,7 +73,8 @@ class ContainerIsolation:
             events.append(Died(how, tail, killed=self._killed, process=self._usage))
         return events
 
-    def start(self, call: Call, _: int, body: bytes | socket.socket) -> None:
+    def start(self, start: Start, body: bytes | socket.socket) -> None:
+        call = start.call
         self._output.begin(call.id)
         self._cpu_start = linux.cpu_seconds(self._pid)
         self._send({"call": worker_link.call_header(call)}, body)

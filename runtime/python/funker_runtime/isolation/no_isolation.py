@@ -27,6 +27,8 @@ import select
 import signal
 import socket
 import time
+from collections.abc import Iterator
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 import zmq
@@ -43,6 +45,7 @@ from funker_runtime.events import (
     SharedProcessCrashed,
 )
 from funker_runtime.invocation import worker_link
+from funker_runtime.isolation.call_batch import MAX_BATCH_CALLS, Batch
 from funker_runtime.isolation.concurrent_calls import STOP_SIGNAL
 from funker_runtime.isolation.crash_attribution import CrashAttribution
 from funker_runtime.isolation.recycling import RecyclingPolicy
@@ -60,6 +63,7 @@ from funker_runtime.worker_output import TAIL_BYTES, CallOutput, Output
 
 if TYPE_CHECKING:
     from funker.protocol.messages import Call
+    from funker_runtime.events import Start
     from funker_runtime.log import Log, Source
     from funker_runtime.settings import Settings
 
@@ -73,7 +77,7 @@ MIN_STABLE_UPTIME_S = 1.0
 #: that the server resumes, and recycling is retried later.
 DRAIN_TIMEOUT_S = 5.0
 #: Maximum messages to read from a process per poll.
-_BATCH_SIZE = 64
+_MAX_MESSAGES_PER_POLL = 64
 
 
 class NoIsolation:
@@ -109,6 +113,10 @@ class NoIsolation:
         #: The most recent call of each slot.
         self._last_calls: dict[int, RunningCall] = {}
         self._slot_count = 0
+        #: The batch from which the current process may still start calls, and the next one's size.
+        self._batch: Batch | None = None
+        self._batch_size = MAX_BATCH_CALLS
+        self._may_begin_batch = False
         self._recycling = self._new_recycling_policy()
         self._due = NEVER
         self._epoll = select.epoll()
@@ -129,12 +137,21 @@ class NoIsolation:
     def wakeup(self) -> float:
         return self._due
 
-    def events(self, ready: dict[Any, int]) -> list[Event]:
+    def events(self, ready: dict[Any, int]) -> Iterator[Event]:
+        self._may_begin_batch = True
+        yield from self._polled_events(ready)
+        self._may_begin_batch = False  # the main loop has other work between two batches
+        while self._batch is not None:
+            yield from self._batch_events(self._batch)
+
+    def _polled_events(self, ready: dict[Any, int]) -> list[Event]:
         events: list[Event] = []
         if self._epoll.fileno() in ready:
             for fd, event_mask in self._epoll.poll(0):
                 if (process := self._processes.get(fd)) is not None:
-                    self._receive(process, events)
+                    # A sequential worker rarely has a second message, and the poll would report it.
+                    limit = 1 if process.is_sequential else _MAX_MESSAGES_PER_POLL
+                    self._receive(process, events, limit=limit)
                     if event_mask & select.EPOLLOUT:
                         process.flush()
                 elif fd == self._control.fileno():
@@ -146,21 +163,56 @@ class NoIsolation:
             self._on_tick(events)
         return events
 
-    def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
+    def start(self, start: Start, body: bytes | socket.socket) -> None:
         process = self._current
         assert process is not None
+        call, slot = start.call, start.slot
         self._idle_slots.discard(slot)
-        if self._slot_count == 1:
-            process.output.begin(call.id)  # all output belongs to this call
-        if slot in self._last_calls:
-            self._last_calls[
-                slot
-            ].is_abandoned = True  # ignore late messages from the previous call
-        self._last_calls[slot] = process.calls[slot] = RunningCall(call.id, time.monotonic())
+        if slot in self._last_calls:  # ignore late messages from the previous call
+            self._last_calls[slot].is_abandoned = True
+        running = RunningCall(call.id, time.monotonic())
+        self._last_calls[slot] = process.calls[slot] = running
         process.call_count += 1
-        process.send({"slot": slot, "call": worker_link.call_header(call)}, body)
         if process.call_count == self._recycling.max_calls:
             self._due = 0.0
+        if self._batch is not None:
+            running.batched = self._batch.remaining.popleft()  # the worker has it already
+            assert running.batched is call
+            process.output.attribute_to(call.id)
+            if not self._batch.remaining:
+                self._end_batch(self._batch, process)
+            return
+        if self._slot_count == 1:
+            process.output.begin(call.id)  # all output belongs to this call
+        if len(calls := self._calls_for_batch(start, process)) > 1:
+            self._batch = Batch(calls)
+            process.output.pause()
+            process.send(*self._batch.message())
+        else:
+            process.send({"slot": slot, "call": worker_link.call_header(call)}, body)
+
+    def _calls_for_batch(self, start: Start, process: SharedProcess) -> list[Call]:
+        if not (start.following and self._may_begin_batch and process.is_sequential):
+            return []
+        calls = [start.call, *start.following[: self._batch_size - 1]]
+        return [*takewhile(_fits_into_batch, calls)]
+
+    def _batch_events(self, batch: Batch) -> list[Event]:
+        """Wait for the worker's next message, and end the batch if it can't come in time."""
+        process = self._current
+        assert process is not None
+        events: list[Event] = []
+        is_late = time.monotonic() > batch.until  # before the last look at the link
+        if has_message := process.wait_for_message(batch.until):
+            self._receive(process, events, limit=1)
+        if process.is_gone or (is_late and not has_message):
+            self._end_batch(batch, process)
+        return events
+
+    def _end_batch(self, batch: Batch, process: SharedProcess) -> None:
+        self._batch = None
+        self._batch_size = batch.next_size
+        process.output.resume()
 
     def release(self, _: int) -> None:
         """Do nothing: the process stays alive for the next call."""
@@ -177,7 +229,7 @@ class NoIsolation:
                 running.stop_deadline = now + STOP_TIMEOUT_S
                 self._due = min(self._due, running.stop_deadline)
                 process.send({"slot": slot, "stop": running.id})
-                if process.stops_by_signal:
+                if process.is_sequential:
                     process.signal(STOP_SIGNAL)
 
     def close(self) -> None:
@@ -191,12 +243,14 @@ class NoIsolation:
             ):
                 return
 
-    def _receive(self, process: SharedProcess, events: list[Event]) -> bool:
-        """Process a batch of messages. Return whether more may be pending."""
-        limit = self._settings.max_body + 1
+    def _receive(
+        self, process: SharedProcess, events: list[Event], *, limit: int = _MAX_MESSAGES_PER_POLL
+    ) -> bool:
+        """Process up to `limit` messages. Return whether more may be pending."""
+        size = self._settings.max_body + 1
         try:
-            for _ in range(_BATCH_SIZE):
-                received = worker_link.receive(process.link, flags=socket.MSG_DONTWAIT, limit=limit)
+            for _ in range(limit):
+                received = worker_link.receive(process.link, flags=socket.MSG_DONTWAIT, limit=size)
                 if received is None:
                     with contextlib.suppress(FileNotFoundError):  # unregistered already
                         self._epoll.unregister(process.link)
@@ -216,6 +270,9 @@ class NoIsolation:
     def _on_message(
         self, process: SharedProcess, message: Any, body: bytes | None, events: list[Event]
     ) -> None:
+        if "skipped" in message:
+            self._on_skipped(process, message["skipped"], events)
+            return
         if "loaded" in message:
             self._on_loaded(process, events, **message["loaded"])
             return
@@ -242,6 +299,11 @@ class NoIsolation:
             else:
                 events.append(started)
             return
+        if self._batch is not None:
+            if "more" in message:
+                self._on_batched_result(process, message, body, events)
+                return
+            self._end_batch(self._batch, process)
         if not running.is_abandoned and "stopped" not in message:
             after = process.output if self._slot_count == 1 else None
             log_message = functools.partial(self._log.message, call=running.id, after=after)
@@ -256,6 +318,25 @@ class NoIsolation:
             self._due = min(self._due, process.output_deadline)
             return
         self._on_call_ended(process, slot, events)
+
+    def _on_batched_result(
+        self, process: SharedProcess, message: Any, body: bytes | None, events: list[Event]
+    ) -> None:
+        """Handle the result of a call that has printed nothing."""
+        events.append(event_from(message, body, 0, self._log.message))
+        self._crashes.on_call_ended(process.calls.pop(0).started_at, time.monotonic())
+        self._fill(0, events)
+
+    def _on_skipped(self, process: SharedProcess, id: str, events: list[Event]) -> None:
+        """Send a call again if it counts as started, although its batch has ended before it."""
+        running = process.calls.get(0)
+        if running is None or running.id != id or (call := running.batched) is None:
+            return
+        running.batched = None
+        if running.stopped_at < NEVER:
+            self._on_message(process, {"slot": 0, "stopped": True}, None, events)
+        else:
+            process.send({"slot": 0, "call": worker_link.call_header(call)}, call.body or b"")
 
     def _on_print(self, running: RunningCall | None, message: Any, data: bytes) -> None:
         if running is None or running.id != message["id"]:
@@ -381,10 +462,10 @@ class NoIsolation:
         events: list[Event],
         *,
         slots: int,
-        signal: bool,
+        sequential: bool,
         alone: bool,
     ) -> None:
-        process.stops_by_signal = signal
+        process.is_sequential = sequential
         process.is_exclusive = alone
         process.loaded_at = time.monotonic()
         process.kill_at = NEVER
@@ -539,3 +620,7 @@ class NoIsolation:
         self._vacate_idle_slots("is replaced", events)
         if current.is_done:
             self._shut_down(current)
+
+
+def _fits_into_batch(call: Call) -> bool:
+    return not call.upload and len(call.body or b"") <= worker_link.MAX_INLINE_BYTES

@@ -38,7 +38,7 @@ from funker_runtime.sandbox import process_priorities
 from funker_runtime.worker_output import Output
 
 if TYPE_CHECKING:
-    from funker.protocol.messages import Call
+    from funker_runtime.events import Start
     from funker_runtime.log import Log, Source
     from funker_runtime.sandbox.shared_memory import CallStartTimes
 
@@ -153,11 +153,12 @@ class ProcessIsolation:
                 self._on_death(slot_worker, signal.SIGKILL, events, supervisor_died=True)
         return events
 
-    def start(self, call: Call, slot: int, body: bytes | socket.socket) -> None:
-        slot_worker = self._slot_workers[slot]
+    def start(self, start: Start, body: bytes | socket.socket) -> None:
+        call = start.call
+        slot_worker = self._slot_workers[start.slot]
         assert slot_worker.output is not None
         slot_worker.output.begin(call.id)
-        self._start_times.record(slot)
+        self._start_times.record(start.slot)
         self._send(slot_worker, {"call": worker_link.call_header(call)}, body)
 
     def release(self, slot: int) -> None:

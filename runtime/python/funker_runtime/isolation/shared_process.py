@@ -6,6 +6,7 @@ import contextlib
 import select
 import signal
 import socket
+import time
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ from funker_runtime.invocation import worker_link
 from funker_runtime.worker_output import CallOutput, Output
 
 if TYPE_CHECKING:
+    from funker.protocol.messages import Call
     from funker_runtime.log import Log
 
 NEVER = float("inf")
@@ -20,6 +22,7 @@ NEVER = float("inf")
 
 class RunningCall:
     __slots__ = (
+        "batched",
         "has_result",
         "id",
         "is_abandoned",
@@ -45,6 +48,8 @@ class RunningCall:
         #: Whether the call has ended for its caller, although the handler may still be running.
         self.is_abandoned = False
         self.has_result = False
+        #: The call, if it was sent in a batch, where the worker may still skip it.
+        self.batched: Call | None = None
 
 
 class SharedProcess:
@@ -56,12 +61,14 @@ class SharedProcess:
         # Messages queued while the socket buffer is full. A hung process reads nothing, and the
         # main process must never block.
         self._unsent: deque[tuple[dict[str, Any], bytes | socket.socket | None]] = deque()
+        self._link_poller = select.poll()
+        self._link_poller.register(self.link, select.POLLIN)
         self._epoll = epoll
         self._watched = select.EPOLLIN
         epoll.register(self.link, self._watched)
         self.output = Output(out, err, log)
-        #: Whether stopping a call requires a signal.
-        self.stops_by_signal = False
+        #: Whether it runs one call at a time, so that it takes batches, and stops by a signal.
+        self.is_sequential = False
         #: Whether the process holds a port, so that its successor can't run alongside it.
         self.is_exclusive = False
         self.loaded_at = NEVER
@@ -97,6 +104,10 @@ class SharedProcess:
             self._watched = watched
             with contextlib.suppress(FileNotFoundError):  # closed by the process
                 self._epoll.modify(self.link, watched)
+
+    def wait_for_message(self, until: float) -> bool:
+        """Block until the link is readable, and return whether it is. Checks even after `until`."""
+        return bool(self._link_poller.poll(max(0.0, until - time.monotonic()) * 1000))
 
     def signal(self, signum: int) -> None:
         with contextlib.suppress(ProcessLookupError):
