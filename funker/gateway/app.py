@@ -54,7 +54,6 @@ from funker.protocol.errors import (
     RouterUnavailable,
     call_error,
 )
-from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.key_permissions import ASYNC, is_reserved
 from funker.protocol.messages import Call, Error, Result
 from funker.telemetry.proxy_stats import STALE_ACCESS
@@ -278,14 +277,13 @@ class App:
                     call = await _validate_job(call, self._router)
                 if self._tracer is not None:
                     call, span = self._tracer.begin(call, request)
-                call = call.replace(stream=WINDOW_BYTES)
                 outcome = await self._outcome(call, body_stream)
                 while isinstance(outcome, Error) and outcome.code == STALE_ACCESS:
                     if not (outcome.retry_safe and await self._refresher.refresh()):
                         raise RouterUnavailable(outcome.message, hint=outcome.hint)
                     request = self._request(target, cycle.head)
                     repeated = request.call(body, self._timeout_s, upload=call.upload)
-                    call = repeated.replace(traceparent=call.traceparent, stream=call.stream)
+                    call = repeated.replace(traceparent=call.traceparent)
                     outcome = await self._outcome(call, body_stream)
                 if isinstance(outcome, AsyncStreamReader):
                     http = outcome.head.http or {"status": 200}

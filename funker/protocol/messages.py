@@ -107,7 +107,7 @@ def _are_headers(value: object) -> bool:
 def _is_http_request(value: object) -> bool:
     return (
         type(value) is dict
-        and all(_is_str(value.get(name)) for name in ("method", "path", "query"))
+        and type(value.get("method")) is type(value.get("path")) is type(value.get("query")) is str
         and _are_headers(value.get("headers"))
     )
 
@@ -167,11 +167,11 @@ class Message:
 
     def __init__(self, **values: Any) -> None:
         merged = self._defaults | values
-        if len(merged) != len(self._field_names) or merged.keys() != self._field_names:
+        if len(merged) != len(self._field_names) or not self._field_names.issuperset(values):
             expected = sorted(self._field_names)
             got = sorted(values)
             raise TypeError(f"{type(self).__name__} takes {expected}, got {got}")
-        self.__dict__.update(merged)
+        object.__setattr__(self, "__dict__", merged)
 
     def __setattr__(self, name: str, value: object) -> NoReturn:
         raise AttributeError(f"{type(self).__name__} is frozen; use replace({name}=...)")
@@ -188,7 +188,7 @@ class Message:
     def replace(self, **changes: Any) -> Self:
         """Return a copy with some fields changed."""
         copy = type(self).__new__(type(self))
-        copy.__dict__.update(self.__dict__, **changes)
+        object.__setattr__(copy, "__dict__", self.__dict__ | changes)
         if len(copy.__dict__) != len(self._field_names):
             return type(self)(**copy.__dict__)  # raises a TypeError that names the unknown field
         return copy
@@ -689,7 +689,7 @@ def decode(frames: Sequence[bytes]) -> Message:
         missing = [name for name in cls._validators if name not in values]
         raise ProtocolError(f"{cls.kind} lacks {', '.join(missing)}")
     message = cls.__new__(cls)
-    message.__dict__.update(values)  # already validated, so skip `__init__`
+    object.__setattr__(message, "__dict__", values)  # already validated, so skip `__init__`
     return message
 
 

@@ -6,9 +6,11 @@ headers are in the call's `http` field. docs/guides/http.md documents the behavi
 
 from __future__ import annotations
 
+import os
 import re
+from itertools import chain
 
-from funker.client.call_encoding import request
+from funker.client.call_encoding import milliseconds
 from funker.gateway.http.parser import Head
 from funker.gateway.http.types import Header
 from funker.gateway.request import user_agents
@@ -19,8 +21,9 @@ from funker.gateway.request.routes import Target
 from funker.gateway.request.sessions import Sessions
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import CallError, FunctionNotFound
+from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.http_tokens import PUBLIC_PATH_CREDENTIAL
-from funker.protocol.messages import BYTES, JSON, Call, encode
+from funker.protocol.messages import BYTES, JSON, Call, encode, is_id
 from funker.spec.parse.values import SpecError, parse_duration
 
 URL_HINT = "The URL of a function is /function/NAME."
@@ -35,7 +38,6 @@ _MAX_JSON_EXPANSION = 6
 
 _PREFIX_HEADER = b"x-forwarded-prefix"
 is_function_name = re.compile(r"[-\w.:]{1,128}", re.ASCII).fullmatch
-_is_id = re.compile(r"[0-9a-f]{32}").fullmatch
 _is_request_id = re.compile(r"[!-~]{1,128}").fullmatch
 
 #: The default for `Request`: trusts no proxy.
@@ -154,7 +156,7 @@ class Request:
         """Create the call, with a deadline of at most `timeout_s`.
 
         `upload` means that the body follows as a stream. Raises `FunctionNotFound` for an invalid
-        name, `PayloadTooLarge` or `HeadersTooLarge`.
+        name, or `HeadersTooLarge`.
         """
         function = self.target.function
         path = self.function_path
@@ -164,26 +166,31 @@ class Request:
         content_type = self._header(b"content-type") or default_type
         timeout = self.client_timeout()
         deadline = timeout_s if timeout is None else min(timeout, timeout_s)
-        base_call = request(function, body, content_type, deadline=deadline)
-        self.request_id = self.request_id or base_call.id
+        id = os.urandom(16).hex()
+        self.request_id = self.request_id or id
         headers = [
             [name.decode("latin-1"), value.decode("latin-1")]
             for name, value in self.function_headers()
             if name != b"expect"
         ]
         query = self.query.decode("latin-1")
-        http = {"method": self.method, "path": path, "query": query, "headers": headers}
-        call = base_call.replace(
-            http=http,
+        call = Call(
+            id=id,
+            function=function,
+            deadline_ms=milliseconds(deadline),
+            content_type=content_type,
+            http={"method": self.method, "path": path, "query": query, "headers": headers},
             credential=self.credential,
             access_tag=self.function.access_tag,
             traceparent=self.traceparent,
-            parent=self.parent if _is_id(self.parent) else None,
+            parent=self.parent if self.parent and is_id(self.parent) else None,
             firm=timeout is not None,
+            stream=WINDOW_BYTES,
             upload=upload,
             probe=self.is_probe,
+            body=body,
         )
-        size = len(path) + len(query) + sum(len(name) + len(value) for name, value in headers)
+        size = len(path) + len(query) + sum(map(len, chain.from_iterable(headers)))
         if size * _MAX_JSON_EXPANSION > MAX_CALL_HEADER_BYTES // 2 and (
             len(encode(call.replace(body=None))[1]) > MAX_CALL_HEADER_BYTES
         ):
