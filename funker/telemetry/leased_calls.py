@@ -26,6 +26,8 @@ class LeaseTerms(NamedTuple):
     record: bool
     #: How many calls each replica may have at a time.
     concurrency: int
+    #: How many calls a replica gets before the next replica gets any. Calls in a batch cost less.
+    batch_size: int
     #: The image of each replica that the lease is for, by the replica's name.
     images: Mapping[str, str]
 

@@ -105,13 +105,14 @@ class LeasedCaller:
 
     # The replicas' connections
 
-    def on_lease_accepted(self, id: str, connection: ReplicaConnection) -> bool:
-        if (lease := self._leases.get(id)) is None:
-            return False
+    def on_lease_accepted(self, accept: Accept, connection: ReplicaConnection) -> None:
+        if (lease := self._leases.get(accept.id)) is None or not accept.replica:
+            return
         if not connection.replica:
+            connection.replica = accept.replica
+            connection.admit()
             self._connections.append(connection)
-        lease.links.append(connection)
-        return True
+        lease.add(connection)
 
     def on_response(self, sent: SentCall, response: Response) -> None:
         if isinstance(response, Result):

@@ -34,9 +34,7 @@ Response = Result | Busy | Accept
 
 
 class Owner(Protocol):
-    def on_lease_accepted(self, id: str, connection: ReplicaConnection) -> bool:
-        """Add the connection to a lease. Return False if there is no such lease."""
-
+    def on_lease_accepted(self, accept: Accept, connection: ReplicaConnection) -> None: ...
     def on_response(self, sent: SentCall, response: Response) -> None: ...
     def on_output(self, output: Output, replica: str) -> None: ...
 
@@ -78,10 +76,8 @@ class ReplicaConnection(GrantConnection):
                 if type(message) is Busy:
                     self._pause(BUSY_PAUSE_S)
                 self._owner.on_response(self._unanswered.pop(message.id), message)
-            case Accept(id=id, replica=replica) if replica:
-                if self._owner.on_lease_accepted(id, self):
-                    self.replica = replica
-                    self.admit()
+            case Accept():
+                self._owner.on_lease_accepted(message, self)
             case Output():
                 self._owner.on_output(message, self.replica)
             case Bye(session=session):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from bisect import insort
 from typing import Generic, Protocol, TypeVar
 
 from funker.protocol.grants.limits import GRANT_TTL_S, HANDOVER_AFTER_S, MAX_GRANTED_BODY_BYTES
@@ -46,19 +47,25 @@ class CallLease(Generic[L]):
         self.expires_at = now + GRANT_TTL_S
         #: None until the router has granted the lease.
         self.terms: LeaseTerms | None = None
-        #: The connections of the replicas that have accepted the lease.
-        self.links: list[L] = []
+        # The connections of the replicas that have accepted the lease.
+        self._links: list[L] = []
+
+    def add(self, link: L) -> None:
+        """Add a replica that has accepted the lease. All gateways prefer the same replicas."""
+        insort(self._links, link, key=lambda link: link.replica)
 
     def select(self, now: float) -> L | None:
-        """Return the usable connection with the fewest calls, if one has room for another."""
-        if self.terms is None or now >= self.expires_at:
+        """Return the first usable connection with the fewest full batches, if one has room."""
+        if (terms := self.terms) is None or now >= self.expires_at:
             return None
         best = None
-        fewest = self.terms.concurrency
-        for link in self.links:
-            if now >= link.paused_until and (calls := len(link)) < fewest:
+        fewest_batches = math.inf
+        for link in self._links:
+            calls = len(link)
+            has_room = calls < terms.concurrency and now >= link.paused_until
+            if has_room and calls // terms.batch_size < fewest_batches:
                 best = link
-                fewest = calls
+                fewest_batches = calls // terms.batch_size
         return best
 
 

@@ -41,6 +41,8 @@ MAX_CALL_INTERVAL_S = 0.005
 MAX_BACKLOG_S = 0.02
 #: The upper bound of that number, unless the replica has more slots.
 MAX_CONCURRENCY = 64
+#: A call may wait this long in one replica although another one is idle.
+MAX_BATCH_S = 0.004
 #: Maximum number of replicas per lease. A gateway process can't keep more of them busy.
 MAX_REPLICAS_PER_LEASE = 8
 
@@ -84,7 +86,9 @@ class CallLeases:
         caller = self._access.caller(peer, query.credential)
         self._grants.record(caller, now)
         images = {replica.ready.replica: replica.ready.image for replica in replicas}
-        terms = LeaseTerms(pool.function, caller, pool.policy.record, concurrency, images)
+        batch_size = max(1, int(MAX_BATCH_S / _service_s(pool)))
+        record = pool.policy.record
+        terms = LeaseTerms(pool.function, caller, record, concurrency, batch_size, images)
         lease = Lease(
             id=query.id, endpoint=query.endpoint, caller=caller, max_answer=self._max_body
         )
@@ -121,7 +125,8 @@ class CallLeases:
         has_canary = self._replicas.policy(canary_of(function)).share > 0
         if has_canary or pool.spare_concurrency < math.inf or pool.deadlock is not None:
             return None
-        return pool
+        # A retry avoids a replica that was queried for the outcome, so it could wait for seconds.
+        return None if pool.policy.retries else pool
 
 
 def _select_replicas(pool: FunctionPool, id: str, now: float) -> list[Replica]:
@@ -137,12 +142,17 @@ def _select_replicas(pool: FunctionPool, id: str, now: float) -> list[Replica]:
     return usable[:MAX_REPLICAS_PER_LEASE]
 
 
+def _service_s(pool: FunctionPool) -> float:
+    """Return how long a call occupies a slot, or infinity if that isn't known yet."""
+    service_s = pool.demand.uncontended.value
+    return math.inf if service_s is None else max(service_s, MIN_SLOT_TIME_S)
+
+
 def _concurrency(pool: FunctionPool) -> int:
     """Return how many calls a gateway may send each replica at a time. 0 if they are too slow."""
-    service_s = pool.demand.uncontended.value
-    if service_s is None or service_s > pool.slots * MAX_CALL_INTERVAL_S:
+    if _service_s(pool) > pool.slots * MAX_CALL_INTERVAL_S:
         return 0
-    backlog = int(pool.slots * MAX_BACKLOG_S / max(service_s, MIN_SLOT_TIME_S))
+    backlog = int(pool.slots * MAX_BACKLOG_S / _service_s(pool))
     return min(backlog, max(pool.slots, MAX_CONCURRENCY))
 
 

@@ -124,6 +124,7 @@ class Gateway:
         code = (
             "from funker.gateway import app, server, sockets; "
             "from funker.gateway.http import connection, listener, parser; "
+            "from funker.gateway.leased import leases; "
             f"from funker.gateway.response import streaming; {changes}server.main()"
         )
         self.process = Popen(

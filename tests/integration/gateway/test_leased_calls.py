@@ -1,0 +1,458 @@
+"""Calls under a lease, between a real gateway, router and replicas.
+
+A request that starts while the router is stopped must have used a lease.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import json
+import os
+import random
+import signal
+import socket
+import sys
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+
+import pytest
+import zmq
+
+from funker.client.transport.threaded import Routed
+from funker.protocol.http_tokens import credential
+from funker.protocol.key_files import client_keys
+from funker.protocol.key_permissions import Key
+from tests import releases
+from tests.integration.client.conftest import Hub
+from tests.integration.gateway.conftest import report
+from tests.limits import NEVER_S, without_limits
+from tests.waiting import PATIENCE, until
+
+TOKEN = "fk_" + "0" * 43
+HANDLER = """
+import os, subprocess, time
+import funker
+
+SHARED = os.path.join(os.path.dirname(__file__), "../shared")
+
+def log_start(tag):
+    with open(f"{SHARED}/ledger", "a") as ledger:
+        ledger.write(f"{tag}\\n")
+
+def work(do="return", tag="", seconds=0):
+    log_start(tag)
+    time.sleep(float(seconds))
+    while do == "wait" and not os.path.exists(f"{SHARED}/go"):
+        time.sleep(0.01)
+    if do == "print":
+        print(f"printed by {tag}")
+    if do == "run":
+        subprocess.run(["echo", f"printed by {tag}"])
+    if do == "raise":
+        raise ValueError("no")
+    if do == "exit":
+        os._exit(3)
+    if do == "stream":
+        return (f"chunk {n}\\n" for n in range(3))
+    if do == "large":
+        return "x" * 200_000
+    if do == "status":
+        return funker.Response("gone", status=410, headers={"x-own": "1"})
+    return do
+"""
+PLAIN = HANDLER + "handle = work"
+ASYNC = """
+import asyncio
+
+async def handle(do="return", tag="", seconds=0):
+    return await asyncio.to_thread(work, do, tag, seconds)
+"""
+#: The code and the variables of each kind of replica.
+KINDS = {
+    "sequential": (PLAIN, {"FUNKER_ISOLATION": "none"}),
+    "threads": (PLAIN, {"FUNKER_ISOLATION": "none", "FUNKER_SLOTS": "4"}),
+    "async": (HANDLER + ASYNC, {"FUNKER_ISOLATION": "none"}),
+    "process": (PLAIN, {"FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "2"}),
+}
+JAVASCRIPT = """
+import {appendFileSync} from 'node:fs'
+export function handle({tag = '', do: action = 'return'}) {
+  appendFileSync('../shared/ledger', tag + '\\n')
+  if (action === 'raise') throw new Error('no')
+  return action
+}
+"""
+#: With these, every function gets a lease, however slow the machine is, and keeps it.
+ROUTER_LIMITS = [
+    f"funker.router.core.call_leases:{name}"
+    for name in ("MAX_CALL_INTERVAL_S", "MAX_BACKLOG_S", "GRANT_TTL_S")
+]
+REPLICA_LIMITS = ["funker_runtime.leases.lease_table:GRANT_TTL_S"]
+GATEWAY_LIMITS = {
+    "leases.MIN_SCORE": 1,
+    "leases.MAX_QUICK_MS": NEVER_S,
+    "leases.GRANT_TTL_S": NEVER_S,
+    "leases.RENEWAL_INTERVAL_S": 0.2,
+}
+
+
+@pytest.fixture
+def hub(tmp_path, environment):
+    hub = Hub(tmp_path, environment, f"ipc://{tmp_path}/router")
+    hub.start(without=ROUTER_LIMITS)
+    yield hub
+    hub.stop()
+
+
+class Site:
+    """The function `work` behind a gateway."""
+
+    def __init__(self, hub, gateway, ledger):
+        self.hub = hub
+        self.gateway = gateway
+        self._ledger = ledger
+        self._tags = map("t{}".format, itertools.count())
+        self.threads = ThreadPoolExecutor(16)
+        keys = client_keys({"FUNKER_KEY_FILE": str(hub.client_file)})
+        self.router = Routed(hub.endpoint, keys=keys)
+
+    def close(self):
+        self.threads.shutdown(cancel_futures=True)
+        self.router.close()
+
+    def request(self, do="return", *, tag="", seconds=0, **headers):
+        body = {"do": do, "tag": tag, "seconds": seconds}
+        return self.gateway("/function/work", body, authorization=f"Bearer {TOKEN}", **headers)
+
+    def runs(self):
+        return Counter(self._ledger.read_text().split())
+
+    def status(self):
+        return self.router.query("status")["functions"]["work"]
+
+    def record(self, response):
+        def finished():
+            record = self.router.query("call", id=response.headers["x-call-id"])
+            return record if record and "at" in record else None
+
+        return until(finished, "the call's record")
+
+    def get_lease(self):
+        before = self.status().get("leased", 0)
+        until(lambda: self.request() and self.status().get("leased", 0) > before, "a leased call")
+
+    @contextlib.contextmanager
+    def router_stopped(self):
+        self.hub.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.hub.process.send_signal(signal.SIGCONT)
+
+    def start_leased(self, send):
+        """Have `send(tag=…)` start a call under a lease. Return its future and its tag."""
+        self.get_lease()
+        for tag in self._tags:
+            with self.router_stopped(), contextlib.suppress(AssertionError):
+                response = self.threads.submit(send, tag=tag)
+                until(lambda: tag in self.runs(), within=1.0)  # noqa: B023
+                return response, tag
+            # A busy machine has made the replica return the call. Try again.
+            response.result(PATIENCE)
+        raise AssertionError
+
+    def leased(self, do="return", **options):
+        response, tag = self.start_leased(functools.partial(self.request, do, **options))
+        return response.result(PATIENCE), tag
+
+
+@pytest.fixture
+def keys(gateway_key):
+    """The gateway's key, and the client's."""
+    public = zmq.curve_keypair()[0].decode()
+    return [gateway_key[1], Key("shop", public, call=["work"], token=credential(TOKEN))]
+
+
+@pytest.fixture
+def site(hub, start, gateway_key, keys, tmp_path):
+    (tmp_path / "shared").mkdir()
+    (tmp_path / "shared/ledger").touch()
+    report(hub, keys)
+    gateway = start(FUNKER_KEY_FILE=gateway_key[0], **GATEWAY_LIMITS)
+    with contextlib.closing(Site(hub, gateway, tmp_path / "shared/ledger")) as site:
+        yield site
+        (tmp_path / "shared/go").touch()
+
+
+@pytest.fixture
+def replica(function, tmp_path):
+    def start(kind="sequential", **variables):
+        code, own = KINDS[kind]
+        command = without_limits("funker_runtime", *REPLICA_LIMITS)
+        if kind == "process":
+            variables["FUNKER_WRITABLE"] = str(tmp_path / "shared")
+        return function(code, name="work", command=command, **own | variables)
+
+    return start
+
+
+def visible(response):
+    """Return what must not depend on a call's path."""
+    varying = ("date", "x-call-id", "x-start-time", "x-duration-seconds")
+    headers = {name: value for name, value in response.headers.items() if name not in varying}
+    return response.status, headers, response.body
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_leased_call_has_the_same_response_and_record_as_a_routed_one(site, replica, kind):
+    replica(kind)
+    stable = ("function", "outcome", "caller", "source", "method", "path", "status", "message")
+
+    for do in ("return", "status", "raise", "stream", "large", "exit"):
+        # A nested call is always routed.
+        routed = site.request(do, x_parent_call_id="0" * 32)
+        leased, tag = site.leased(do)
+
+        assert visible(leased) == visible(routed), do
+        assert site.runs()[tag] == 1
+        records = [site.record(response) for response in (leased, routed)]
+        for name in (*stable, "attempt", "answer_size"):
+            assert records[0].get(name) == records[1].get(name), (do, name)
+
+
+@pytest.mark.smoke
+def test_results_need_no_router_and_are_recorded_afterwards(site, replica):
+    replica()
+    response, _ = site.start_leased(site.request)
+    assert site.record(response.result(PATIENCE))["outcome"] == "ok"
+    assert site.status()["leased"] >= 1
+
+
+def test_javascript_uses_leases(site, function):
+    # The handler must exist before the replica starts.
+    *python, program, module = without_limits("funker_runtime", *REPLICA_LIMITS)
+    program = f"__import__('pathlib').Path('handler.mjs').write_text({JAVASCRIPT!r})\n{program}"
+    node = str(Path(sys.executable).with_name("node"))
+    command = [*python, program, module]
+    function("", name="work", command=command, FUNKER_ISOLATION="none", FUNKER_JAVASCRIPT=node)
+
+    assert site.leased("hello")[0].body == b"hello"
+    assert site.leased("raise")[0].json()["error"] == "function_error"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_record_of_a_leased_call_has_its_output(site, replica, kind):
+    replica(kind)
+
+    def has_output():
+        response, tag = site.leased("print")
+        return site.record(response)["output"] == f"printed by {tag}\n"
+
+    until(has_output)  # a report doesn't wait long for the output
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_leased_call_is_stopped_at_its_deadline_without_router_and_gateway(
+    site, replica, kind, peer
+):
+    served = replica(kind, FUNKER_SLOTS="1")
+    site.start_leased(functools.partial(site.request, "wait", x_timeout="2s"))
+
+    with site.router_stopped():
+        site.gateway.process.kill()
+        site.gateway.process.communicate()
+        assert peer(served).state("idle")  # the function's own timeout is longer than this waits
+
+
+def test_a_slow_call_is_handed_over_and_others_go_to_another_replica(site, replica, tmp_path):
+    replica()
+    slow, tag = site.start_leased(functools.partial(site.request, "wait"))
+    until(lambda: site.status()["inflight"] == 1, "the router to know of the call")
+
+    blocked = site.threads.submit(site.request, tag="blocked")
+    until(lambda: site.status()["queued"] == 1, "the other call in the router's queue")
+    replica()
+    assert blocked.result(PATIENCE).status == 200
+
+    (tmp_path / "shared/go").touch()
+    assert slow.result(PATIENCE).body == b"wait"
+    assert (site.runs()[tag], site.runs()["blocked"]) == (1, 1)
+
+
+def test_a_leased_call_is_cancelled_when_its_client_disconnects(site, replica):
+    replica()
+    connections = []
+
+    def send(tag):
+        connections.append(socket.create_connection(("127.0.0.1", site.gateway.port)))
+        connections[-1].sendall(f"GET /function/work?do=wait&tag={tag} HTTP/1.1\r\n".encode())
+        connections[-1].sendall(
+            f"Host: localhost\r\nAuthorization: Bearer {TOKEN}\r\n\r\n".encode()
+        )
+
+    site.start_leased(send)
+    for connection in connections:
+        connection.close()
+
+    def outcomes():
+        return [record["outcome"] for record in site.router.query("calls", function="work")]
+
+    until(lambda: "cancelled" in outcomes(), "the cancelled call's record")
+    assert site.request().status == 200
+
+
+def test_an_idempotent_call_in_a_killed_replica_runs_again(site, replica, hub, keys, tmp_path):
+    served = replica()
+    report(hub, keys, work={"calls": {"idempotent": True}})
+    response, tag = site.start_leased(functools.partial(site.request, "wait"))
+
+    os.killpg(served.front, signal.SIGKILL)
+    until(lambda: site.runs()[tag] == 2, "the second run")
+    (tmp_path / "shared/go").touch()
+
+    assert response.result(PATIENCE).status == 200
+
+
+def test_a_call_in_a_killed_replica_is_lost_and_not_repeated(site, replica):
+    served = replica()
+    response, tag = site.start_leased(functools.partial(site.request, "wait"))
+
+    os.killpg(served.front, signal.SIGKILL)
+
+    assert response.result(PATIENCE).json()["error"] == "replica_lost"
+    assert site.runs()[tag] == 1
+    site.get_lease()  # on its successor
+
+
+def test_a_stalled_replica_doesnt_hold_a_request_past_its_deadline(site, replica):
+    served = replica()
+    site.get_lease()
+    os.kill(served.front, signal.SIGSTOP)
+    try:
+        assert site.request(x_timeout="0.3s").json()["error"] == "deadline_exceeded"
+    finally:
+        os.kill(served.front, signal.SIGCONT)
+
+
+def under_load(site, requests, *, meanwhile=lambda: None):
+    """Send these requests from 12 clients. Return each one's response by its tag."""
+    progress = threading.Semaphore(0)
+
+    def send(item):
+        tag, options = item
+        response = site.request(tag=tag, **options)
+        progress.release()
+        return tag, response
+
+    with ThreadPoolExecutor(12) as clients:
+        responses = clients.map(send, requests.items())
+        for _ in range(len(requests) // 3):
+            assert progress.acquire(timeout=PATIENCE)
+        meanwhile()
+        return dict(responses)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_no_call_fails_or_runs_twice_while_a_replica_drains(site, replica, kind):
+    replicas = [replica(kind), replica(kind)]
+    until(lambda: len(site.status()["replicas"]) == 2)
+    site.get_lease()
+    requests = {f"n{n}": {"seconds": 0.001} for n in range(300)}
+
+    def terminate_both():
+        for served in replicas:
+            os.kill(served.front, signal.SIGTERM)
+            assert served.next_exit().status == 0
+
+    responses = under_load(site, requests, meanwhile=terminate_both)
+
+    assert {response.status for response in responses.values()} == {200}
+    assert {site.runs()[tag] for tag in requests} == {1}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"calls": {"max_inflight": 1}}, {"calls": {"retries": 1}}, None],
+    ids=["a concurrency limit", "retries", "the key's removal"],
+)
+def test_a_lease_is_recalled_by(site, replica, hub, keys, change):
+    replica()
+    site.get_lease()
+
+    report(hub, keys if change else keys[:1], work=change or {})
+
+    def is_routed():
+        with site.router_stopped():
+            response = site.threads.submit(site.request)
+            is_waiting = not wait([response], timeout=0.3).done
+        return is_waiting and response.result(PATIENCE).status == (200 if change else 403)
+
+    until(is_routed)  # this test's leases don't expire
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_mixed_calls_run_once_and_keep_their_output_and_errors_apart(site, replica, seed):
+    served = replica(FUNKER_LOG="json")
+    site.get_lease()
+    weights = {"return": 150, "print": 10, "run": 2, "raise": 4, "stream": 4, "exit": 1}
+    choose = random.Random(seed).choices
+    requests = {
+        # Some calls end around the end of a batch's window, and some outlast any wait for a slot.
+        f"n{n}": {"do": do, "seconds": choose([0, 0.003, 0.08], [150, 15, 1])[0]}
+        for n, do in enumerate(choose([*weights], [*weights.values()], k=1200))
+    }
+
+    responses = under_load(site, requests)
+
+    errors = {"raise": "function_error", "exit": "function_crashed"}
+    for tag, response in responses.items():
+        error = None if response.status == 200 else response.json()["error"]
+        assert error == errors.get(requests[tag]["do"]), (tag, response.body)
+    assert {site.runs()[tag] for tag in requests} == {1}
+    expected = {
+        f"printed by {tag}": responses[tag].headers["x-call-id"]
+        for tag, options in requests.items()
+        if options["do"] in ("print", "run")
+    }
+
+    def logged():
+        lines = [json.loads(line) for line in served.stdout().splitlines()]
+        return len(lines) >= len(expected) and {line["text"]: line["call"] for line in lines}
+
+    assert until(logged, "all lines in the log") == expected
+    until(lambda: site.status()["calls"] >= len(requests), "a record of each call")
+
+
+@pytest.fixture
+def last_release(tmp_path_factory):
+    """The variables that run the last release without leases for calls."""
+    tree = releases.unpacked(releases.WITHOUT_ROLLOUT_RECORDS, tmp_path_factory.mktemp("release"))
+    return {"PYTHONPATH": f"{tree}:{tree}/runtime/python", "PYTHONSAFEPATH": "1"}
+
+
+def assert_all_routed(site):
+    requests = {f"n{n}": {} for n in range(300)}
+    responses = under_load(site, requests)
+    assert {response.status for response in responses.values()} == {200}
+    assert {site.runs()[tag] for tag in requests} == {1}
+    assert not site.status().get("leased")
+
+
+def test_a_replica_of_the_last_release_gets_routed_calls(site, function, last_release):
+    function(PLAIN, name="work", FUNKER_ISOLATION="none", **last_release)
+    assert_all_routed(site)
+
+
+def test_gateway_and_replica_work_with_the_router_of_the_last_release(
+    site, hub, keys, replica, last_release
+):
+    hub.stop()
+    hub.environment |= last_release
+    hub.start()
+    report(hub, keys)
+    replica()
+    assert_all_routed(site)
