@@ -31,13 +31,13 @@ class Ticket(NamedTuple):
 
     def encode(self) -> str:
         """Return the text for `Result.ticket`."""
-        return " ".join(map(str, (*self.endpoint, self.credential)))
+        return f"{self.endpoint} {self.credential}"
 
     @classmethod
     def decode(cls, text: str) -> Ticket:
         """Raises `ValueError`."""
-        host, port, fingerprint, credential = text.split(" ", 3)
-        return cls(Endpoint(host, int(port), fingerprint), credential)
+        endpoint, credential = text.split(" ", 1)
+        return cls(Endpoint.parse(endpoint), credential)
 
 
 class _Backoff(NamedTuple):

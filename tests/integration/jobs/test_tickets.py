@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from funker.client import jobs_api
 from funker.client.jobs import build_jobs_call
 from funker.client.transport import pool
 from funker.client.transport.ticket_policy import Ticket
+from funker.deploy.keys import remove_key
 from funker.protocol.grants import pinned_tls
 from funker.protocol.grants.message_stream import MessageReader, pack
 from funker.protocol.messages import JSON, Busy, Call, Message, Result
@@ -203,3 +205,41 @@ def test_a_client_works_with_a_controller_that_has_no_tickets(
     releases.funker(source, environ, "up", "--http", "off")
     releases.funker(source, environ, "deploy", str(handler), "add")
     assert python(machine, CLIENT, "200") == "1 False"
+
+
+def test_once_keys_rm_returns_the_keys_ticket_is_refused(
+    up: Machine, shop_key: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FUNKER_KEY_FILE", str(shop_key))
+    call = build_jobs_call(jobs_api.submit("note", b"{}", JSON, delay=3600))
+    assert isinstance(send_with_new_ticket(call), Result)
+    ticket = new_ticket()
+
+    remove_key(up.backend, "shop")  # not the command, whose start would use up the ticket's time
+
+    assert send(ticket, call) == Busy(id=call.id)
+    with pytest.raises(funker.Unauthorized):
+        funker.submit("note")
+
+
+def test_a_job_service_that_falls_silent_is_left_to_the_router(up: Machine, place: Path) -> None:
+    def is_at_the_router() -> bool:
+        with up.backend.controller() as router:
+            return router.query("call", id=call.id) is not None
+
+    job = funker.function("note").later(delay=3600).submit()
+    use_ticket(up, job.status)
+    call = build_jobs_call(
+        jobs_api.submit("note", json.dumps({"place": str(place)}).encode(), JSON)
+    )
+    pid = up.controller()["jobs"]
+    with ThreadPoolExecutor(1) as threads:
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            outcome = threads.submit(pool.ticketed().run, call, pool.transport().run)
+            until(is_at_the_router, "the call at the router")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert isinstance(outcome.result(), Result)
+    funker.Job(call.id).result(PATIENCE)
+    assert runs(place) == {"0": 1}
