@@ -32,4 +32,3 @@ def test_steps_use_a_ticket(name: str, tmp_path: Path) -> None:
 
     assert funker.ok("jobs", "result", job).json == STEPS
     assert ticket_calls() - before >= STEPS  # half of the requests, as each step makes two
-    funker.ok("rm", name)
