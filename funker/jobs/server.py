@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import signal
@@ -77,6 +78,8 @@ SLOTS = 4096
 DASHBOARD_SLOTS = 64
 #: Timeout for each phase of a graceful shutdown: draining calls, and releasing the lease.
 SHUTDOWN_TIMEOUT_S = 2.0
+#: Net allocations between garbage collections. It can be high because requests create few cycles.
+GC_THRESHOLD = 20_000
 
 
 async def serve(environ: Mapping[str, str]) -> None:
@@ -206,6 +209,8 @@ class NoStore(FunkerError):
 
 def main() -> None:
     process_log.start("funker-jobs")
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
     try:
         uvloop.run(serve(os.environ))
     except NoStore as error:

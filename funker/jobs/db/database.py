@@ -127,6 +127,9 @@ class Database:
 
     def execute(self, statement: Prepared, /, **values: object) -> list[Any]:
         """Run a prepared statement in `transaction`, and return its rows as named tuples."""
+        with self._lock:
+            if self._connection is not None:  # as `transaction` would, but in half the time
+                return statement.execute(self._connection, values)
         with self.transaction() as connection:
             return statement.execute(connection, values)
 

@@ -1,7 +1,7 @@
 """Finds out whether the branches of a job's handler, its threads and tasks, can make progress.
 
 A handler is *settled* once it has reacted to the last outcome that it was given. It is *idle* if
-only a durable operation can make it continue. Only the run's coordinator thread asks.
+only a durable operation can make it continue. Only the run's coordinator thread waits for either.
 """
 
 from __future__ import annotations
@@ -74,6 +74,10 @@ class Branches:
     def leave_operation(self, thread_id: int) -> None:
         if _in_operation.get(thread_id) is self:
             del _in_operation[thread_id]
+
+    def is_only_branch(self) -> bool:
+        """Whether only the current thread has reached operations, so nothing has to settle."""
+        return not self._loops and self._threads == {threading.get_ident()}
 
     def settle(self) -> None:
         """Block until the handler has reacted to the last outcome."""

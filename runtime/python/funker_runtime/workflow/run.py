@@ -197,6 +197,14 @@ class Run:
                 if entry is not None:
                     self._replay.update(entry, time.monotonic())
                 self.release(operation)
+                self._deliver_if_sequential()
+
+    def _deliver_if_sequential(self) -> None:
+        """Deliver the only open operation to the only branch, which saves two thread switches."""
+        is_sequential = len(self._replay.open) == 1 and self.branches.is_only_branch()
+        is_active = not (self._is_draining or self.is_closed)
+        if is_sequential and is_active and (delivered := self._replay.deliver()):
+            self._wake(delivered)
 
     def _store_outcome(self, name: str, outcome: Mapping[str, Any]) -> Entry:
         if "failure" not in outcome:
