@@ -50,6 +50,8 @@ MAX_REPLICAS_PER_LEASE = 8
 class _Granted(NamedTuple):
     gateway: bytes
     query: Query
+    #: The name of the client's key.
+    caller: str
     pool: FunctionPool
     replicas: list[Replica]
     expires_at: float
@@ -82,9 +84,11 @@ class CallLeases:
         replicas = [] if pool is None else _select_replicas(pool, query.id, now)
         if pool is None or not replicas or not (concurrency := _concurrency(pool)):
             return [Send(peer, Reply(number=query.number, body=b"null"))]
-        self._granted[query.id] = _Granted(peer, query, pool, replicas, now + GRANT_TTL_S)
         caller = self._access.caller(peer, query.credential)
+        self._granted[query.id] = _Granted(peer, query, caller, pool, replicas, now + GRANT_TTL_S)
         self._grants.record(caller, now)
+        for replica in replicas:  # it gets calls until the lease expires, even if its key is gone
+            self._grants.record(self._access.caller(replica.peer, ""), now)
         images = {replica.ready.replica: replica.ready.image for replica in replicas}
         batch_size = max(1, int(MAX_BATCH_S / _service_s(pool)))
         record = pool.policy.record
@@ -102,7 +106,7 @@ class CallLeases:
         for id, granted in [*self._granted.items()]:
             if now >= granted.expires_at:
                 del self._granted[id]
-            elif self._permitted_pool(granted.gateway, granted.query, now) is not granted.pool:
+            elif not self._is_valid(granted, now):
                 del self._granted[id]
                 yield from (Send(replica.peer, Cancel(id=id)) for replica in granted.replicas)
 
@@ -114,6 +118,17 @@ class CallLeases:
         for call in report.calls:
             sample = _payload_sample(call) if may_record and call.sample else None
             yield LogCall(_record(report, call), sample=sample, age_s=call.age_ms / 1000)
+
+    def _is_valid(self, granted: _Granted, now: float) -> bool:
+        access = self._access
+        return (
+            self._permitted_pool(granted.gateway, granted.query, now) is granted.pool
+            # A public function accepts a removed token, but no longer under its key's name.
+            and access.caller(granted.gateway, granted.query.credential) == granted.caller
+            and all(
+                access.may_serve(replica.peer, replica.function) for replica in granted.replicas
+            )
+        )
 
     def _permitted_pool(self, peer: bytes, query: Query, now: float) -> FunctionPool | None:
         """Return the function's pool if the client's calls may bypass the router."""

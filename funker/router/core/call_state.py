@@ -1011,7 +1011,7 @@ class CallStates:
                 self._replicas.remove_running(replica, call.id)
             if call.phase is Phase.QUERIED:
                 self._replicas.free_slot(replica)  # the call may never have arrived
-            if replica.draining and not replica.calls:
+            if replica.draining and not replica.calls and not replica.orphans:
                 self._replicas.forget(call.replica)
 
     def _acknowledge_for_caller(self, id: str, peer: bytes) -> None:

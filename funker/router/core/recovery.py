@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.messages import Call, Error
+from funker.router.core.functions.access import UNDECIDED
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch, DispatchLog
 from funker.router.core.state.liveness import LOST_AFTER_S, MAX_DETACHED_S
@@ -139,6 +140,8 @@ class Recovery:
             if location is not NextStep.WAIT:
                 return location
         function = self._lookup.function_of(call, now)
+        if function is UNDECIDED:  # unlike other errors, this one wouldn't end a queued call
+            function = self._lookup.full_name(call)
         if isinstance(function, Error) or self._replicas.may_run_twice(call.message, function):
             has_timed_out = now >= call.awaited_since + RECOVERY_WAIT_S
             return NextStep.SAFE_TO_QUEUE if has_timed_out else NextStep.WAIT

@@ -1,0 +1,328 @@
+"""Granting and recalling leases for calls, their reports, and calls that replicas hand over."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from funker.names.canaries import canary_of
+from funker.protocol.errors import ProtocolError
+from funker.protocol.grants.limits import GRANT_TTL_S
+from funker.protocol.key_permissions import Key
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Cancel,
+    Lease,
+    Message,
+    Query,
+    Reply,
+    Result,
+    Served,
+    encode,
+)
+from funker.protocol.retry_policy import CallPolicy
+from funker.router.core.call_leases import MAX_CONCURRENCY, MAX_REPLICAS_PER_LEASE
+from funker.router.core.events import LogCall, read_event
+from funker.router.core.functions.access import fingerprint
+from funker.router.core.functions.catalogue import Catalogue
+from funker.router.core.functions.grants import EXPIRY_MARGIN_S
+from funker.router.core.recovery import RECOVERY_WAIT_S
+from funker.router.core.state.liveness import LOST_AFTER_S, SUSPECT_AFTER_S
+from funker.router.core.state.queue import Limits
+from funker.router.core.stats.records import RawPayloadSample
+from funker.telemetry.leased_calls import LEASE_QUERY, LeasedCall, LeaseReport, LeaseTerms
+from tests.unit.router.core.desk import (
+    ID,
+    ONE,
+    OTHER_ID,
+    Desk,
+    a_ready,
+    asked,
+    bye,
+    errors,
+    handed,
+)
+
+GATEWAY_KEY = Key("funker-gateway", "gateway", call=("*",), for_others=True)
+REPLICA_KEY = Key("add", "replica", serve=("add",))
+CLIENT_KEY = Key("ann", "ann", call=("add",), token="ann's token")
+KEYS = [GATEWAY_KEY, REPLICA_KEY, CLIENT_KEY]
+GATEWAY, REPLICA, CLIENT = (fingerprint(key.public) for key in KEYS)
+CATALOGUE = Catalogue({"add": ()}, keys=KEYS, access_tags=frozenset({"tag"}))
+LEASE_ID = "1e" * 16
+MAX_BODY = 12345
+CALL = LeasedCall(ID, 200, 1, 2, "POST", "/sum", 201, 3, 4, {"cpu_us": 5}, "printed", ())
+ACCEPT = Accept(id=ID, replica="add.one")
+RESULT = Result(id=ID, replica="add.one", body=b"3")
+
+Sent = list[tuple[bytes, Message]]
+
+
+class LeasingDesk(Desk):
+    """A router with keys, and a replica whose calls have taken `service_s` seconds."""
+
+    def __init__(self, service_s: float | None = 0.001, **ready: Any) -> None:
+        super().__init__(limits=Limits(body=MAX_BODY))
+        self.dispatch.access.is_open = False
+        self.sees(CATALOGUE)
+        self.attach(GATEWAY)
+        self.hears(REPLICA, a_ready(**{"call_leases": True, "image": "add:1"} | ready))
+        if service_s is not None:
+            self.dispatch._replicas.pool("add").demand.served(service_s, {}, self.now)
+
+    def request(self, peer: bytes = GATEWAY, **fields: Any) -> Sent:
+        query = Query(number=7, what=LEASE_QUERY, id=LEASE_ID, function="add", endpoint="there")
+        query = query.replace(credential=CLIENT_KEY.token, access_tag="tag")
+        return self.hears(peer, query.replace(**fields))
+
+    def report(self, *calls: LeasedCall, peer: bytes = GATEWAY, name: str = "add") -> list[LogCall]:
+        body = LeaseReport(name, "ann", "add.one", "add:1", [*calls]).to_json()
+        event = read_event(peer, encode(Served(id=LEASE_ID, for_calls=True, body=body)))
+        return [log for log in self.dispatch.on(event, self.now) if isinstance(log, LogCall)]
+
+    def resend(self) -> Sent:
+        """Let the gateway resend the call that the replica has handed over."""
+        fields = {"resend": True, "accepted_by": "add.one", "credential": CLIENT_KEY.token}
+        sent: Sent = self.called(GATEWAY, **fields)
+        return sent
+
+
+def terms(sent: Sent) -> LeaseTerms:
+    (reply,) = [message for _, message in sent if isinstance(message, Reply)]
+    return LeaseTerms(**json.loads(reply.body or b""))
+
+
+def recipients(sent: Sent, kind: type[Message]) -> list[bytes]:
+    return [peer for peer, message in sent if isinstance(message, kind)]
+
+
+def refusal(peer: bytes = GATEWAY) -> Sent:
+    return [(peer, Reply(number=7, body=b"null"))]
+
+
+def without(key: Key) -> list[Key]:
+    return [other for other in KEYS if other != key]
+
+
+#: Changes of the catalogue after which calls may not bypass the router.
+RESTRICTIONS: dict[str, dict[str, Any]] = {
+    "client's key removed": {"keys": without(CLIENT_KEY)},
+    "gateway's key removed": {"keys": without(GATEWAY_KEY)},
+    "replica's key removed": {"keys": without(REPLICA_KEY)},
+    "HTTP settings changed": {"access_tags": frozenset({"another tag"})},
+    "canary": {"policies": {canary_of("add"): CallPolicy(share=0.1)}},
+    "retries": {"policies": {"add": CallPolicy(retries=1)}},
+    "max_inflight": {"policies": {"add": CallPolicy(max_inflight=100)}},
+}
+
+
+# Granting
+
+
+def test_the_gateway_gets_the_terms_and_the_replica_gets_the_lease() -> None:
+    sent = LeasingDesk().request()
+    assert terms(sent) == LeaseTerms("add", "ann", False, 20, 4, {"add.one": "add:1"})
+    lease = Lease(id=LEASE_ID, endpoint="there", caller="ann", max_answer=MAX_BODY)
+    assert sent[1:] == [(REPLICA, lease)]
+
+
+@pytest.mark.parametrize(
+    ("service_s", "slots", "concurrency"),
+    [(0.005, 1, 4), (0.02, 4, 4), (0.0, 1, MAX_CONCURRENCY), (0.001, 200, 200)],
+)
+def test_a_replica_gets_only_as_many_calls_at_a_time_as_it_finishes_soon(
+    service_s: float, slots: int, concurrency: int
+) -> None:
+    desk = LeasingDesk(service_s, slots=slots, free=slots)
+    assert terms(desk.request()).concurrency == concurrency
+
+
+@pytest.mark.parametrize("service_s", [None, 0.0051])
+def test_a_function_gets_no_lease_unless_its_calls_are_known_to_be_quick(
+    service_s: float | None,
+) -> None:
+    assert LeasingDesk(service_s).request() == refusal()
+
+
+@pytest.mark.parametrize(
+    "fields", [{"function": "sub"}, {"credential": ""}, {"credential": "another token"}]
+)
+def test_a_client_gets_no_lease_for_a_function_that_it_may_not_call(fields: dict[str, Any]) -> None:
+    assert LeasingDesk().request(**fields) == refusal()
+
+
+def test_only_a_gateway_gets_a_lease() -> None:
+    assert LeasingDesk().request(CLIENT) == refusal(CLIENT)
+
+
+def test_an_invalid_lease_id_is_a_protocol_error() -> None:
+    with pytest.raises(ProtocolError, match="32 hexadecimal digits"):
+        LeasingDesk().request(id="short")
+
+
+@pytest.mark.parametrize("restriction", RESTRICTIONS)
+def test_a_restriction_prevents_new_leases(restriction: str) -> None:
+    desk = LeasingDesk()
+    desk.sees(CATALOGUE._replace(**RESTRICTIONS[restriction]))
+    assert desk.request() == refusal()
+
+
+@pytest.mark.parametrize("ready", [{"call_leases": False}, {"protocol": 99}])
+def test_a_replica_of_another_release_gets_no_lease(ready: dict[str, Any]) -> None:
+    assert LeasingDesk(**ready).request() == refusal()
+
+
+def test_a_silent_replica_gets_no_lease() -> None:
+    desk = LeasingDesk()
+    desk.waits(SUSPECT_AFTER_S + 0.1)
+    assert desk.request() == refusal()
+
+
+def test_a_draining_replica_gets_no_lease() -> None:
+    desk = LeasingDesk()
+    desk.hears(REPLICA, bye(ONE, ID))
+    assert desk.request() == refusal()
+
+
+def test_leases_are_spread_over_the_replicas_if_there_are_too_many_for_one() -> None:
+    desk = LeasingDesk()
+    others = [REPLICA + b"%d" % number for number in range(MAX_REPLICAS_PER_LEASE + 3)]
+    for peer in others:
+        desk.hears(peer, a_ready(call_leases=True))
+    leases = [recipients(desk.request(id=f"{number:032x}"), Lease) for number in range(10)]
+    assert {len(peers) for peers in leases} == {MAX_REPLICAS_PER_LEASE}
+    assert {peer for peers in leases for peer in peers} == {REPLICA, *others}
+
+
+# Recalling
+
+
+@pytest.mark.parametrize("restriction", RESTRICTIONS)
+def test_a_restriction_recalls_a_lease_once(restriction: str) -> None:
+    desk = LeasingDesk()
+    desk.request()
+    restricted = CATALOGUE._replace(**RESTRICTIONS[restriction])
+    assert desk.sees(restricted) == [(REPLICA, Cancel(id=LEASE_ID))]
+    assert desk.sees(restricted) == []
+
+
+def test_a_lease_in_the_name_of_a_removed_key_is_recalled_even_if_the_function_is_public() -> None:
+    desk = LeasingDesk()
+    desk.request()
+    public = CATALOGUE._replace(keys=without(CLIENT_KEY), public=["add"])
+    assert desk.sees(public) == [(REPLICA, Cancel(id=LEASE_ID))]
+    assert terms(desk.request()).caller == ""
+
+
+def test_a_lease_is_not_recalled_without_a_restriction_or_after_it_has_expired() -> None:
+    desk = LeasingDesk()
+    desk.request()
+    assert desk.sees(CATALOGUE) + desk.lives(GRANT_TTL_S, pings=[REPLICA]) == []
+    assert desk.sees(CATALOGUE._replace(keys=without(CLIENT_KEY))) == []
+
+
+@pytest.mark.parametrize("key", [CLIENT_KEY, REPLICA_KEY], ids=lambda key: key.name)
+def test_a_lease_outlives_the_key_of_its_client_or_replica(key: Key) -> None:
+    desk = LeasingDesk()
+    desk.request()
+    desk.sees(CATALOGUE._replace(keys=without(key)))
+    assert desk.dispatch.grants.outlive_key(key.public, desk.now + GRANT_TTL_S)
+    assert not desk.dispatch.grants.outlive_key(
+        key.public, desk.now + GRANT_TTL_S + EXPIRY_MARGIN_S
+    )
+
+
+# Reports
+
+
+def test_a_reported_call_is_logged_like_a_routed_one() -> None:
+    (log,) = LeasingDesk().report(CALL)
+    record = log.record
+    assert (record.id, record.function, record.outcome) == (ID, "add", "ok")
+    assert (record.caller, record.replica, record.image) == ("ann", "add.one", "add:1")
+    assert (record.source, record.method, record.path) == ("http", "POST", "/sum")
+    assert (record.queue_ms, record.run_ms, record.cpu_us, record.status) == (1, 2, 5, 201)
+    assert (record.body_size, record.answer_size, record.output) == (3, 4, "printed")
+    assert log.age_s == 0.2
+
+
+def test_a_reported_status_of_500_counts_as_an_error() -> None:
+    (log,) = LeasingDesk().report(CALL._replace(status=500))
+    assert log.record.outcome != "ok"
+    assert log.record.message == "responded with status 500"
+
+
+def test_reported_calls_count_as_load() -> None:
+    desk = LeasingDesk(service_s=None)
+    desk.report(CALL._replace(run_ms=1), CALL._replace(run_ms=3))
+    desk.lives(1, pings=[REPLICA])
+    status = desk.state()
+    assert (status.leased, status.service_s, status.last_call_s) == (2, 0.002, 1)
+    assert status.arrivals > 0
+
+
+def test_calls_of_an_unknown_function_are_logged_but_create_no_pool() -> None:
+    desk = LeasingDesk()
+    assert len(desk.report(CALL, name="removed")) == 1
+    assert "removed" not in desk.dispatch.status(desk.now)
+
+
+def test_an_empty_report_and_a_report_from_another_peer_are_ignored() -> None:
+    desk = LeasingDesk()
+    assert desk.report() + desk.report(CALL, peer=CLIENT) == []
+    assert desk.state().leased == 0
+
+
+def test_a_payload_sample_is_kept_only_while_the_function_records_them() -> None:
+    desk = LeasingDesk()
+    call = CALL._replace(sample=("x=1", "\xff", "image/png", "3", "text/plain"))
+    assert desk.report(call)[0].sample is None
+    desk.sees(CATALOGUE._replace(policies={"add": CallPolicy(record=True)}))
+    assert terms(desk.request()).record
+    sample = RawPayloadSample("x=1", b"\xff", "image/png", b"3", result_type="text/plain")
+    assert [log.sample for log in desk.report(call, CALL)] == [sample, None]
+
+
+# Handovers
+
+
+@pytest.mark.parametrize("is_resent_first", [False, True])
+def test_a_call_that_is_handed_over_takes_a_slot_until_its_outcome(is_resent_first: bool) -> None:
+    desk = LeasingDesk()
+    if is_resent_first:
+        desk.resend()
+    desk.hears(REPLICA, ACCEPT)
+    if not is_resent_first:
+        assert asked(desk.resend()) == [(REPLICA, ID)]
+    assert desk.called(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token) == []
+    sent = desk.hears(REPLICA, RESULT)
+    assert (GATEWAY, RESULT) in sent
+    assert handed(sent) == [(REPLICA, OTHER_ID)]
+
+
+def test_a_draining_replica_is_kept_until_the_gateway_has_resent_its_calls() -> None:
+    desk = LeasingDesk(slots=2, free=2)
+    desk.called(GATEWAY, OTHER_ID, credential=CLIENT_KEY.token)
+    desk.hears(REPLICA, ACCEPT)
+    desk.hears(REPLICA, bye(ONE, ID, OTHER_ID))
+    desk.hears(REPLICA, RESULT)
+    desk.hears(REPLICA, RESULT.replace(id=OTHER_ID))
+    desk.hears(GATEWAY, Ack(id=OTHER_ID))
+    assert asked(desk.resend()) == [(REPLICA, ID)]
+
+
+def test_a_call_that_no_replica_hands_over_is_lost_and_not_safe_to_retry() -> None:
+    desk = LeasingDesk()
+    sent = desk.resend() + desk.lives(LOST_AFTER_S + 1, GATEWAY, pings=[REPLICA])
+    assert (handed(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
+
+
+def test_a_resent_call_is_not_queued_just_because_its_key_is_not_known_yet() -> None:
+    desk = LeasingDesk()
+    desk.sees(CATALOGUE._replace(keys=without(CLIENT_KEY), is_cached=True))
+    sent = desk.resend() + desk.lives(RECOVERY_WAIT_S + 1, GATEWAY, pings=[REPLICA])
+    sent += desk.sees(CATALOGUE) + desk.lives(LOST_AFTER_S, GATEWAY, pings=[REPLICA])
+    assert (handed(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
