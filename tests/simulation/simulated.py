@@ -34,25 +34,32 @@ class Time:
         return self.random.random() < self.trouble * weight
 
 
+def replica_settings(isolation: str, slots: int, *, timeout: float = 2.0) -> Settings:
+    return Settings(timeout=timeout, max_body=100, slots=slots, isolation=isolation)
+
+
+def _random_settings(time: Time) -> Settings:
+    if not (slots := time.random.choice([0, 0, 1, 3])):
+        return replica_settings("container", 1)
+    return replica_settings("none" if time.random.random() < 0.5 else "process", slots)
+
+
 class SimulatedMachine:
     """A replica's real state machine with simulated workers.
 
     Subclasses provide connections, the handling of calls, and an end.
     """
 
-    def __init__(self, time: Time, identity: Identity, *, prefetches: bool = False) -> None:
+    def __init__(self, time: Time, identity: Identity, settings: Settings | None = None) -> None:
+        """Without `settings`, the isolation and the number of slots are random."""
         self.time = time
         self.alive = True
+        settings = settings or _random_settings(time)
         # 0: a single call in all.
-        self._slots = 1 if prefetches else time.random.choice([0, 0, 1, 3])
+        self._slots = 0 if settings.isolation == "container" else settings.slots
         # Whether workers wait for another call after an answer.
-        self._stays = prefetches or (bool(self._slots) and time.random.random() < 0.5)
-        isolation = "none" if self._stays else "process" if self._slots else "container"
-        self.machine = Replica(
-            identity,
-            Settings(timeout=2.0, max_body=100, slots=self._slots or 1, isolation=isolation),
-            now=time.now,
-        )
+        self._stays = settings.isolation == "none"
+        self.machine = Replica(identity, settings, now=time.now)
         # The present worker of each slot; 0: none.
         self._workers = Counter[int]()
         self._births = itertools.count(1)

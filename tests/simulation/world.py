@@ -16,6 +16,7 @@ from funker.backends.models import DeployedFunction
 from funker.client.transport import router_session
 from funker.protocol import heartbeat, retry_policy
 from funker.protocol.call_ledger import Identity
+from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import ProtocolError
 from funker.protocol.messages import (
     Ack,
@@ -33,6 +34,7 @@ from funker.protocol.status import RouterStatus
 from funker.reconciler.commands import Command, SetReplicas
 from funker.reconciler.planner import Planner
 from funker.router.core import events
+from funker.router.core.functions.access import Access
 from funker.router.core.functions.catalogue import Catalogue, ReconcilerReports
 from funker.router.core.router import Router
 from funker.router.core.state.dispatch_log import ABANDONED, NOT_DISPATCHED, Dispatch
@@ -42,7 +44,7 @@ from funker.spec import CallPolicy, ScalePolicy
 from funker_runtime import events as served
 from funker_runtime.replica import State
 from tests.deployed import deployed
-from tests.simulation.simulated import SimulatedMachine, Time
+from tests.simulation.simulated import SimulatedMachine, Time, replica_settings
 
 FUNCTIONS = ("add", "sub")
 #: Seconds for which an ending router still speaks.
@@ -71,6 +73,11 @@ class World(Time):
         super().__init__(seed, trouble=trouble)
         #: Whether the network and nearly all calls are so quick that the router prefetches.
         self.quick = quick
+        self.rarely = RARELY
+        #: The settings of all replicas. With None, each has random ones.
+        self.settings = replica_settings("none", 1) if quick else None
+        #: What the routers have logged.
+        self.records: list[CallRecord] = []
         #: The calls that have waited in a replica for its slot.
         self.prefetched: set[str] = set()
         # The functions' policies, and how likely a handler fails.
@@ -137,7 +144,21 @@ class World(Time):
     def bear(self, function: str, place: int) -> None:
         there = {r.place for r in self.replicas if r.function == function}
         if place in self.places[function] and place not in there:
-            SimulatedReplica(self, function, place)
+            self.new_replica(function, place)
+
+    def new_replica(self, function: str, place: int) -> SimulatedReplica:
+        return SimulatedReplica(self, function, place)
+
+    def new_access(self) -> Access:
+        """Return the access control of a new router."""
+        return Access()
+
+    def peer_id(self, name: bytes) -> bytes:
+        """Return the routing id of a router's client."""
+        return name
+
+    def catalogue(self) -> Catalogue:
+        return Catalogue(dict.fromkeys((*FUNCTIONS, *self.rules), ()), policies=self.rules)
 
     def run(self, until: float) -> None:
         while self.schedule and self.schedule[0][0] <= until:
@@ -263,7 +284,7 @@ class Dealer:
         receive: Callable[[Message], None],
         disconnected: Callable[[], None] = lambda: None,
     ) -> None:
-        self.world, self.peer = world, peer
+        self.world, self.peer = world, world.peer_id(peer)
         self.receive = receive
         self.wire: Wire | None = None
         self._immediate = immediate
@@ -355,7 +376,9 @@ class SimulatedRouter:
     def __init__(self, world: World) -> None:
         self.world = world
         self.epoch = f"{next(world.epochs):032x}"
-        self.machine = Router(epoch=self.epoch, now=world.now, dispatch_log=world.handouts)
+        self.machine = Router(
+            epoch=self.epoch, now=world.now, access=world.new_access(), dispatch_log=world.handouts
+        )
         self._noted = world.handouts.notes[self.epoch] = {}
         self.alive = True
         self.wires: dict[bytes, Wire] = {}
@@ -377,8 +400,7 @@ class SimulatedRouter:
 
     def learn(self) -> None:
         """Take in the functions and their policies."""
-        functions = dict.fromkeys((*FUNCTIONS, *self.world.rules), ())
-        self._feed(Catalogue(functions, policies=self.world.rules))
+        self._feed(self.world.catalogue())
 
     def attach(self, wire: Wire) -> None:
         self.wires[wire.dealer.peer] = wire
@@ -395,7 +417,9 @@ class SimulatedRouter:
             self.world.after(wait, lambda: self.hear(wire, message))
             return
         peer = wire.dealer.peer
-        self._feed(events.Received(peer, message, cast(Sequence[bytes], (message, b""))))
+        # The router reads a result's resource usage from the encoded header.
+        header = encode(message)[1] if isinstance(message, Result) and message.process else b""
+        self._feed(events.Received(peer, message, cast(Sequence[bytes], (message, header))))
         if isinstance(message, Error) and message.code in FAILURES and message.id is not None:
             self._note_backoff(message.id)
 
@@ -448,6 +472,8 @@ class SimulatedRouter:
                 self._outbox.append(action)
             elif isinstance(action, events.LogDispatch):
                 self._notes.append(action)
+            elif isinstance(action, events.LogCall):
+                self.world.records.append(action.record)
 
     def _pause(self) -> None:
         if self.world.pauses and self.world.random.random() < self.world.pauses:
@@ -535,7 +561,7 @@ class SimulatedReplica(SimulatedMachine):
         number = next(world.births)
         name = f"{function}.{place}.{number}"
         identity = Identity(function, (function,), name, f"5e55{number:028x}")
-        super().__init__(world, identity, prefetches=world.quick)
+        super().__init__(world, identity, world.settings)
         self.world, self.function, self.place = world, function, place
         # Routed calls by slot.
         self._running = Counter[int]()
@@ -612,9 +638,9 @@ class SimulatedReplica(SimulatedMachine):
     def _answer(self, call: Call, slot: int) -> None:
         world = self.world
         took = world.random.choice([0.01, 0.1] if world.quick else [0.001, 0.01, 0.3, 1.5])
-        if world.quick and world.random.random() >= RARELY:
+        if world.quick and world.random.random() >= world.rarely:
             took = 0.001
-        if call.stream and world.random.random() < (RARELY if world.quick else 0.7):
+        if call.stream and world.random.random() < (world.rarely if world.quick else 0.7):
             self._streams[slot] = SimulatedStream(self, call, slot)
             return
         event: served.Returned | served.Raised | served.Died
@@ -812,10 +838,10 @@ class SimulatedCaller:
     def call(self, id: str, function: str, *, idempotent: bool) -> None:
         if not self.alive:
             return
-        is_large = self.world.random.random() < (RARELY if self.world.quick else 0.2)
+        is_large = self.world.random.random() < (self.world.rarely if self.world.quick else 0.2)
         if is_large:
             self.world.uploads[id] = id.encode() * self.world.random.randint(1, 6)
-        call = self.calls[id] = Call(
+        call = Call(
             id=id,
             function=function,
             deadline_ms=round(self.world.deadline * 1000),
@@ -824,10 +850,14 @@ class SimulatedCaller:
             upload=is_large,
             body=b"" if is_large else id.encode(),
         )
-        self._deadlines[id] = self.world.now + self.world.deadline
         if self.world.strikes(0.1):
             wait = self.world.some(0, 2)
             self.world.after(wait, lambda: self.feed(router_session.CancelRequested(id)))
+        self.submit(call)
+
+    def submit(self, call: Call) -> None:
+        self.calls[call.id] = call
+        self._deadlines[call.id] = self.world.now + self.world.deadline
         self.feed(router_session.Submitted(call))
 
     def die(self) -> None:
@@ -868,19 +898,20 @@ class SimulatedCaller:
                     self._given[id] = 0
                     self._give(id)
             case router_session.EndCall(id, outcome):
-                self.outcomes[id].append(outcome)
-                self.ended_at[id] = self.world.now
-                if id not in self.told and isinstance(outcome, Error):
-                    assert outcome.retry_safe
-                    if outcome.code == "router_unavailable":
-                        self.given_back.add(id)
-                is_late = (
-                    self.world.now > self._deadlines[id] + router_session.GRACE_PERIOD_S + 0.01
-                )
-                if is_late and not self.world.received[id] and id not in self._given:
-                    self.late.append(id)
+                self._end_call(id, outcome)
             case router_session.Reconnect():
                 self.dealer.redial()
+
+    def _end_call(self, id: str, outcome: Result | Error) -> None:
+        self.outcomes[id].append(outcome)
+        self.ended_at[id] = self.world.now
+        if id not in self.told and isinstance(outcome, Error):
+            assert outcome.retry_safe
+            if outcome.code == "router_unavailable":
+                self.given_back.add(id)
+        is_late = self.world.now > self._deadlines[id] + router_session.GRACE_PERIOD_S + 0.01
+        if is_late and not self.world.received[id] and id not in self._given:
+            self.late.append(id)
 
     def _give(self, id: str) -> None:
         """Send some of a large body; the rest follows."""

@@ -1,0 +1,522 @@
+"""Adds gateways with leases for calls to the simulated cluster of `world`.
+
+The router, the replicas, the gateway's session with its router, its lease pools and its reports are
+the real ones. `SimulatedGateway` and `LeaseConnection` mirror the asyncio code around them, which
+is in `funker.gateway.leased.caller` and `connection`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import math
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, cast
+
+from funker.client.transport import router_session
+from funker.gateway.leased import leases
+from funker.gateway.leased.connection import BUSY_PAUSE_S, IDLE_TIMEOUT_S, SILENCE_TIMEOUT_S
+from funker.gateway.leased.leases import TICK_INTERVAL_S, CallLease, LeasePool
+from funker.gateway.leased.reports import Reports, SentCall
+from funker.protocol.grants.limits import GRANT_TTL_S
+from funker.protocol.messages import (
+    Accept,
+    Ack,
+    Busy,
+    Bye,
+    Call,
+    Cancel,
+    Error,
+    Lease,
+    Message,
+    Output,
+    Query,
+    Reply,
+    Result,
+    Served,
+    decode,
+    encode,
+)
+from funker.protocol.retry_policy import CallPolicy
+from funker.telemetry.leased_calls import LEASE_QUERY, LeaseTerms
+from funker_runtime import events as served
+from funker_runtime.replica import MAX_WAIT_S
+from funker_runtime.settings import Settings
+from tests.simulation.world import SimulatedCaller, SimulatedReplica, World
+
+#: The share of calls that are slow, and the share that stream.
+RARELY = 0.003
+#: The time that killing a worker takes, with a margin for rounding.
+KILL_S = 0.005
+HTTP_REQUEST = {"method": "POST", "path": "/", "query": "", "headers": ()}
+
+#: What a call does instead of the usual work. It gets the replica, the call and its slot.
+Handler = Callable[["LeasingReplica", Call, int], None]
+
+
+class LeasedStart(NamedTuple):
+    """A call that has started under a lease."""
+
+    at: float
+    #: The name of the key, as the handler sees it.
+    caller: str
+
+
+class LeasingWorld(World):
+    """A world of quick calls, whose replicas all have these `settings`."""
+
+    def __init__(
+        self,
+        seed: int,
+        settings: Settings,
+        *,
+        trouble: float = 0.0,
+        deadline: float = 20.0,
+        failures: float = RARELY,
+        rules: Mapping[str, CallPolicy] | None = None,
+    ) -> None:
+        super().__init__(
+            seed,
+            trouble=trouble,
+            deadline=deadline,
+            router_wait=router_session.TAKEOVER_WAIT_S,
+            rules=rules,
+            failures=failures,
+            quick=True,
+        )
+        self.settings = settings
+        self.rarely = RARELY
+        #: All gateways that have ever run, by endpoint.
+        self.gateways: dict[str, SimulatedGateway] = {}
+        self.connections: list[LeaseConnection] = []
+        self.leased: dict[str, LeasedStart] = {}
+        #: When each call's handler last stopped running, for whatever reason.
+        self.stopped_at: dict[str, float] = {}
+        self.handler: Handler | None = None
+        #: Called whenever a replica hands a call over.
+        self.on_handover: Callable[[LeaseConnection], object] = lambda _: None
+        self._ids = itertools.count(1)
+
+    def new_id(self) -> str:
+        return f"{next(self._ids):032x}"
+
+    def new_replica(self, function: str, place: int) -> SimulatedReplica:
+        return LeasingReplica(self, function, place)
+
+    @property
+    def eligible(self) -> int:
+        """The number of calls that the gateways were allowed to send under a lease."""
+        calls = (call for gateway in self.gateways.values() for call in gateway.calls.values())
+        return sum(map(leases.may_use_lease, calls))
+
+    @property
+    def open_connections(self) -> list[LeaseConnection]:
+        return [connection for connection in self.connections if not connection.is_broken]
+
+    def settle(self) -> None:
+        """Run until the clients have stopped, and all calls have ended and have been reported."""
+        while not self.settled:
+            assert self.now < 1000, "some calls never end"
+            self.run(until=self.now + 1)
+        self.run(until=self.now + 2 * TICK_INTERVAL_S)
+
+
+class LeasingReplica(SimulatedReplica):
+    """Checks each leased call against its own account of the leases that it has received."""
+
+    world: LeasingWorld
+
+    def __init__(self, world: LeasingWorld, function: str, place: int) -> None:
+        self._connections: dict[bytes, LeaseConnection] = {}
+        # Each lease with the time at which it ends, by id.
+        self._leases: dict[str, tuple[Lease, float]] = {}
+        # When each call arrived that had a valid lease.
+        self._authorized_at: dict[str, float] = {}
+        # The running call of each slot, with the time by which it must have stopped.
+        self._runs: dict[int, tuple[str, float]] = {}
+        super().__init__(world, function, place)
+
+    def feed(self, event: served.Event) -> None:
+        now = self.world.now
+        match event:
+            case served.Received(served.ROUTER, Lease() as lease):
+                self._leases[lease.id] = lease, now + GRANT_TTL_S
+            case served.Received(served.ROUTER, Cancel(id=id)):
+                self._leases.pop(id, None)
+            case served.RouterConnected():
+                self._leases.clear()
+            case served.Received(peer, Call(lease=id) as call) if id in self._leases:
+                lease, ends_at = self._leases[id]
+                if now < ends_at and self._connections[peer].endpoint == lease.endpoint:
+                    self._authorized_at[call.id] = now
+            case served.ResultStreamStarted(slot=slot) if slot in self._runs:
+                self._runs[slot] = self._runs[slot][0], math.inf  # a stream has no deadline
+        assert not self.alive or all(now <= limit for _, limit in self._runs.values()), "overran"
+        super().feed(event)
+
+    def _do(self, action: served.Action) -> None:
+        if isinstance(action, served.ConnectToGateway):
+            self._connections[action.peer] = LeaseConnection(self, action.peer, action.endpoint)
+        super()._do(action)
+
+    def _send(self, peer: bytes, message: Message) -> bool:
+        if peer not in self._connections:
+            return super()._send(peer, message)
+        connection = self._connections[peer]
+        connection.to_gateway(message)
+        if isinstance(message, Accept) and message.id in self.world.leased:
+            self.world.after(0, lambda: self.world.on_handover(connection))
+        return True
+
+    def _handle(self, call: Call, slot: int) -> None:
+        world = self.world
+        limit = math.inf
+        if call.lease:
+            assert call.id in self._authorized_at, "a call has started without a valid lease"
+            arrived_at = self._authorized_at.pop(call.id)
+            assert world.now <= arrived_at + MAX_WAIT_S + 1e-6, "a call has waited for too long"
+            assert not call.credential
+            assert world.settings is not None
+            world.leased[call.id] = LeasedStart(world.now, call.caller)
+            limit = min(world.now + world.settings.timeout, arrived_at + world.deadline) + KILL_S
+        self._runs[slot] = call.id, limit
+        super()._handle(call, slot)
+
+    def _answer(self, call: Call, slot: int) -> None:
+        (self.world.handler or LeasingReplica.work)(self, call, slot)
+
+    def work(self, call: Call, slot: int) -> None:
+        """The usual handler: nearly always quick and successful."""
+        super()._answer(call, slot)
+
+    def later(self, seconds: float, event: served.Returned | served.Raised | served.Died) -> None:
+        if isinstance(event, served.Returned):  # so that the network doesn't count as run time
+            usage = {"uncontended_us": round(seconds * 1e6)}
+            event = served.Returned(event.content_type, event.body, event.slot, process=usage)
+        super().later(seconds, event)
+
+    def return_after(self, seconds: float, call: Call, slot: int) -> None:
+        self.later(seconds, served.Returned("text/plain", call.body or b"", slot))
+        self.later(seconds + 0.001, served.Died("exited with status 0", "", slot))
+
+    def raise_error(self, slot: int) -> None:
+        self.later(0.001, served.Raised("ValueError: no", "ValueError", "", slot))
+        self.later(0.002, served.Died("exited with status 0", "", slot))
+
+    def _over(self, slot: int) -> None:
+        if slot in self._runs:
+            self.world.stopped_at[self._runs.pop(slot)[0]] = self.world.now
+        super()._over(slot)
+
+    def _end(self, *, flushed: bool) -> None:
+        if self.alive:
+            for connection in self._connections.values():
+                connection.close(flushed=flushed)
+        super()._end(flushed=flushed)
+
+
+class LeaseConnection:
+    """A replica's connection to a gateway: the network, and the gateway's end of it."""
+
+    def __init__(self, replica: LeasingReplica, peer: bytes, endpoint: str) -> None:
+        self.endpoint = endpoint
+        self.is_broken = False
+        #: As in `leases.Link`.
+        self.replica = ""
+        self.paused_until = 0.0
+        self._world = world = replica.world
+        #: The replica at the other end.
+        self.remote = replica
+        self._peer = peer
+        self._gateway = world.gateways[endpoint]
+        self._unanswered: dict[str, SentCall] = {}
+        self._silent_ticks = 0
+        self._is_closed_at_gateway = False
+        # When the last message in each direction arrives. The first waits for the handshake.
+        self._arrivals = dict.fromkeys(("gateway", "replica"), world.now + world.some(0.002, 0.02))
+        world.connections.append(self)
+        if not self._gateway.alive:
+            self.break_off()
+
+    @property
+    def has_result_in_flight(self) -> bool:
+        return any(id in self._world.stopped_at for id in self._unanswered)
+
+    # The network
+
+    def stall(self, seconds: float) -> None:
+        """Delay all further messages, in both directions."""
+        until = self._world.now + seconds
+        self._arrivals = {end: max(at, until) for end, at in self._arrivals.items()}
+
+    def break_off(self, *, is_silent: bool = False) -> None:
+        """Lose the messages in flight. With `is_silent`, both ends notice that only much later."""
+        if self.is_broken:
+            return
+        self.is_broken = True
+        world = self._world
+        disconnect = served.PeerDisconnected(self._peer)
+        for notice in (self._close_at_gateway, lambda: self.remote.feed(disconnect)):
+            world.after(world.some(1, 10) if is_silent else world.latency(), notice)
+
+    def close(self, *, flushed: bool) -> None:
+        """Close the replica's end, because its process has ended."""
+        if flushed:
+            self._world.after(max(self._arrivals["gateway"] - self._world.now, 0), self.break_off)
+        else:
+            self.break_off(is_silent=self._world.strikes(0.3))
+
+    def to_gateway(self, message: Message) -> None:
+        self._transmit("gateway", message, self._on_message)
+
+    def _to_replica(self, message: Message) -> None:
+        feed = self.remote.feed
+        self._transmit("replica", message, lambda sent: feed(served.Received(self._peer, sent)))
+
+    def _transmit(self, end: str, message: Message, receive: Callable[[Message], None]) -> None:
+        world = self._world
+        if world.strikes(0.02):
+            self.break_off(is_silent=world.random.random() < 0.3)
+        elif world.strikes(0.02):
+            self.stall(world.some(0.3, 6))
+        received = decode(encode(message))
+        # The small increment keeps rounding errors from reordering messages.
+        at = self._arrivals[end] = max(self._arrivals[end] + 1e-9, world.now + world.latency())
+        world.after(at - world.now, lambda: None if self.is_broken else receive(received))
+
+    # The gateway's end
+
+    def __len__(self) -> int:
+        return len(self._unanswered)
+
+    def send(self, message: Call, sent: SentCall) -> None:
+        if not self._unanswered:
+            self._silent_ticks = 0
+        self._unanswered[message.id] = sent
+        self._to_replica(message)
+
+    def _on_message(self, message: Message) -> None:
+        if not self._gateway.alive:
+            return
+        self._silent_ticks = 0
+        match message:
+            case Result() | Busy() | Accept() if message.id in self._unanswered:
+                if isinstance(message, Busy):
+                    self._pause(BUSY_PAUSE_S)
+                self._gateway.on_response(self._unanswered.pop(message.id), message)
+            case Accept():
+                self._gateway.on_lease_accepted(message, self)
+            case Output():
+                self._gateway.reports.add_output(message, self.replica)
+            case Bye(session=session):
+                self._pause(math.inf)
+                for id in [*self._unanswered]:
+                    self._gateway.on_response(self._unanswered.pop(id), Busy(id=id))
+                self._to_replica(Ack(id=session))
+            case _:
+                assert isinstance(message, Result | Busy), f"a gateway has received {message}"
+
+    def on_tick(self, now: float) -> bool:
+        """Check the timeouts. Return whether the connection is still open."""
+        self._silent_ticks += 1
+        silent_s = (self._silent_ticks - 1) * TICK_INTERVAL_S
+        if silent_s >= (SILENCE_TIMEOUT_S if self._unanswered else IDLE_TIMEOUT_S):
+            self.break_off()
+            self._close_at_gateway()
+        elif silent_s and self._unanswered:
+            self._pause(2 * TICK_INTERVAL_S)
+            for id in [id for id, sent in self._unanswered.items() if now >= sent.deadline]:
+                self._give_up(id)
+        return not self._is_closed_at_gateway
+
+    def _close_at_gateway(self) -> None:
+        self._is_closed_at_gateway = True
+        self._pause(math.inf)
+        for id in [*self._unanswered] if self._gateway.alive else ():
+            self._give_up(id)
+
+    def _pause(self, seconds: float) -> None:
+        self.paused_until = max(self.paused_until, self._world.now + seconds)
+
+    def _give_up(self, id: str) -> None:
+        self._gateway.given_up.add(id)
+        self._gateway.on_response(self._unanswered.pop(id), Accept(id=id, replica=self.replica))
+
+
+class SimulatedGateway(SimulatedCaller):
+    """A caller that requests leases, and sends calls under them."""
+
+    world: LeasingWorld
+
+    def __init__(self, world: LeasingWorld) -> None:
+        super().__init__(world, len(world.callers))
+        self.endpoint = f"gateway-{len(world.gateways)}"
+        self.reports = Reports()
+        #: The calls that got no response on their connection.
+        self.given_up: set[str] = set()
+        #: The calls that were resent to the router because they may have started.
+        self.handed_over: set[str] = set()
+        self._pools = defaultdict[tuple[str, str, str], LeasePool[LeaseConnection]](LeasePool)
+        self._leases: dict[str, CallLease[LeaseConnection]] = {}
+        self._connections: list[LeaseConnection] = []
+        self._requests: list[tuple[LeasePool[LeaseConnection], CallLease[LeaseConnection]]] = []
+        self._unsent_reports: list[Served] = []
+        self._callbacks: dict[str, Callable[[], None]] = {}
+        self._clients = 0
+        self._unanswered: set[str] = set()
+        self._disconnected_clients: set[str] = set()
+        world.gateways[self.endpoint] = self
+        world.after(world.some(0, TICK_INTERVAL_S), self._on_tick)
+
+    def add_clients(
+        self,
+        count: int = 12,
+        *,
+        calls: float = math.inf,
+        until: float = math.inf,
+        pause_s: float = 0.035,
+        function: str = "add",
+        **fields: Any,
+    ) -> None:
+        """Let clients make one call after another, with pauses of `pause_s` on average.
+
+        They stop once this gateway has had `calls` calls, or at the time `until`.
+        """
+        world = self.world
+
+        def pause() -> None:
+            world.after(world.some(0, 2 * pause_s), request)
+
+        def request() -> None:
+            if self.alive and len(self.calls) < calls and world.now < until:
+                self.request(function, pause, **fields)
+            else:
+                self._clients -= 1
+
+        self._clients += count
+        for _ in range(count):
+            pause()
+
+    @property
+    def settled(self) -> bool:
+        return not (self.alive and self._clients) and super().settled
+
+    def request(self, function: str, then: Callable[[], None], **fields: Any) -> None:
+        world = self.world
+        id = world.new_id()
+        call = self.calls[id] = Call(
+            id=id,
+            function=function,
+            deadline_ms=round(world.deadline * 1000),
+            http=HTTP_REQUEST,
+            stream=world.random.choice([20, 500]),
+            body=id.encode(),
+            **fields,
+        )
+        self._deadlines[id] = world.now + world.deadline
+        self._callbacks[id] = then
+        if (selected := self._pool(call).select(world.now)) is None:
+            self.feed(router_session.Submitted(call))
+        else:
+            lease, connection = selected
+            assert lease.terms is not None
+            no_future = cast("Any", None)
+            sent = SentCall(call, lease.id, lease.terms, connection.replica, no_future, world.now)
+            self._unanswered.add(id)
+            connection.send(leases.for_replica(call, lease, max_answer=0), sent)
+        if world.strikes(0.5):
+            world.after(world.some(0, 0.003), lambda: self.disconnect_client(id))
+
+    def disconnect_client(self, id: str) -> None:
+        if id in self._unanswered:
+            self._disconnected_clients.add(id)
+        else:
+            self.feed(router_session.CancelRequested(id))
+
+    def die(self) -> None:
+        super().die()
+        for connection in self.world.connections:
+            if connection.endpoint == self.endpoint:
+                connection.break_off(is_silent=self.world.random.random() < 0.3)
+
+    def on_lease_accepted(self, accept: Accept, connection: LeaseConnection) -> None:
+        if (lease := self._leases.get(accept.id)) is None:
+            return
+        if not connection.replica:
+            connection.replica = accept.replica
+            self._connections.append(connection)
+        lease.add(connection)
+
+    def on_response(self, sent: SentCall, response: Result | Busy | Accept) -> None:
+        id, now = response.id, self.world.now
+        self._unanswered.remove(id)
+        if isinstance(response, Result):
+            self.reports.add(sent, response, now)
+            self._end_call(id, response)
+            return
+        accepted_by = sent.replica if isinstance(response, Accept) else ""
+        if accepted_by:
+            self.handed_over.add(id)
+            self.told.add(id)
+        elif id in self._disconnected_clients:
+            self._end_call(id, Error(id=id, code="cancelled", message="", retry_safe=True))
+            return
+        if now <= self._deadlines[id] + 2 * TICK_INTERVAL_S:  # timeouts are checked only at ticks
+            self._deadlines[id] = max(self._deadlines[id], now)
+        call = leases.for_router(sent.call, spent_s=now - sent.sent_at, accepted_by=accepted_by)
+        self.feed(router_session.Submitted(call, waits=bool(accepted_by)))
+        if id in self._disconnected_clients:
+            self.feed(router_session.CancelRequested(id))
+
+    def _pool(self, call: Call) -> LeasePool[LeaseConnection]:
+        return self._pools[call.function, call.credential, call.access_tag]
+
+    def _end_call(self, id: str, outcome: Result | Error) -> None:
+        super()._end_call(id, outcome)
+        call = self.calls[id]
+        is_quick = leases.is_quick(outcome) and not self.world.received[id]
+        is_due = self._pool(call).on_outcome(self.world.now, is_quick=is_quick)
+        if is_due and self.machine.is_attached:
+            self.world.after(0, lambda: self._request_lease(call))
+        self._callbacks.pop(id)()
+
+    def _request_lease(self, call: Call) -> None:
+        lease = CallLease[LeaseConnection](self.world.new_id(), self.world.now)
+        self._leases[lease.id] = lease
+        query = Query(
+            number=len(self._requests),
+            what=LEASE_QUERY,
+            id=lease.id,
+            function=call.function,
+            credential=call.credential,
+            access_tag=call.access_tag,
+            endpoint=self.endpoint,
+        )
+        self._requests.append((self._pool(call), lease))
+        self.feed(router_session.QuerySubmitted(query))
+
+    def _do(self, action: router_session.Action) -> None:
+        match action:
+            case router_session.EndQuery(number, Reply(body=body)):
+                pool, lease = self._requests[number]
+                if (terms := json.loads(body or b"")) is None:
+                    pool.leases = []
+                else:
+                    lease.terms = LeaseTerms(**terms)
+                    pool.leases = [lease, *pool.leases[:1]]
+            case _:
+                super()._do(action)
+
+    def _on_tick(self) -> None:
+        if not self.alive:
+            return
+        now = self.world.now
+        for pool in self._pools.values():
+            pool.on_tick(now)
+        self._leases = {id: lease for id, lease in self._leases.items() if now < lease.expires_at}
+        self._connections = [link for link in self._connections if link.on_tick(now)]
+        self._unsent_reports += self.reports.take(now)
+        while self._unsent_reports and self.machine.is_attached:
+            self.feed(router_session.Reported(self._unsent_reports.pop(0)))
+        self.world.after(TICK_INTERVAL_S, self._on_tick)
