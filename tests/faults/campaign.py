@@ -53,14 +53,8 @@ class Campaign:
         Removes the functions at the end.
         """
         ground, plan = self._ground, self._plan
-        faults = schedule.schedule(
-            self._seed,
-            self._seconds,
-            self._targets,
-            kinds=plan.kinds,
-            harm=self._harm_at(plan.rate),
-        )
-        self._say(f"seed {self._seed}: {len(faults)} faults in {self._seconds:g} s")
+        faults = self._schedule()
+        self._say(f"seed {self._seed}: {len(faults)} faults in at most {self._seconds:g} s")
         try:
             for target in self._targets:
                 ground.deploy(target.name, **self._specs[target.name])
@@ -76,6 +70,15 @@ class Campaign:
             with ThreadPoolExecutor() as threads:
                 list(threads.map(self._remove, self._targets))
         return check(ground.ledger(), self.injected, soon=plan.soon, late=plan.late)
+
+    def _schedule(self) -> tuple[Fault, ...]:
+        return schedule.schedule(
+            self._seed,
+            self._seconds,
+            self._targets,
+            kinds=self._plan.kinds,
+            harm=self._harm_at(self._plan.rate),
+        )
 
     def _harm_at(self, rate: float) -> int:
         """Return how many calls the faults may cost at `rate` calls per second.

@@ -27,8 +27,9 @@ from tests.faults.ledger import Ended, Finished, Injected, Ledger, Made, Started
 #: For each kind of fault: the errors that it allows, and for how many seconds after the fault. A
 #: silent replica is lost after 10 s, and the caller may have to wait for a router to hear this.
 ALLOWED: dict[str, dict[str, float]] = {
-    "front": {"replica_lost": 40.0},
-    "worker": {"function_crashed": 40.0},
+    "front": {"replica_lost": 40.0, "stream_broken": 40.0},
+    "worker": {"function_crashed": 40.0, "stream_broken": 40.0},
+    "gateway": {"connection_lost": 40.0, "stream_broken": 40.0},
     "partition": {"replica_lost": 40.0},
 }
 #: A partition of less than `PARTED_S` seconds costs no call. `NOTICED_S` seconds after its start
@@ -58,6 +59,8 @@ class Verdict:
     repeated: int = 0
     #: Calls without an outcome, or with an error that no fault explains.
     lost: int = 0
+    #: Calls that the routers have counted as leased. None if the campaign doesn't ask them.
+    leased: int | None = None
     #: The slowest calls, with the faults of that time.
     slowest: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -68,6 +71,7 @@ class Verdict:
             *(("  " + code, number) for code, number in self.outcomes.most_common()),
             ("  run again (idempotent)", self.repeated),
             ("  lost", self.lost),
+            *([] if self.leased is None else [("  under a lease", self.leased)]),
             ("faults", sum(self.faults.values())),
             *(("  " + kind, number) for kind, number in sorted(self.faults.items())),
         ]
@@ -183,7 +187,7 @@ def _kept(fault: Injected, ledger: Ledger) -> int:
 
 def _allows(fault: Injected, call: Made, error: Ended, nodes: set[str], late: float) -> bool:
     """Return whether the fault explains the error. `nodes`: where the call ran."""
-    ended = fault.ended
+    ended = fault.ended + fault.unnoticed_s
     if fault.kind == "partition":
         if ended - fault.began < PARTED_S or not nodes <= {fault.node}:
             return False

@@ -15,6 +15,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
@@ -107,6 +108,10 @@ class Ground(ABC):
     @abstractmethod
     def call(self, order: dict[str, Any]) -> None:
         """Start callers with an order for `load.Callers`. `until_over` waits for the end."""
+
+    @abstractmethod
+    def gateway(self) -> AbstractContextManager[str]:
+        """Run a gateway, and give its address for the callers, as `HOST:PORT`."""
 
     @abstractmethod
     def callers_output(self) -> str | None:

@@ -79,6 +79,8 @@ class Injected:
     node: str = ""
     #: The most calls that the fault may have hit.
     calls: int = 1
+    #: For this many seconds after its end, the fault may still hit new calls.
+    unnoticed_s: float = 0.0
     #: The error of a failed deploy or scaling.
     failed: str = ""
 

@@ -7,11 +7,13 @@ makes one call after the other, with arguments from the seed, and records them i
 
 from __future__ import annotations
 
+import http.client
 import json
 import math
 import multiprocessing
 import os
 import random
+import select
 import sys
 import threading
 import time
@@ -39,6 +41,8 @@ AHEAD = 200
 LONG_S = 5.0
 #: Seconds between two attempts while the jobs database is down.
 PAUSE_S = 0.5
+#: How an HTTP client's error message starts if the handler has failed as it was asked to.
+REQUESTED_FAILURE = "LookupError: "
 
 
 class Callers:
@@ -250,9 +254,77 @@ def record_ticket_use(ledger: int) -> None:
     Ticketed.run = recording_run
 
 
+class HttpClients(Callers):
+    """Callers that send requests to a gateway, each on a keep-alive connection. More keys:
+
+    - gateway: its address, as `HOST:PORT`
+    - rare: a list of arguments for the handler. Each is added to one in `one_in` calls
+
+    A call that fails as it was asked to counts as `ok`, with the answer from the error's message.
+    """
+
+    def __init__(self, order: dict[str, Any]) -> None:
+        super().__init__(order)
+        self._thread = threading.local()
+
+    def _call_on(self, caller: int) -> None:
+        self._thread.connection = http.client.HTTPConnection(self._order["gateway"], timeout=1)
+        try:
+            super()._call_on(caller)
+        finally:
+            self._thread.connection.close()
+
+    def _make(self, function: dict[str, Any], key: str, text: str, seconds: float) -> None:
+        text = text[-100:]  # an error's message must have room for it
+        arguments = {"key": key, "text": text, "seconds": seconds}
+        if (index := zlib.crc32(key.encode()) % self._order["one_in"]) < len(self._order["rare"]):
+            arguments |= self._order["rare"][index]
+        self._note_made(key, function["name"], text, idempotent=function["idempotent"])
+        connection = self._connection()
+        try:
+            path = f"/function/{function['name']}"
+            body = json.dumps(arguments).encode()
+            connection.request("POST", path, body, {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            outcome = _http_outcome(response, response.read().decode())
+        except http.client.IncompleteRead as error:
+            connection.close()
+            outcome = {"code": "stream_broken", "message": repr(error)}
+        except (OSError, http.client.HTTPException) as error:
+            connection.close()
+            outcome = {"code": "connection_lost", "message": repr(error)}
+        self._note(what="ended", key=key, **outcome)
+
+    def _connection(self) -> http.client.HTTPConnection:
+        """Return an open connection. Waits for a gateway that is restarting."""
+        connection: http.client.HTTPConnection = self._thread.connection
+        if connection.sock is not None and select.select([connection.sock], [], [], 0)[0]:
+            connection.close()  # the gateway has closed it
+        give_up = time.monotonic() + self._order["deadline"]
+        while connection.sock is None:
+            try:
+                connection.connect()
+            except OSError:
+                if time.monotonic() > give_up:
+                    raise
+                time.sleep(0.05)
+        connection.sock.settimeout(self._order["deadline"])
+        return connection
+
+
+def _http_outcome(response: http.client.HTTPResponse, body: str) -> dict[str, Any]:
+    if response.status == http.HTTPStatus.OK:
+        is_json = response.headers.get_content_type() == "application/json"
+        return {"code": "ok", "value": json.loads(body) if is_json else body}
+    error = json.loads(body)
+    if error["error"] == "function_error" and error["message"].startswith(REQUESTED_FAILURE):
+        return {"code": "ok", "value": error["message"].removeprefix(REQUESTED_FAILURE)}
+    return {"code": error["error"], "message": error["message"]}
+
+
 def main(order: dict[str, Any]) -> None:
     """Run all clients, each in its own process if the order has several."""
-    kind = Submitters if order.get("jobs") else Callers
+    kind = Submitters if order.get("jobs") else HttpClients if "gateway" in order else Callers
     number = order.get("clients", 1)
     if number == 1:
         kind(order).run()

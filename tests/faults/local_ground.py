@@ -8,7 +8,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ from tests.faults import processes
 from tests.faults.ground import Ground, as_word, python
 from tests.faults.processes import Process
 from tests.faults.schedule import DATABASE, KINDS
+from tests.ports import free_port
 from tests.postgres import Postgres
 
 
@@ -49,6 +50,16 @@ class LocalGround(Ground):
             text=True,
             start_new_session=True,  # the load may run several processes
         )
+
+    @contextlib.contextmanager
+    def gateway(self) -> Iterator[str]:
+        """One process, because each needs its own 100 calls a second to request a lease."""
+        address = f"127.0.0.1:{free_port()}"
+        self.backend.up({"FUNKER_HTTP": address, "FUNKER_GATEWAY_PROCESSES": "1"})
+        try:
+            yield address
+        finally:
+            self.backend.up({"FUNKER_HTTP": "off"})
 
     def callers_output(self) -> str | None:
         assert self._callers is not None

@@ -18,6 +18,8 @@ SHORT_CUT_S, LONG_CUT_S = AWAY_S, (12.0, 25.0)
 
 #: Kill one process.
 KILLS = ("front", "worker", "router", "reconciler")
+#: Kill all processes of the gateway.
+GATEWAY = "gateway"
 #: Kill the router again and again, so that no router runs for a while.
 OUTAGE = "outage"
 #: Kill the jobs process: once, or again and again for `ABSENT_S` seconds. An absence takes at most

@@ -119,6 +119,10 @@ class SwarmGround(Ground):
             detach=True,
         )
 
+    def gateway(self) -> contextlib.AbstractContextManager[str]:
+        """The gateway always runs, and the callers are on its network."""
+        return contextlib.nullcontext("funker-gateway:8080")
+
     def callers_output(self) -> str | None:
         assert self._callers is not None
         self._callers.reload()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import time
@@ -21,6 +22,7 @@ def handle(
     seconds: float = 0.0,
     event: bool = False,
     in_parts: bool = False,
+    fails: bool = False,
 ) -> str | Iterator[str]:
     if event:  # other functions get the same event
         key = f"{key}@{_FUNCTION}"
@@ -29,7 +31,19 @@ def handle(
     if in_parts:
         return _parts(answer, key, run, seconds)
     time.sleep(seconds)
+    return _finish(answer, key, run, fails=fails)
+
+
+async def handle_async(key: str, text: str, seconds: float, fails: bool = False) -> str:
+    run = begin(key)
+    await asyncio.sleep(seconds)
+    return _finish(f"{key} {text[::-1]}", key, run, fails=fails)
+
+
+def _finish(answer: str, key: str, run: str, *, fails: bool) -> str:
     _note("finished", key, run)
+    if fails:
+        raise LookupError(answer)
     return answer
 
 

@@ -1,0 +1,142 @@
+"""HTTP clients make quick calls under leases while processes are killed. No call runs twice."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from funker.backends.errors import NoController
+from funker.protocol.errors import CallError
+from funker.protocol.status import RouterStatus
+from tests.effort import by_tier
+from tests.faults import schedule
+from tests.faults.campaign import Campaign
+from tests.faults.checker import Verdict
+from tests.faults.ground import GATEWAY, PATIENCE, Ground
+from tests.faults.plans import HAMMER_RATE, HAMMER_SOON_S, Plan
+from tests.faults.schedule import Fault, Target
+
+CLIENTS = 8
+KINDS = ("worker", "front", schedule.GATEWAY, "router", schedule.JOBS)
+#: How often each kind of fault occurs.
+ROUNDS = int(os.environ.get("FUNKER_FAULT_ROUNDS") or by_tier(1, release=3))
+#: The number of leased calls before each fault, and after the last. A fault may cost each client a
+#: call, and 99% of all calls must succeed.
+CALLS_PER_FAULT = 100 * CLIENTS
+#: How long a busy gateway may take to notice that a replica's connection has closed.
+UNNOTICED_S = 1.0
+#: Calls that a replica hands over to the router. Each occurs once in `ONE_IN` calls.
+SLOW, FAILING, STREAMED = {"seconds": 0.08}, {"fails": True}, {"in_parts": True}
+ONE_IN = 200
+
+#: The fields of each function's spec, and its rare calls.
+HANDLERS: dict[str, tuple[dict[str, Any], list[Any]]] = {
+    "def": ({"isolation": "none"}, [SLOW, FAILING, STREAMED]),
+    "async": (
+        {"isolation": "none", "slots": 4, "handler": "handler:handle_async"},
+        [SLOW, FAILING],
+    ),
+    "threads": ({"isolation": "none", "slots": 4}, [SLOW, FAILING, STREAMED]),
+    "process": ({"isolation": "process", "slots": 4}, [SLOW, FAILING, STREAMED]),
+}
+
+
+def leased_calls(handler: str, gateway: str, seed: int) -> Plan:
+    spec, rare = HANDLERS[handler]
+    # Calls wait in the replica, so it may have a call of each client.
+    target = Target(f"leased-{handler}-{seed}", idempotent=False, replicas=2, slots=CLIENTS)
+    load = {"gateway": gateway, "callers": CLIENTS, "rare": rare, "one_in": ONE_IN}
+    return Plan(
+        {target: {"replicas": 2, "public": True, **spec}},
+        kinds=KINDS,
+        rate=HAMMER_RATE,
+        load={**load, "takes": (0.0, 0.0), "pause": 0.0},
+        soon=HAMMER_SOON_S,
+    )
+
+
+class LeaseCampaign(Campaign):
+    """Injects each fault once leases are in use again, rather than at a fixed time.
+
+    It counts the leased calls that gateways have reported to routers. That is a lower bound, which
+    lacks the calls that were handed over, and the last ones before a gateway or a router is killed.
+    """
+
+    def __init__(self, ground: Ground, plan: Plan, seed: int, say: Callable[[str], None]) -> None:
+        super().__init__(ground, plan, seed, seconds=2 * ROUNDS * PATIENCE, say=say)
+        self._leased_by_router: dict[str, int] = {}
+
+    def run(self) -> Verdict:
+        verdict = super().run()
+        verdict.leased = sum(self._leased_by_router.values())
+        if verdict.leased < verdict.calls / 2:  # all calls are eligible
+            verdict.problems.append(f"only {verdict.leased} of {verdict.calls} calls used a lease")
+        return verdict
+
+    def _schedule(self) -> tuple[Fault, ...]:
+        return super()._schedule()[: ROUNDS * len(KINDS)]
+
+    def _inject(self, faults: tuple[Fault, ...]) -> None:
+        self._began = time.monotonic()
+        try:
+            for fault in faults:
+                self._wait_for_leased_calls()
+                self._break(fault)
+            self._wait_for_leased_calls()
+        finally:
+            self._ground.dismiss()
+
+    def _break(self, fault: Fault) -> None:
+        if fault.kind == schedule.GATEWAY:
+            with self._written_down(fault) as note:
+                self._ground.kill_modules(GATEWAY)
+                note["calls"] = CLIENTS
+        else:
+            super()._break(fault)
+        if fault.kind == "front":
+            self.injected[-1] = replace(self.injected[-1], unnoticed_s=UNNOTICED_S)
+
+    def _until_calm(self) -> None:
+        super()._until_calm()
+        self._count_leased_calls()
+
+    def _wait_for_leased_calls(self) -> None:
+        give_up = time.monotonic() + PATIENCE
+        time.sleep(0.5)  # calls from before the fault are still being reported
+        wanted = self._count_leased_calls() + CALLS_PER_FAULT
+        while (leased := self._count_leased_calls()) < wanted:
+            output = self._ground.callers_output()
+            assert output is None, f"the callers failed: {output}"
+            assert time.monotonic() < give_up, f"only {leased} of {wanted} calls used a lease"
+            time.sleep(0.1)
+
+    def _count_leased_calls(self) -> int:
+        (target,) = self._targets
+        try:
+            with self._ground.backend.controller() as controller:
+                status = RouterStatus.from_json(controller.query("status"))
+        except (CallError, NoController):
+            pass  # the router is restarting
+        else:
+            if (function := status.functions.get(target.name)) is not None:
+                self._leased_by_router[status.epoch] = function.leased
+        return sum(self._leased_by_router.values())
+
+
+@pytest.mark.parametrize(
+    "handler", ["def", "async", "threads", pytest.param("process", marks=pytest.mark.release)]
+)
+def test_no_leased_call_runs_twice_and_a_fault_explains_each_error(
+    ground: Ground, handler: str, seed: int, say: Callable[[str], None]
+) -> None:
+    with ground.gateway() as gateway:
+        verdict = LeaseCampaign(ground, leased_calls(handler, gateway, seed), seed, say).run()
+
+    say(str(verdict))
+    assert not verdict.problems, f"FUNKER_FAULT_SEED={seed}: {verdict}"
+    assert verdict.faults == dict.fromkeys(KINDS, ROUNDS)
