@@ -7,6 +7,7 @@ only one process knows. Times are seconds on that process's monotonic clock.
 from __future__ import annotations
 
 import hmac
+from hashlib import blake2b
 
 from funker.protocol.grants.limits import GRANT_TTL_S
 from funker.protocol.messages import Call
@@ -54,4 +55,5 @@ class TicketIssuer:
         )
 
     def _sign(self, claim: str) -> str:
-        return hmac.digest(self._secret, claim.encode(errors="surrogatepass"), "sha256").hex()
+        # Keyed BLAKE2 is a MAC. `hmac.digest` is slower, and releases the GIL for each call.
+        return blake2b(claim.encode(errors="surrogatepass"), key=self._secret).hexdigest()
