@@ -268,6 +268,8 @@ class Accept(Message, kind="ACCEPT"):
 
     id: Id
     replica: str = ""
+    #: How long ago the handler started, if the replica has delayed this message noticeably.
+    delay_ms: Count = 0
 
 
 class Busy(Message, kind="BUSY"):

@@ -62,7 +62,7 @@ from itertools import chain
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.key_permissions import JOBS
-from funker.protocol.messages import Ack, Busy, Call, Cancel, Error
+from funker.protocol.messages import Ack, Busy, Call, Cancel, Error, Result, decode, encode
 from funker.router.core.events import Action, LogCall, LogDispatch, Send
 from funker.router.core.fast_codec import encode_call_header, read_stats
 from funker.router.core.functions.access import UNDECIDED, Access
@@ -417,8 +417,6 @@ class CallStates:
         call.caller_name = caller_name = self._access.caller(
             call.caller.peer, call.message.credential, call.message.caller
         )
-        if call.function == JOBS:  # its result may have a ticket
-            self._grants.record(caller_name, now)
         forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
         self.actions += [LogDispatch(call.id, replica.peer), Send(replica.peer, forwarded, call.id)]
 
@@ -513,7 +511,9 @@ class CallStates:
 
     # Messages from the replica
 
-    def on_accept(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
+    def on_accept(
+        self, peer: bytes, id: str, frames: Sequence[bytes], now: float, *, delay_s: float = 0.0
+    ) -> None:
         call = self._open.get(id)
         replica = self._replicas.get(peer)
         if call is None:
@@ -527,7 +527,7 @@ class CallStates:
             return
         if call.phase in (Phase.SENT, Phase.QUERIED):
             enter(call, Phase.RUNNING)
-            call.started_at = now
+            call.started_at = now - delay_s
         if call.size > MAX_RETAINED_MESSAGE_BYTES and not self._replicas.may_run_twice(
             call.message, call.function
         ):
@@ -632,7 +632,8 @@ class CallStates:
     ) -> None:
         """Handle an outcome from the replica that holds the call. It may be a duplicate."""
         if call.phase is Phase.COMPLETED:
-            self.actions.append(Send(call.caller.peer, call.error or frames))
+            outcome = call.error or self._with_checked_ticket(call, frames, now)
+            self.actions.append(Send(call.caller.peer, outcome))
             return
         assert call.replica is not None
         replica = self._replicas.require(call.replica)
@@ -675,7 +676,8 @@ class CallStates:
             error = _final_error(call, error)
             self.actions.append(Send(call.caller.peer, error))
         else:
-            self.actions.append(Send(call.caller.peer, frames))
+            outcome = self._with_checked_ticket(call, frames, now)
+            self.actions.append(Send(call.caller.peer, outcome))
         if replica.ready.once:
             self.actions.append(LogDispatch(call.id, replica.peer, completed=True))
         enter(call, Phase.COMPLETED)
@@ -687,6 +689,19 @@ class CallStates:
             call.deadline = call.hard_deadline = now + OUTCOME_RETENTION_S
             self._deadlines.set(call.id, call.hard_deadline)
         self._log(call, error, now, replica, frames)
+
+    def _with_checked_ticket(
+        self, call: OpenCall, frames: Sequence[bytes], now: float
+    ) -> Sequence[bytes]:
+        """Record the ticket in an outcome, or remove it if the caller's key has been removed."""
+        if call.function != JOBS or b'"ticket"' not in frames[1]:
+            return frames
+        peer, message = call.caller.peer, call.message
+        if self._access.may_see(peer, message.credential, JOBS):
+            self._grants.record(self._access.caller(peer, message.credential, message.caller), now)
+            return frames
+        outcome = decode(frames)
+        return encode(outcome.replace(ticket="")) if isinstance(outcome, Result) else frames
 
     def _after_outcome(self, replica: Replica, now: float, *, refused: bool) -> None:
         """Free the replica's slot, or retire a one-shot replica after its call.

@@ -325,7 +325,9 @@ class Router:
                 self._calls.on_outcome(peer, id, frames, now, message)
             case Ack(id=id, ids=ids) if ids:
                 self._calls.on_acks(peer, (id, *ids), now)
-            case Accept(id=id) | Part(id=id) | More(id=id) | Result(id=id) | Ack(id=id):
+            case Accept(id=id, delay_ms=delay_ms):
+                self._calls.on_accept(peer, id, frames, now, delay_s=delay_ms / 1000)
+            case Part(id=id) | More(id=id) | Result(id=id) | Ack(id=id):
                 self._forward_handlers[message.kind.encode()](peer, id, frames, now)
             case Ready():
                 self._on_ready(peer, message, now)

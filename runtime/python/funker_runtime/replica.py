@@ -46,6 +46,7 @@ from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, LOAD_FAILURE_DELAY_S
 from funker.protocol.grants.limits import HANDOVER_AFTER_S, MAX_GRANTED_BODY_BYTES
 from funker.protocol.heartbeat import ACCEPT_DELAY_S, NEVER, RouterHeartbeat
 from funker.protocol.messages import (
+    Accept,
     Ack,
     Call,
     Cancel,
@@ -125,6 +126,9 @@ MAX_WAITING_CALLS = 128
 #: How long a call may wait for a slot before its sender gets it back. Several times the wait that
 #: the router expects, because a busy machine delays every process.
 MAX_WAIT_S = 0.05
+#: Replaces `ACCEPT_DELAY_S` after a quicker call. An ACCEPT wakes three processes, which costs a
+#: third as much as the entire call.
+LONG_ACCEPT_DELAY_S = 0.1
 #: The hint for an oversized request body or result.
 TOO_LARGE_HINT = "stream it, or deploy the function with a larger `--max-body`"
 #: How many call ids are remembered after their outcomes are dropped. A router may still query them
@@ -186,6 +190,8 @@ class Replica:
         # Running calls and calls with a held outcome, by id. In a closed replica, the last call
         # stays here until the process exits.
         self._runs: dict[str, Run] = {}
+        # Whether a shared process has returned its last result within `LONG_ACCEPT_DELAY_S`.
+        self._is_quick = False
         self._leases = LeaseTable()
         # The calls in `_runs` that wait for a slot, by id, oldest first.
         self._waiting: dict[str, Run] = {}
@@ -527,7 +533,7 @@ class Replica:
         elif run.caller != ROUTER:
             self._send(run.caller, self._identity.accept(run.call.id))
         elif self._router.is_up:
-            run.accept_at = now + ACCEPT_DELAY_S
+            run.accept_at = now + (LONG_ACCEPT_DELAY_S if self._is_quick else ACCEPT_DELAY_S)
         if run.call.upload:
             from funker.protocol.flow_control import (  # most replicas never need it
                 WINDOW_BYTES,
@@ -640,6 +646,8 @@ class Replica:
         run = slot.run
         if run is None or run.started_at is None or not run.is_undecided:
             return
+        is_shared = self._settings.isolation == "none"
+        self._is_quick = is_shared and now < run.started_at + LONG_ACCEPT_DELAY_S
         outcome: Result | Error
         size = max(returned.size, len(returned.body))
         if (error := self._ledger.check_result_size(run.call, size)) is not None:
@@ -896,7 +904,7 @@ class Replica:
             self._hand_over(run)
         elif now >= run.accept_at:
             run.accept_at = NEVER
-            self._send(ROUTER, self._identity.accept(run.call.id))
+            self._send(ROUTER, self._delayed_accept(run, now))
         if run.is_undecided and now >= run.remind_at:
             run.remind_at = now + OUTCOME_RETENTION_S
             self._request_body(run, retransmit=True)
@@ -912,6 +920,13 @@ class Replica:
             run.next_heartbeat_at = now + HEARTBEAT_INTERVAL_S
             if run.caller_gone_at is None and run.caller != ROUTER:
                 self._send(run.caller, self._identity.pong(0, "busy"))
+
+    def _delayed_accept(self, run: Run, now: float) -> Accept:
+        """Build the ACCEPT of a running call. A long delay must not count as its start-up time."""
+        accept = self._identity.accept(run.call.id)
+        if run.started_at is None or now < run.started_at + LONG_ACCEPT_DELAY_S:
+            return accept
+        return accept.replace(delay_ms=round((now - run.started_at) * 1000))
 
     def _register_with_router(self, now: float) -> None:
         """Send the router READY with this replica's calls, or FAILED if loading has failed."""

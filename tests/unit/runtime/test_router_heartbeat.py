@@ -53,7 +53,13 @@ from funker_runtime.events import (
     Terminate,
     Tick,
 )
-from funker_runtime.replica import DRAIN_TIMEOUT_S, LOAD_FAILURE_DELAY_S, Replica, State
+from funker_runtime.replica import (
+    DRAIN_TIMEOUT_S,
+    LOAD_FAILURE_DELAY_S,
+    LONG_ACCEPT_DELAY_S,
+    Replica,
+    State,
+)
 from funker_runtime.settings import Settings
 from funker_runtime.slot import HEARTBEAT_INTERVAL_S, RELEASE_DELAY_S
 
@@ -277,6 +283,29 @@ def test_of_a_short_call_the_router_hears_the_outcome_alone() -> None:
     answer = Result(id=ID, replica="add.1", times={"run": 2}, body=b"3")
     assert life.sees(Returned("application/json", b"3")) == [Send(ROUTER, answer)]
     assert life.waits(RELEASE_DELAY_S) == [Release()]
+
+
+@pytest.mark.parametrize(
+    ("isolation", "previous_s", "is_delayed"),
+    [("none", 0.02, True), ("none", 0.2, False), ("process", 0.02, False)],
+)
+def test_accept_is_delayed_further_after_a_quick_call_in_a_shared_process(
+    isolation: str, previous_s: float, is_delayed: bool
+) -> None:
+    life = Life(isolation=isolation, slots=1)
+    life.hears(a_call().replace(id=OTHER_ID))
+    life.waits(previous_s)
+    life.sees(Returned("application/json", b"3"))
+    life.sees(Loaded())
+    life.hears(a_call())
+
+    def accepts(seconds: float) -> list[Message]:
+        sent = [action.message for action in life.waits(seconds) if isinstance(action, Send)]
+        return [message for message in sent if isinstance(message, Accept)]
+
+    accept = Accept(id=ID, replica="add.1")
+    expected = ([], [accept.replace(delay_ms=100)]) if is_delayed else ([accept], [])
+    assert (accepts(LONG_ACCEPT_DELAY_S - JUST), accepts(2 * JUST)) == expected
 
 
 def test_a_repeated_call_gets_accept_early() -> None:

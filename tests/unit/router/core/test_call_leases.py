@@ -10,7 +10,7 @@ import pytest
 from funker.names.canaries import canary_of
 from funker.protocol.errors import ProtocolError
 from funker.protocol.grants.limits import GRANT_TTL_S
-from funker.protocol.key_permissions import Key
+from funker.protocol.key_permissions import JOBS, Key
 from funker.protocol.messages import (
     Accept,
     Ack,
@@ -326,3 +326,37 @@ def test_a_resent_call_is_not_queued_just_because_its_key_is_not_known_yet() -> 
     sent = desk.resend() + desk.lives(RECOVERY_WAIT_S + 1, GATEWAY, pings=[REPLICA])
     sent += desk.sees(CATALOGUE) + desk.lives(LOST_AFTER_S, GATEWAY, pings=[REPLICA])
     assert (handed(sent), errors(sent)) == ([], [(GATEWAY, "replica_lost", False)])
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_ticket_reaches_its_caller_only_while_the_key_is_valid(is_removed: bool) -> None:
+    jobs_key = Key("jobs", "jobs", serve=(JOBS,))
+    client_key = CLIENT_KEY._replace(call=(JOBS,))
+    jobs = fingerprint(jobs_key.public)
+    desk = LeasingDesk()
+    desk.sees(CATALOGUE._replace(keys=[jobs_key, client_key]))
+    desk.now += 2 * GRANT_TTL_S
+    desk.hears(jobs, a_ready(function=JOBS))
+    desk.attach(CLIENT)
+    desk.called(CLIENT, function=JOBS)
+    removal = CATALOGUE._replace(keys=[jobs_key])
+
+    if is_removed:  # while the job service is stalled
+        desk.sees(removal)
+    sent = desk.hears(jobs, RESULT.replace(ticket="signed"))
+    desk.sees(removal)
+
+    assert sent == [(CLIENT, RESULT if is_removed else RESULT.replace(ticket="signed"))]
+    assert desk.dispatch.grants.outlive_key(client_key.public, desk.now) is not is_removed
+
+
+def test_the_delay_of_an_accept_counts_as_run_time() -> None:
+    desk = LeasingDesk()
+    desk.called(GATEWAY, credential=CLIENT_KEY.token)
+    desk.now += 0.101
+    desk.hears(REPLICA, ACCEPT.replace(delay_ms=100))
+
+    actions = desk.dispatch.on(read_event(REPLICA, encode(RESULT)), desk.now + 0.1)
+
+    (record,) = [action.record for action in actions if isinstance(action, LogCall)]
+    assert (record.start_ms, record.run_ms) == (1, 200)
