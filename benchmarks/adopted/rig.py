@@ -54,6 +54,8 @@ CREATE_KEY = ("keys", "create", "bench-traefik", "--replace", "--call", TRAEFIK,
 
 _PROGRAMS = ("slow_posts.py", "slow_server.py", "wake_up.py")
 _INSTALL = "RUN apt-get update && apt-get install -y --no-install-recommends curl gunicorn iproute2"
+#: With retries, because a new Traefik responds with 404 until it has loaded its configuration.
+_CURL = ("curl", "--silent", "--fail", "--retry", "30", "--retry-delay", "1", "--retry-all-errors")
 _PINNED = {"funker.scale.pinned": "true"}
 #: Time for Traefik's next health check of the gateway, or for the reconciler's next decision.
 _CONFIRMATION_S = 3.0
@@ -164,7 +166,7 @@ class ProxiedSwarm:
         """Wait until Traefik sends to the gateway for adopted services, and else to all tasks."""
 
         def has_routes() -> bool:
-            api = json.loads(self.execute("curl", "-s", f"{self.traefik_address}:8080/api/rawdata"))
+            api = json.loads(self.execute(*_CURL, f"{self.traefik_address}:8080/api/rawdata"))
             return all(_is_routed(service, api) for service in services)
 
         until(has_routes, "Traefik's routes")
