@@ -14,7 +14,7 @@ from funker.backends.errors import NoController
 from funker.protocol.errors import CallError
 from funker.protocol.status import RouterStatus
 from tests.effort import by_tier
-from tests.faults import schedule
+from tests.faults import processes, schedule
 from tests.faults.campaign import Campaign
 from tests.faults.checker import Verdict
 from tests.faults.ground import GATEWAY, PATIENCE, Ground
@@ -97,9 +97,22 @@ class LeaseCampaign(Campaign):
                 self._ground.kill_modules(GATEWAY)
                 note["calls"] = CLIENTS
         else:
-            super()._break(fault)
+            super()._break(replace(fault, pick=self._busiest(fault)) if fault.target else fault)
         if fault.kind == "front":
             self.injected[-1] = replace(self.injected[-1], unnoticed_s=UNNOTICED_S)
+
+    def _busiest(self, fault: Fault) -> float:
+        """Return the `pick` for a process of the first replica by name, which gateways prefer."""
+        running = self._ground.processes()
+        victims = processes.fronts(running, fault.target)
+        if fault.kind == "worker":
+            victims = processes.workers(running, victims)
+        if not victims:
+            return fault.pick
+        names = [victim.variables.get("FUNKER_REPLICA", "") for victim in victims]
+        indexes = [index for index, name in enumerate(names) if name == min(names)]
+        index = indexes[round(fault.pick * (len(indexes) - 1))]
+        return (index + 0.5) / len(victims)
 
     def _until_calm(self) -> None:
         super()._until_calm()

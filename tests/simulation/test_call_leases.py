@@ -26,6 +26,7 @@ from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.access import Access, fingerprint
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.scheduling.deadlocks import STUCK_AFTER_S
+from funker.router.core.state.demand import PANIC_WINDOW_S
 from funker.spec import ScalePolicy
 from funker_runtime import events as served
 from funker_runtime.replica import MAX_WAIT_S
@@ -48,6 +49,7 @@ from tests.simulation.world import (
     World,
     check,
     check_nothing_is_left,
+    leftovers,
 )
 
 #: The isolation and the number of slots. A world's seed selects one.
@@ -353,7 +355,9 @@ def test_no_call_is_lost_while_the_autoscaler_adds_and_removes_replicas(runs: Ru
         policy = ScalePolicy(min=0, max=3, idle=1.0)
         SimulatedReconciler(world, dict.fromkeys(FUNCTIONS, policy))
         world.run(until=LOAD_S)
-        assert world.wanted["add"], "leased calls count as load"
+        (router,) = world.routers
+        arrivals = router.machine.status(world.now)["add"].arrivals_fast * PANIC_WINDOW_S
+        assert arrivals > world.eligible * 0.7, "leased calls count as load"
         world.run(until=LOAD_S + 120)
         runs.check(world)
         assert not errors(world)
@@ -371,6 +375,7 @@ def test_each_call_has_exactly_one_record(runs: Runs, strike: Strike) -> None:
         strike_while_busy(world, strike)
         add_load(world)
         world.settle()
+        assert not leftovers(world), "nothing has to expire first"
         runs.check(world)
         assert Counter(record.id for record in world.records) == Counter(outcomes(world).keys())
         failed = {record.id for record in world.records if record.outcome != "ok"}
