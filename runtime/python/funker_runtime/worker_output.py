@@ -34,7 +34,8 @@ class CallOutput:
         self._log = log
         self._call = call
         self._bytes_left = log.limit
-        self._tail = b""
+        # The end of the output, and the size of all of it. One value, because two threads use it.
+        self._end = b"", 0
         self._partial_lines = {1: b"", 2: b""}
         # Bytes left out of the log because the call exceeded its limit.
         self._bytes_over_limit = 0
@@ -46,14 +47,20 @@ class CallOutput:
         self._call = call
         self._bytes_left = self._log.limit
 
-    def tail(self) -> str:
-        """Return the end of the output, including any bytes that the log dropped."""
-        return decode_tail(self._tail)
+    @property
+    def size(self) -> int:
+        return self._end[1]
+
+    def tail(self, offset: int = 0) -> str:
+        """Return the end of the output after `offset`, including bytes that the log dropped."""
+        tail, size = self._end
+        return decode_tail(tail[max(0, offset - (size - len(tail))) :])
 
     def add(self, data: bytes, stream: int) -> None:
         """Process more output. Empty `data` means EOF."""
         log = self._log
-        self._tail = (self._tail + data)[-TAIL_BYTES:]
+        tail, size = self._end
+        self._end = (tail + data)[-TAIL_BYTES:], size + len(data)
         if log.is_blocked():
             self._bytes_dropped += len(data)
             return
@@ -143,9 +150,14 @@ class Output:
             events & select.POLLIN for _, events in self._poller.poll(0)
         )
 
-    def tail(self) -> str:
-        """Return the end of the current or last call's output."""
-        return self._current.tail()
+    @property
+    def size(self) -> int:
+        """The bytes read since `clear`."""
+        return self._current.size
+
+    def tail(self, offset: int = 0) -> str:
+        """Return the end of the current or last call's output, after `offset` bytes."""
+        return self._current.tail(offset)
 
     def log_message(self, text: str) -> None:
         """Log a message from the main process about this worker. It isn't added to the tail."""

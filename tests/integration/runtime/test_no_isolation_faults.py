@@ -14,6 +14,7 @@ import pytest
 
 import funker
 from funker.protocol.messages import Busy, Call, Cancel, Error, Result
+from tests.waiting import until
 
 
 def told(served, given=None, **options):
@@ -281,3 +282,23 @@ def test_the_error_of_an_unstoppable_call_has_its_output(shared):
     with pytest.raises(funker.FunctionTimeout) as caught:
         served.function(timeout=0.3)()
     assert caught.value.output_tail == "so far\n"
+
+
+@pytest.mark.parametrize(("prefix", "slots"), [("async ", "100"), ("", "8"), ("", "1")])
+def test_a_crash_shows_no_output_of_an_earlier_calls_subprocess(shared, prefix, slots):
+    code = f"""
+        import os, subprocess
+
+        {prefix}def handle(text, crash=False):
+            subprocess.run(["echo", text])
+            if crash:
+                os._exit(3)
+    """
+    served = shared(code, FUNKER_SLOTS=slots)
+    served(text="another caller's secret")
+    until(lambda: "secret" in served.stdout())
+
+    with pytest.raises(funker.FunctionCrashed) as caught:
+        served(text="own output", crash=True)
+
+    assert caught.value.output_tail == "own output\n"

@@ -184,6 +184,8 @@ class NoIsolation:
             return
         if self._slot_count == 1:
             process.output.begin(call.id)  # all output belongs to this call
+        else:
+            running.output_offset = process.output.size
         if len(calls := self._calls_for_batch(start, process)) > 1:
             self._batch = Batch(calls)
             process.output.pause()
@@ -540,7 +542,8 @@ class NoIsolation:
                 events.append(SharedProcessCrashed(how, now - process.loaded_at, count))
         for slot, running in process.calls.items():
             if not running.is_abandoned:
-                output_tail = decode_tail(running.tail) + tail
+                # Earlier output may be that of another caller's subprocess.
+                output_tail = decode_tail(running.tail) + process.output.tail(running.output_offset)
                 exit_fields = {"exit": exit_status(status)}
                 events.append(Died(how, output_tail, slot, was_killed(status), exit_fields))
                 self._fill(slot, events)

@@ -28,6 +28,7 @@ class RunningCall:
         "is_abandoned",
         "is_stop_acknowledged",
         "output",
+        "output_offset",
         "started_at",
         "stop_deadline",
         "stopped_at",
@@ -40,6 +41,8 @@ class RunningCall:
         #: The call's output, if the process reports output per call.
         self.output: CallOutput | None = None
         self.tail = b""
+        #: With several slots: how much output without a call the process had before this call.
+        self.output_offset = 0
         #: When the main process stopped the call.
         self.stopped_at = NEVER
         #: When to abandon the call if it still hasn't stopped.
