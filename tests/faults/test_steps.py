@@ -160,7 +160,8 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
             assert done - STEPS in ({"left won"}, {"right won"})
             assert done >= STEPS
         else:  # before its first step, a job is like any other
-            assert job["state"] == "lost", job
+            # A job is lost with its replica, but dead if only its worker is killed.
+            assert job["state"] == "lost" or (job["state"] == "dead" and not done), job["error"]
             assert not done or re.search(r"the step '.*' may have run", job["error"]), job
     if isolation == "none":  # a process for one call makes too few requests to use a ticket
         check_ticket_use(ground, say)
