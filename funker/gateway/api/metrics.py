@@ -6,11 +6,12 @@ dashboards.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
-from typing import Any
+from typing import Any, TypeVar
 
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import (
@@ -26,7 +27,8 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from funker.admin import dashboard_api
-from funker.admin.dashboard_api import FailedJobCounts
+from funker.admin.dashboard_api import FailedJobCounts, TicketCallCounts
+from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.request.headers import credential_of
 from funker.gateway.response.from_outcome import STATUS
@@ -35,6 +37,8 @@ from funker.protocol.status import BUCKETS_S, RouterStatus
 from funker.telemetry.controller_conditions import diagnose_controller
 from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, OUTAGE_KINDS, diagnose_functions
 from funker.telemetry.replica_counts import replica_states
+
+T = TypeVar("T")
 
 #: One function's entry in the router's reply to the `metrics` query.
 FunctionMetrics = Mapping[str, Any]
@@ -58,8 +62,10 @@ class RouterCollector(Collector):
         stats: Mapping[str, FunctionMetrics],
         *,
         jobs: FailedJobCounts | None = None,
+        tickets: TicketCallCounts | None = None,
         openfaas: bool = False,
     ) -> None:
+        self._tickets = tickets
         self._jobs = jobs
         self._status = status
         self._stats = stats
@@ -103,6 +109,8 @@ class RouterCollector(Collector):
         yield from self._controller_metrics()
         if self._jobs is not None:  # unknown counts are omitted, because 0 would resolve alerts
             yield from self._job_metrics(self._jobs)
+        if self._tickets is not None:
+            yield _ticket_counter(self._tickets)
         if self._openfaas:
             yield from self._openfaas_metrics()
 
@@ -197,6 +205,14 @@ class RouterCollector(Collector):
         yield from (finished, started, durations, count)
 
 
+def _ticket_counter(tickets: TicketCallCounts) -> Metric:
+    help_text = "Calls of funker.jobs that bypassed the router"
+    counter = CounterMetricFamily("funker_ticket_calls", help_text, labels=["replica", "outcome"])
+    for outcome, count in tickets["outcomes"].items():
+        counter.add_metric([tickets["replica"], outcome], count)
+    return counter
+
+
 def _add_histogram(
     family: HistogramMetricFamily, labels: Sequence[str], histograms: Sequence[FunctionMetrics]
 ) -> None:
@@ -213,13 +229,12 @@ def _http_status(outcome: str) -> int:
     return 200 if outcome == "ok" else STATUS.get(outcome, 500)
 
 
-async def _failed_jobs(
-    router: LoopTransport, status: RouterStatus, credential: str
-) -> FailedJobCounts | None:
-    """Fetch the counts of failed jobs. None if the job service is unavailable."""
+async def _job_counts(
+    request: BuiltinRequest[T], router: LoopTransport, status: RouterStatus, credential: str
+) -> T | None:
+    """Fetch counts from the job service. None if it is unavailable."""
     if status.jobs_age_s is None or status.jobs_age_s > DOWN_THRESHOLD_S:
         return None
-    request = dashboard_api.failed_jobs()
     call = request.call(deadline=_JOB_COUNTS_TIMEOUT_S).replace(credential=credential)
     try:
         return request.result(await router.run_routed(call))
@@ -240,8 +255,11 @@ async def metrics(request: Request) -> Response:
         return PlainTextResponse(f"Metrics are unavailable: {error.message}\n", 503)
     registry = CollectorRegistry()
     openfaas = os.environ.get("FUNKER_OPENFAAS_METRICS") == "1"
-    jobs = await _failed_jobs(router, status, credential)
-    registry.register(RouterCollector(status, stats, jobs=jobs, openfaas=openfaas))
+    jobs, tickets = await asyncio.gather(
+        _job_counts(dashboard_api.failed_jobs(), router, status, credential),
+        _job_counts(dashboard_api.ticket_calls(), router, status, credential),
+    )
+    registry.register(RouterCollector(status, stats, jobs=jobs, tickets=tickets, openfaas=openfaas))
     return Response(generate_latest(registry), media_type=CONTENT_TYPE_LATEST)
 
 

@@ -515,6 +515,8 @@ class Router:
             catalogue.keys, catalogue.public, catalogue.partly_public, is_cached=catalogue.is_cached
         )
         self.grants.on_keys_removed(removed_keys, now)
+        if removed_keys:  # their queued calls would otherwise run as those of the shared key
+            self._lookup.recheck_queued_calls()
         for replica in self._replicas:
             if not replica.draining and not self.access.may_serve(replica.peer, replica.function):
                 self._replicas.drain(replica, replica.calls)  # the replica's key is no longer valid

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -24,6 +26,7 @@ from funker.protocol.messages import JSON, Busy, Call, Message, Result
 from tests import releases
 from tests.integration.jobs.test_jobs import place, runs
 from tests.integration.local.conftest import PATIENCE, Machine
+from tests.ports import free_port
 from tests.waiting import until
 
 __all__ = ["place"]
@@ -243,3 +246,19 @@ def test_a_job_service_that_falls_silent_is_left_to_the_router(up: Machine, plac
         assert isinstance(outcome.result(), Result)
     funker.Job(call.id).result(PATIENCE)
     assert runs(place) == {"0": 1}
+
+
+def test_the_metrics_count_calls_with_a_ticket(machine: Machine) -> None:
+    port = free_port()
+    machine.backend.up({"FUNKER_HTTP": f"127.0.0.1:{port}"})
+    python(machine, FORKING_CLIENT)
+    key = machine.funker.ok("keys", "create", "monitor", "--call", "*,funker.jobs", "--json")
+    headers = {"Authorization": f"Bearer {key.json['token']}"}
+
+    def ticket_counts() -> list[str]:
+        request = urllib.request.Request(f"http://127.0.0.1:{port}/metrics", headers=headers)
+        with urllib.request.urlopen(request) as response:
+            text = response.read().decode()
+        return re.findall(r'^funker_ticket_calls_total\{outcome="ok".*\} (.*)', text, re.MULTILINE)
+
+    assert float(until(ticket_counts)[0]) > 0

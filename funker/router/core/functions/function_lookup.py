@@ -4,7 +4,8 @@ Names resolve within the caller's environment or stack first. Until the caller's
 known, the result is `UNDECIDED`, and the call waits.
 
 A function's access may narrow while a call waits, and the replica that gets the call may be of the
-version that has narrowed it. Such a call is checked again before it is dispatched.
+version that has narrowed it. Or its key may be removed. Such a call is checked again before it is
+dispatched.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class FunctionLookup:
         self.unrouted: Collection[str] = ()
         #: The error for calls to the job service, if that service can't run.
         self.jobs_problem: Error | None = None
-        #: Increases whenever the HTTP settings of a function change.
+        #: Increases whenever the HTTP settings of a function change, or a key is removed.
         self.access_generation = 0
         self._access_tags: frozenset[str] = frozenset()
         self._replicas = replicas
@@ -42,8 +43,12 @@ class FunctionLookup:
 
     def update_access_tags(self, tags: frozenset[str]) -> None:
         if not self._access_tags <= tags:
-            self.access_generation += 1
+            self.recheck_queued_calls()
         self._access_tags = tags
+
+    def recheck_queued_calls(self) -> None:
+        """Have the access of all calls so far checked again before their dispatch."""
+        self.access_generation += 1
 
     def is_stale(self, access_tag: str) -> bool:
         """Return whether the HTTP settings with this tag are known to have changed."""

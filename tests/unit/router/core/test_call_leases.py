@@ -360,3 +360,17 @@ def test_the_delay_of_an_accept_counts_as_run_time() -> None:
 
     (record,) = [action.record for action in actions if isinstance(action, LogCall)]
     assert (record.start_ms, record.run_ms) == (1, 200)
+
+
+@pytest.mark.parametrize("fields", [{}, {"credential": CLIENT_KEY.token}], ids=["key", "token"])
+def test_a_queued_call_is_refused_after_the_removal_of_its_key(fields: dict[str, str]) -> None:
+    caller = GATEWAY if fields else CLIENT
+    desk = LeasingDesk(free=0)
+    desk.attach(caller)
+    assert not desk.called(caller, **fields)
+
+    desk.sees(CATALOGUE._replace(keys=without(CLIENT_KEY)))
+    desk.now += 0.01
+    ((peer, error),) = desk.hears(REPLICA, a_ready())
+
+    assert (peer, error.code, error.retry_safe) == (caller, "unauthorized", True)
