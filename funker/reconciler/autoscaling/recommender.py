@@ -366,6 +366,18 @@ def _awaits_first_outcome(stats: Stats, unserved: int) -> bool:
     return stats.running_s < FIRST_OUTCOME_WAIT_S or (stats.is_waking and not unserved)
 
 
+def _replicas_while_unmeasured(stats: Stats, unserved: int) -> float:
+    """Return the upper bound of the count until a call has ended. Afterwards it is infinite."""
+    current = max(1, stats.wanted)
+    if _awaits_first_outcome(stats, unserved):
+        return current
+    is_first_running = stats.service_s is None and stats.running_s is not None
+    if stats.reuses_replicas and is_first_running and not stats.overdue:
+        # On a busy machine, the first call of even an empty handler takes some tenths of a second.
+        return max(current, stats.cores + 1)
+    return math.inf
+
+
 def _replicas_for_cores(stats: Stats) -> int | None:
     """Return the count above which replicas would only share the same cores. None if unknown."""
     if not stats.reuses_replicas or stats.cpu_share <= 0:
@@ -379,10 +391,9 @@ def _replicas_for_cores(stats: Stats) -> int | None:
 def _target(stats: Stats, policy: ScalePolicy, unserved: int) -> tuple[int, Cause, str]:
     """Return the target count before the maximum is applied, with its cause and reason."""
     target, cause, reason = _replicas_for_load(stats, policy, unserved)
-    current = max(1, stats.wanted)
     useful = _replicas_for_cores(stats)
-    if target > current and _awaits_first_outcome(stats, unserved):
-        target = current
+    if target > (allowed := _replicas_while_unmeasured(stats, unserved)):
+        target = int(allowed)
         cause = "unmeasured"
         reason = "no call has shown yet how long calls take"
     elif useful is not None and target > useful:
@@ -528,9 +539,9 @@ def _describe_limit(limit: Limit, stats: Stats, policy: ScalePolicy) -> str:
             )
         case "engine":
             speed = f" ({stats.starting / stats.recycle_s:.2g}/s)" if stats.recycle_s else ""
+            advice = ", and `funker deploy --isolation process` takes no start for each call"
             return (
                 f"calls wait for replicas to start, as many as {cores} can start at a time{speed}: "
-                "more nodes start more, and `funker deploy --isolation process` takes no start for "
-                "each call"
+                f"more nodes start more{advice if stats.one_shot else ''}"
             )
     return ""

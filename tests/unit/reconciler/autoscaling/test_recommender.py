@@ -20,6 +20,7 @@ from funker.reconciler.autoscaling.recommender import (
     Stats,
     decide,
 )
+from funker.router.core.state.demand import MIN_OVERDUE_S
 from funker.spec import CallPolicy, ScalePolicy
 
 POLICY = ScalePolicy(min=1, max=100, idle=300)
@@ -133,7 +134,8 @@ def test_calls_that_wait_for_the_first_replica_start_no_others(kind: str, expect
     ("kind", "running_s", "expected"),
     [
         ("reused", 0.05, 1),
-        ("reused", 0.1, 16),
+        ("reused", 0.1, 2),  # one more than there are cores
+        ("reused", 0.6, 16),
         ("reused", None, 16),  # an earlier router
         ("web app", None, 16),
         ("container", 0.05, 16),
@@ -143,6 +145,7 @@ def test_a_first_call_gets_a_moment_to_end(
     kind: str, running_s: float | None, expected: int
 ) -> None:
     figures = {"inflight": 1, "waiting": 15, "running_s": running_s}
+    figures["overdue"] = int((running_s or 0) > MIN_OVERDUE_S)
     assert Watched().sees(**KINDS[kind], **figures).wanted == expected
 
 
@@ -361,6 +364,12 @@ def test_the_engine_is_the_limit_when_it_starts_as_many_replicas_as_it_can() -> 
     assert (found.limit, found.wanted) == ("engine", 10)
     assert "(4.5/s)" in found.saturated
     assert "--isolation process" in found.saturated
+
+
+def test_another_isolation_is_advised_only_if_each_call_needs_a_start() -> None:
+    figures = {"waiting": 50, "ready": 1, "start_capacity": 0, "one_shot": False}
+    found = Watched(wanted=10).sees(SATURATED_AFTER_S + 1, **figures)
+    assert found.saturated.endswith("more nodes start more")
 
 
 # Properties
