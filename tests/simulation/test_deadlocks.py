@@ -32,7 +32,7 @@ from funker.protocol.messages import (
 )
 from funker.router.core.events import Action, Received, Send, Tick, Unreachable
 from funker.router.core.router import Router
-from funker.router.core.scheduling.deadlocks import STUCK_AFTER_S
+from funker.router.core.scheduling.deadlocks import AVOIDANCE_IDLE_S, STUCK_AFTER_S
 from tests.effort import tries
 from tests.simulation.simulated import Time
 
@@ -264,6 +264,18 @@ def test_functions_that_call_each_other_go_on_after_a_few_errors(
     assert 1 <= errors(world) <= most
     assert world.slowest_s < 2 * STUCK_AFTER_S
     assert world.router.status(world.now)["order"].circle == ("order", "price")
+
+
+@pytest.mark.parametrize("has_chains", [False, True])
+def test_slots_stay_reserved_only_while_the_functions_make_nested_calls(has_chains: bool) -> None:
+    world = World(1, {"order": 2, "price": 2})
+    world.load(both_ways, callers=20, seconds=20)
+    assert world.ended
+
+    later = both_ways if has_chains else lambda _: Plan("order", work_s=0.5)
+    world.load(later, callers=1, seconds=world.now + AVOIDANCE_IDLE_S + 1)
+
+    assert bool(world.router.status(world.now)["order"].circle) is has_chains
 
 
 def test_callers_of_one_function_dont_keep_the_others_from_their_turn() -> None:

@@ -12,7 +12,8 @@ slot.
   makes another call instead, the next chain becomes the victim.
 - Avoidance: for `AVOIDANCE_PERIOD_S` afterwards, other calls leave as many slots free as a chain
   has ever needed, so the oldest chain can always proceed. Chains then finish in turn, and no more
-  calls fail unless a single chain needs more slots than exist.
+  calls fail unless a single chain needs more slots than exist. Avoidance ends early once these
+  functions have made no nested call for `AVOIDANCE_IDLE_S`.
 
 Other functions aren't affected. A job starts a new chain, because no slot is waiting for it.
 """
@@ -27,7 +28,7 @@ from funker.protocol.messages import Error
 from funker.router.core.scheduling.load_shedding import queue_full_error
 from funker.router.core.state.liveness import SWEEP_INTERVAL_S
 from funker.router.core.state.open_calls import OpenCall, Phase
-from funker.router.core.state.replicas import FunctionPool, Replicas
+from funker.router.core.state.replicas import FunctionPool, Replicas, WaitCycle
 
 #: How long a call must be queued before it can count as stuck.
 STUCK_AFTER_S = 5.0
@@ -37,6 +38,8 @@ STUCK_WHILE_STARTING_S = 20.0
 STUCK_AFTER_RECOVERY_S = 2 * SWEEP_INTERVAL_S
 #: How long slots stay reserved for the oldest chain after a deadlock was last broken.
 AVOIDANCE_PERIOD_S = 600.0
+#: The reservation ends after this long without a nested call, because it only delays other calls.
+AVOIDANCE_IDLE_S = 30.0
 
 #: The phases in which a call occupies a replica's slot.
 _IN_SLOT = frozenset({Phase.SENT, Phase.QUERIED, Phase.RUNNING})
@@ -79,6 +82,8 @@ class Deadlock:
         self.functions = tuple(sorted(pool.function for pool in pools))
         #: When the router last failed a call to break the deadlock.
         self.broken_at = float("-inf")
+        #: When a call of these functions was last seen to have a nested call.
+        self.nested_at = float("-inf")
         #: How often each running call was chosen as the victim, by call id.
         self.victim_counts = Counter[str]()
         self._graph = chains
@@ -132,24 +137,26 @@ class DeadlockDetector:
     def add(self, call: OpenCall, parent: str) -> None:
         """Track a nested call. Its parent may arrive later, or may have finished."""
         self._graph.children[parent][call.id] = call
+        if (deadlock := self._deadlock_of(parent)) is not None:
+            deadlock.nested_at = call.queued_at
+
+    def _deadlock_of(self, id: str) -> WaitCycle | None:
+        """Return the recent deadlock of an open call's function, if any."""
+        call = self._graph.calls.get(id)
+        pool = None if call is None else self._replicas.pools.get(call.function)
+        return None if pool is None else pool.deadlock
 
     def remove(self, call: OpenCall, parent: str) -> None:
         children = self._graph.children[parent]
         del children[call.id]
         if not children:
             del self._graph.children[parent]
-        if (parent_call := self._graph.calls.get(parent)) is not None:
-            pool = self._replicas.pools.get(parent_call.function)
-            if pool is not None and pool.deadlock is not None:
-                self._replicas.unblocked |= pool.deadlock.pools
+        if (deadlock := self._deadlock_of(parent)) is not None:
+            self._replicas.unblocked |= deadlock.pools
 
     def break_deadlocks(self, now: float) -> Iterator[tuple[OpenCall, Error]]:
         """Yield a queued call to fail for each current deadlock, with its error."""
-        for pool in self._replicas.active.values():
-            if pool.deadlock is not None:
-                self._replicas.unblocked.add(pool)  # another chain may be the oldest now
-                if now >= pool.deadlock.broken_at + AVOIDANCE_PERIOD_S:
-                    pool.deadlock = None
+        self._end_avoidance(now)
         stuck = self._stuck(now)
         waiting = [call for call in stuck.values() if call.phase is Phase.QUEUED]
         chains = [
@@ -168,6 +175,18 @@ class DeadlockDetector:
             if (victim := self._select_victim(deadlock, stuck)) is not None:
                 deadlock.broken_at = now
                 yield victim, _deadlock_error(victim, deadlock.functions)
+
+    def _end_avoidance(self, now: float) -> None:
+        """Stop reserving slots for the deadlocks that are unlikely to recur."""
+        pools = [(pool, pool.deadlock) for pool in self._replicas.active.values() if pool.deadlock]
+        for parent in self._graph.children if pools else ():
+            if (waiting := self._deadlock_of(parent)) is not None:
+                waiting.nested_at = now
+        for pool, deadlock in pools:
+            self._replicas.unblocked.add(pool)  # another chain may be the oldest now
+            idle_at = max(deadlock.nested_at, deadlock.broken_at) + AVOIDANCE_IDLE_S
+            if now >= min(idle_at, deadlock.broken_at + AVOIDANCE_PERIOD_S):
+                pool.deadlock = None
 
     def _select_victim(self, deadlock: Deadlock, stuck: Mapping[str, OpenCall]) -> OpenCall | None:
         """Return the queued call to fail so that the oldest chain gets a free slot.

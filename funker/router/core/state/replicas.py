@@ -165,6 +165,8 @@ class WaitCycle(Protocol):
     functions: tuple[str, ...]
     #: When the router last failed a call to break a deadlock.
     broken_at: float
+    #: When a call of the cycle was last seen to have a nested call.
+    nested_at: float
 
     @property
     def oldest(self) -> OpenCall | None:
