@@ -86,12 +86,13 @@ class History:
         self._router = router
         self.function = function
         self._not_found = not_found
-        # Messages about gaps in the history. The dict serves as an ordered set.
-        self._gaps: dict[str, None] = {}
+        # The gaps in the history, by their time. Each page repeats them.
+        self._gaps: dict[float, jobs_admin_api.HistoryGap] = {}
 
     def report_gaps(self) -> None:
         """Print a note for each gap in the records that were searched."""
-        for text in self._gaps:
+        now = time.time()
+        for text in dict.fromkeys(_describe_gap(gap, now=now) for gap in self._gaps.values()):
             output.note(text)
 
     def calls(
@@ -225,7 +226,7 @@ class History:
                 page := self._query_job_service(jobs_admin_api.calls(limit=page_size, **filters))
             ) is None:
                 break
-            self._gaps |= dict.fromkeys(_describe_gap(gap, now=time.time()) for gap in page["gaps"])
+            self._gaps |= {gap["at"]: gap for gap in page["gaps"]}
             records |= {record["id"]: CallRecord.from_json(record) for record in page["calls"]}
             if len(page["calls"]) < page_size:
                 break

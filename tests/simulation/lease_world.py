@@ -34,7 +34,6 @@ from funker.protocol.messages import (
     Query,
     Reply,
     Result,
-    Served,
     decode,
     encode,
 )
@@ -361,7 +360,6 @@ class SimulatedGateway(SimulatedCaller):
         self._leases: dict[str, CallLease[LeaseConnection]] = {}
         self._connections: list[LeaseConnection] = []
         self._requests: list[tuple[LeasePool[LeaseConnection], CallLease[LeaseConnection]]] = []
-        self._unsent_reports: list[Served] = []
         self._callbacks: dict[str, Callable[[], None]] = {}
         self._clients = 0
         self._unanswered: set[str] = set()
@@ -516,7 +514,6 @@ class SimulatedGateway(SimulatedCaller):
             pool.on_tick(now)
         self._leases = {id: lease for id, lease in self._leases.items() if now < lease.expires_at}
         self._connections = [link for link in self._connections if link.on_tick(now)]
-        self._unsent_reports += self.reports.take(now)
-        while self._unsent_reports and self.machine.is_attached:
-            self.feed(router_session.Reported(self._unsent_reports.pop(0)))
+        for report in self.reports.take(now) if self.machine.is_attached else ():
+            self.feed(router_session.Reported(report))
         self.world.after(TICK_INTERVAL_S, self._on_tick)

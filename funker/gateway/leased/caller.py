@@ -16,7 +16,6 @@ import contextlib
 import logging
 import secrets
 import time
-from collections import deque
 from collections.abc import Coroutine
 from typing import Any
 
@@ -27,14 +26,11 @@ from funker.gateway.leased.connection import ReplicaConnection, Response
 from funker.gateway.leased.leases import TICK_INTERVAL_S, CallLease, LeasePool
 from funker.gateway.leased.reports import Reports, SentCall
 from funker.protocol.errors import CallError
-from funker.protocol.messages import MAX_BODY, Accept, Call, Error, Output, Result, Served
+from funker.protocol.messages import MAX_BODY, Accept, Call, Error, Output, Result
 from funker.service.tls_listener import TlsListener
 from funker.telemetry.leased_calls import LeaseTerms
 
 log = logging.getLogger(__name__)
-
-#: Maximum number of reports that wait for a router. One more drops the oldest.
-MAX_UNSENT_REPORTS = 1000
 
 
 class LeasedCaller:
@@ -52,7 +48,6 @@ class LeasedCaller:
         self._listener: TlsListener | None = None
         self._listener_lock = asyncio.Lock()
         self._reports = Reports()
-        self._unsent_reports: deque[Served] = deque(maxlen=MAX_UNSENT_REPORTS)
         self._tasks: set[asyncio.Task[Any]] = set()
         self._timer: asyncio.TimerHandle | None = None
 
@@ -173,21 +168,15 @@ class LeasedCaller:
         self._pools = {key: pool for key, pool in self._pools.items() if pool.on_tick(now)}
         self._leases = {id: lease for id, lease in self._leases.items() if now < lease.expires_at}
         self._connections = [link for link in self._connections if link.on_tick(now)]
-        self._report(now)
+        if self._router.is_attached:  # otherwise the calls wait, but no more than a lease's worth
+            self._report(now)
         self._timer = None
-        if (
-            self._pools
-            or self._leases
-            or self._connections
-            or self._reports
-            or self._unsent_reports
-        ):
+        if self._pools or self._leases or self._connections or self._reports:
             self._timer = self._loop.call_later(TICK_INTERVAL_S, self._on_tick)
 
     def _report(self, now: float, *, is_last: bool = False) -> None:
-        self._unsent_reports += self._reports.take(now, is_last=is_last)
-        while self._unsent_reports and self._router.is_attached:
-            self._router.report(self._unsent_reports.popleft())
+        for served in self._reports.take(now, is_last=is_last):
+            self._router.report(served)
 
     def _start(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(coroutine)

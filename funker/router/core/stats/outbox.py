@@ -21,6 +21,8 @@ MAX_OUTBOX_BYTES = 32 << 20
 MAX_REPLY_BYTES = 256 << 10
 #: Maximum number of rows in one reply.
 MAX_REPLY_ROWS = 256
+#: Multiplies both limits during a shutdown, which leaves time for only a few replies.
+CLOSING_REPLY_FACTOR = 32
 #: New rows are held back for one to two of these intervals, so that a call's output can arrive.
 SETTLE_INTERVAL_S = 0.5
 #: Maximum number of pending long polls. Further queries get an immediate reply.
@@ -116,11 +118,12 @@ class Outbox:
         """
         rows = []
         size = 0
-        for row in islice(self._rows, min(self._settled - self._first, MAX_REPLY_ROWS)):
+        factor = CLOSING_REPLY_FACTOR if self.is_closing else 1
+        for row in islice(self._rows, min(self._settled - self._first, factor * MAX_REPLY_ROWS)):
             rows.append(row.values())
             row.is_sent = True
             size += row.size
-            if size > MAX_REPLY_BYTES:
+            if size > factor * MAX_REPLY_BYTES:
                 break
         body = {
             "dropped": self.dropped,

@@ -120,6 +120,13 @@ def test_a_router_that_ends_tells_all_at_once_and_says_so() -> None:
     assert told(receipts) == ["b"]
 
 
+def test_a_closing_router_sends_seconds_of_a_busy_functions_records_in_one_reply() -> None:
+    _, receipts = a_log(*map(str, range(5000)), size=32 << 20)
+    receipts.is_closing = True
+    receipts.pop_ready(100.0)
+    assert receipts.next_batch()[0]["complete"]
+
+
 def test_the_platforms_own_calls_are_none() -> None:
     log, receipts = a_log()
     log.add(a_record("a", "funker.jobs"), at=1.0)
