@@ -56,7 +56,7 @@ Invariants:
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
@@ -268,15 +268,17 @@ class CallStates:
 
     def on_ack(self, peer: bytes, id: str, frames: Sequence[bytes], now: float) -> None:
         """Finish a call whose outcome the caller has received, possibly by another route."""
-        self._on_ack(peer, id, now, lambda replica, _: self.actions.append(Send(replica, frames)))
+        replica = self._on_ack(peer, id, now)
+        if replica is not None and not self._defer_ack(replica, id):
+            self.actions.append(Send(replica, frames))
 
     def on_acks(self, peer: bytes, ids: Sequence[str], now: float) -> None:
         """Handle a batched ACK. Each replica that supports batching receives a single ACK."""
         acks: dict[bytes, list[str]] = {}
         for id in ids:
-            self._on_ack(
-                peer, id, now, lambda replica, call_id: acks.setdefault(replica, []).append(call_id)
-            )
+            replica = self._on_ack(peer, id, now)
+            if replica is not None and not self._defer_ack(replica, id):
+                acks.setdefault(replica, []).append(id)
         for replica, call_ids in acks.items():
             target = self._replicas.get(replica)
             if target is not None and target.ready.many_acks:
@@ -284,28 +286,40 @@ class CallStates:
             else:
                 self.actions += [Send(replica, Ack(id=id)) for id in call_ids]
 
-    def _on_ack(
-        self, peer: bytes, id: str, now: float, forward_ack: Callable[[bytes, str], None]
-    ) -> None:
-        """Calls `forward_ack(replica, id)` if a replica holds the outcome."""
+    def _defer_ack(self, peer: bytes, id: str) -> bool:
+        """Keep the ACK for the next CALL if the only slot is busy, which saves a wake-up."""
+        replica = self._replicas.get(peer)
+        if replica is None or replica.draining or self.is_closed:
+            return False
+        ready = replica.ready
+        is_deferred = ready.prefetch > 0 and ready.many_acks and len(replica.running) == 1
+        if is_deferred:
+            replica.deferred_acks.append(id)
+        return is_deferred
+
+    def send_deferred_acks(self, replica: Replica) -> None:
+        if ids := replica.deferred_acks:
+            replica.deferred_acks = []
+            self.actions.append(Send(replica.peer, Ack(id=ids[0], ids=tuple(ids[1:]))))
+
+    def _on_ack(self, peer: bytes, id: str, now: float) -> bytes | None:
+        """Return the replica that holds the outcome and needs the ACK, if any."""
         call = self._open.get(id)
         if call is None:
             if (holder := self._replicas.orphan_holder(id)) is not None:
                 if not self._access.may_see(peer, "", holder.function):
-                    return
-                forward_ack(holder.peer, id)
+                    return None
                 self._replicas.release_orphan(id)
             if id not in self.ended:
                 self.ended.add(id, None, now)
-            return
+            return None if holder is None else holder.peer
         caller = call.caller.peer
         if peer != caller and not (call.is_background and self._access.is_same_owner(peer, caller)):
-            return
-        if call.replica is not None:
-            if call.phase is not Phase.COMPLETED:  # the outcome came from another replica or router
-                self._send_cancel(call)
-            forward_ack(call.replica, id)
+            return None
+        if call.replica is not None and call.phase is not Phase.COMPLETED:
+            self._send_cancel(call)  # the outcome came from another replica or router
         self._close(call, now)
+        return call.replica
 
     def abandon(self, call: OpenCall, now: float) -> None:
         """Drop, cancel or acknowledge a call on behalf of a lost caller.
@@ -419,10 +433,13 @@ class CallStates:
         )
         forwarded = _dispatch_frames(call, replica, caller_name, self._limits.body, now)
         self.actions += [LogDispatch(call.id, replica.peer), Send(replica.peer, forwarded, call.id)]
+        self.send_deferred_acks(replica)
 
     def close(self, now: float) -> None:
         """Return all queued calls with BUSY, which proves to the next router that none has run."""
         self.is_closed = True
+        for replica in self._replicas:
+            self.send_deferred_acks(replica)
         for pool in self._replicas.pools.values():
             self.dispatch(pool, now)
 

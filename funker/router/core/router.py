@@ -419,6 +419,7 @@ class Router:
         replica = self._replicas.get(peer)
         if replica is None:
             return
+        self._calls.send_deferred_acks(replica)
         self._replicas.drain(replica, bye.held)
         self.long_polls.changed("status", replica.function)
         for id, call in list(replica.calls.items()):
@@ -551,6 +552,7 @@ class Router:
         if now >= self._settled_at:
             self.access.has_all_tokens = True
         for replica in self._replicas:
+            self._calls.send_deferred_acks(replica)
             if replica.calls and replica.is_suspect(now):
                 replica.silent_at = now
             if replica.is_lost(now) and not self._may_be_partitioned(replica, now):

@@ -54,6 +54,7 @@ class Replica(Peer):
         "affinity",
         "backoff_s",
         "calls",
+        "deferred_acks",
         "draining",
         "free",
         "function",
@@ -89,6 +90,8 @@ class Replica(Peer):
         #: Ids of the calls dispatched to the replica that have no outcome yet.
         self.running: set[str] = set()
         self.orphans: set[str] = set()
+        #: Ids of finished calls whose ACK goes out with the next CALL, or at the next sweep.
+        self.deferred_acks: list[str] = []
         #: The current delay before retrying a slot after an unexpected BUSY.
         self.backoff_s = 0.0
         #: When the last unexpected BUSY arrived.

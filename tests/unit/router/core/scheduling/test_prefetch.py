@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from funker.protocol.messages import Busy, Result
+from funker.protocol.messages import Ack, Busy, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.router.core.functions.catalogue import Catalogue
 from funker.router.core.scheduling.prefetch import (
@@ -14,7 +14,8 @@ from funker.router.core.scheduling.prefetch import (
     MIN_SLOT_TIME_S,
     PREFETCH_WINDOW_S,
 )
-from tests.unit.router.core.desk import ONE, TWO, Desk, bye, handed
+from funker.router.core.state.liveness import SWEEP_INTERVAL_S
+from tests.unit.router.core.desk import ANN, ONE, TWO, Desk, bye, handed
 
 IDS = [f"{n:032x}" for n in range(40)]
 QUICK_S = 0.0005
@@ -109,3 +110,26 @@ def test_a_draining_replica_gets_no_more_calls() -> None:
     desk.hears(ONE, bye(ONE, IDS[0], running))
     assert finish(desk, 1) == []
     assert desk.state().queued == 18
+
+
+@pytest.mark.parametrize("trigger", ["the next call", "the sweep", "BYE", "the router's shutdown"])
+def test_the_ack_for_a_busy_replica_waits_for(trigger: str) -> None:
+    desk = Desk()
+    desk.attach()
+    desk.joins(prefetch=4, many_acks=True)
+    desk.called(id=IDS[0])
+    finish(desk, 0)
+    desk.called(id=IDS[1])
+    assert desk.hears(ANN, Ack(id=IDS[0])) == []
+
+    if trigger == "the next call":
+        finish(desk, 1)
+        sent = desk.called(id=IDS[2])
+    elif trigger == "the sweep":
+        sent = desk.waits(SWEEP_INTERVAL_S)
+    elif trigger == "BYE":
+        sent = desk.hears(ONE, bye(ONE, *IDS[:2]))
+    else:
+        sent = desk.dispatch.close(desk.now)
+
+    assert (ONE, Ack(id=IDS[0])) in [message[:2] for message in sent]
