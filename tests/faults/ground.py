@@ -189,12 +189,13 @@ class Ground(ABC):
     def process_of(self, module: str) -> Process:
         return self._victim(lambda there: processes.running(there, module), 0.0)
 
-    def kill_modules(self, *modules: str) -> None:
-        """Kill all running processes of these modules."""
+    def kill_modules(self, *modules: str) -> int:
+        """Kill all running processes of these modules. Return their number."""
         there = self.processes()
-        for module in modules:
-            for process in processes.running(there, module):
-                processes.kill(process)
+        victims = [process for module in modules for process in processes.running(there, module)]
+        for process in victims:
+            processes.kill(process)
+        return len(victims)
 
     def _victim(self, find: Find, pick: float) -> Process:
         give_up = time.monotonic() + PATIENCE

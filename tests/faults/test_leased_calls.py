@@ -94,8 +94,8 @@ class LeaseCampaign(Campaign):
     def _break(self, fault: Fault) -> None:
         if fault.kind == schedule.GATEWAY:
             with self._written_down(fault) as note:
-                self._ground.kill_modules(GATEWAY)
-                note["calls"] = CLIENTS
+                # A client may reconnect to the next process just before that one is killed.
+                note["calls"] = CLIENTS * self._ground.kill_modules(GATEWAY)
         else:
             super()._break(replace(fault, pick=self._busiest(fault)) if fault.target else fault)
         if fault.kind == "front":
