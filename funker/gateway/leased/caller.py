@@ -22,9 +22,9 @@ from typing import Any
 from funker.client.transport.async_stream_reader import AsyncStreamReader
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.leased import leases
-from funker.gateway.leased.connection import ReplicaConnection, Response
+from funker.gateway.leased.connection import ReplicaConnection
 from funker.gateway.leased.leases import TICK_INTERVAL_S, CallLease, LeasePool
-from funker.gateway.leased.reports import Reports, SentCall
+from funker.gateway.leased.reports import Reports, Response, SentCall
 from funker.protocol.errors import CallError
 from funker.protocol.messages import MAX_BODY, Accept, Call, Error, Output, Result
 from funker.service.tls_listener import TlsListener

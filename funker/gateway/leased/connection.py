@@ -18,7 +18,7 @@ import time
 from typing import Protocol
 
 from funker.gateway.leased.leases import TICK_INTERVAL_S
-from funker.gateway.leased.reports import SentCall
+from funker.gateway.leased.reports import Response, SentCall
 from funker.protocol.grants.message_stream import pack
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Message, Output, Result
 from funker.service.tls_listener import GrantConnection
@@ -29,8 +29,6 @@ BUSY_PAUSE_S = 0.1
 SILENCE_TIMEOUT_S = 5.0
 #: A connection is closed if it is unused for this long. It outlives leases, to save handshakes.
 IDLE_TIMEOUT_S = 30.0
-
-Response = Result | Busy | Accept
 
 
 class Owner(Protocol):

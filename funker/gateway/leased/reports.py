@@ -22,6 +22,8 @@ MAX_REPORT_CHARS = 32 * 1024
 #: Approximate size of a call's record without its texts.
 _RECORD_CHARS = 200
 
+Response = Result | Busy | Accept
+
 
 class SentCall:
     """A call that was sent to `replica` under a lease. `response` gets the replica's response."""
@@ -34,7 +36,7 @@ class SentCall:
         lease_id: str,
         terms: LeaseTerms,
         replica: str,
-        response: Future[Result | Busy | Accept],
+        response: Future[Response],
         now: float,
     ) -> None:
         self.call = call
