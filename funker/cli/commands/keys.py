@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import time
+from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
@@ -94,6 +98,20 @@ def create(
             help="Revoke the key with this name. Its jobs and unchanged options carry over.",
         ),
     ] = False,
+    token: Annotated[
+        bool,
+        typer.Option(
+            "--token", help="Print only the token. Saves the key file as NAME.key or --key-file."
+        ),
+    ] = False,
+    key_file: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            readable=False,
+            help="Save the key file here instead of printing it. /dev/null discards it.",
+        ),
+    ] = None,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -101,6 +119,14 @@ def create(
 
     The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP.
     """
+    if token:
+        source = ctx.get_parameter_source("format")
+        if json or (format and source and source.name != "ENVIRONMENT"):
+            hint = "Leave out --token: `-o json` prints the token, too."
+            flag = "--json" if json else "-o"
+            raise UsageError(f"--token and {flag} exclude each other", hint=hint)
+        format = None  # scripts parse the output, so FUNKER_OUTPUT doesn't apply
+        key_file = key_file or Path(f"{name}.key")
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     from funker.deploy.keys import create_key, replace_key
     from funker.spec.parse.values import MAX_TTL_S, parse_duration
@@ -108,18 +134,28 @@ def create(
     lifetime_s = parse_duration(expires, field="expires", max_s=MAX_TTL_S) if expires else None
     backend = backend_of(ctx)
     call = call and _for_this_project(call)
+    overwrite = bool(replace and key_file and _is_file_of(key_file, name, backend))
+    if_failed = f"The old key {name} stays valid." if replace else "No key was created."
 
     def deliver(new_key: NewKey) -> None:
         text = as_data(
             {**_fields(new_key.key), "file": new_key.file, "token": new_key.token}, output_format
         )
+        if key_file is None:
+            _print_key(text or new_key.file, hint=if_failed)
+            return
         try:
-            output.data(text or new_key.file)
-        except OSError as error:  # includes a broken pipe, which other commands ignore
-            output.discard_stdout()
-            hint = f"The old key {name} stays valid." if replace else "No key was created."
-            raise FunkerError(f"can't write the key: {error.strerror}", hint=hint) from None
+            with _saving(new_key.file, key_file, overwrite=overwrite):
+                _print_key(f"{new_key.token}\n" if token else text, hint=if_failed)
+        except OSError as error:
+            raise UsageError(f"can't write {key_file}: {error.strerror}", hint=if_failed) from None
 
+    if key_file and os.path.isfile(key_file) and not overwrite:  # noqa: PTH113  # never raises
+        problem = f", and isn't the file of the key {name}" if replace else ""
+        raise UsageError(
+            f"{key_file} already exists{problem}",
+            hint="Remove it, or name another file with `--key-file`.",
+        )
     if replace:
         new_key = replace_key(
             backend, name, call=call, serve=serve, ttl_s=lifetime_s, deliver=deliver
@@ -136,10 +172,57 @@ def create(
     _warn_of_name_clash(backend, new_key.key)
     if as_data({}, output_format):  # JSON and YAML output already contains the token
         return
-    output.note(
-        f"The key {name} works now. Save its file for FUNKER_KEY_FILE: it is shown only once."
-    )
-    output.note(f"Its token for HTTP: {new_key.token}")
+    if key_file is None:
+        about_file = " Save its file for FUNKER_KEY_FILE: it is shown only once."
+    else:
+        about_file = f" Its file for FUNKER_KEY_FILE is {key_file}." if key_file.is_file() else ""
+    output.note(f"The key {name} works now.{about_file}")
+    if not token:
+        output.note(f"Its token for HTTP: {new_key.token}")
+
+
+def _print_key(text: str, *, hint: str) -> None:
+    try:
+        output.data(text)
+    except OSError as error:  # includes a broken pipe, which other commands ignore
+        output.discard_stdout()
+        raise FunkerError(f"can't write the key: {error.strerror}", hint=hint) from None
+
+
+def _is_file_of(path: Path, name: str, backend: Backend) -> bool:
+    """Whether the file holds the current key with this name."""
+    from funker.protocol.key_files import parse
+    from funker.spec.parse.text_files import TextError, read_text
+
+    try:
+        public = parse(read_text(path)).get("CLIENT_PUBLIC") if path.is_file() else None
+    except (OSError, TextError):
+        return False
+    keys = backend.keys()
+    return any((key.name, key.public) == (name, public) for key in keys)
+
+
+@contextlib.contextmanager
+def _saving(text: str, path: Path, *, overwrite: bool) -> Iterator[None]:
+    """Write a file that only its owner can read, and undo that if the block raises.
+
+    An existing file is replaced only with `overwrite`, after the block. Raises `OSError`.
+    """
+    if path.exists() and not path.is_file():  # a device or a pipe
+        path.write_text(text, "utf-8")
+        yield
+        return
+    target = path.resolve()
+    written = target.with_name(f".{target.name}.{os.getpid()}") if overwrite else target
+    descriptor = os.open(written, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        with open(descriptor, "w", encoding="utf-8") as file:
+            file.write(text)
+        yield
+        written.replace(target)
+    except BaseException:
+        written.unlink(missing_ok=True)
+        raise
 
 
 def _warn_of_name_clash(backend: Backend, key: Key) -> None:

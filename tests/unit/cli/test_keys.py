@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
+import stat
 
 import pytest
 
 from funker.backends.errors import ControllerFailed
-from funker.cli import main
+from funker.cli import main, output
 from funker.cli.exit_codes import OK
 from funker.protocol.errors import RouterUnavailable
 from funker.protocol.http_tokens import http_token
@@ -56,6 +58,82 @@ def test_programs_get_all_of_it_as_json(capsys: pytest.CaptureFixture[str]) -> N
     assert json.loads(capsys.readouterr().out) == [
         {"name": "shop", "call": ["*"], "serve": [], "expires": None}
     ]
+
+
+@pytest.fixture
+def directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def token_of(file):
+    return http_token(parse(file.read_text())["CLIENT_SECRET"])
+
+
+@pytest.mark.parametrize(("words", "file"), [([], "shop.key"), (["--key-file", "a"], "a")])
+def test_token_prints_only_the_token_and_saves_the_file(typed, directory, monkeypatch, words, file):
+    monkeypatch.setenv("FUNKER_OUTPUT", "json")
+    code, out, err = typed("keys", "create", "shop", "--call", "add", "--token", *words)
+    assert (code, out) == (OK, f"{token_of(directory / file)}\n")
+    assert err == f"The key shop works now. Its file for FUNKER_KEY_FILE is {file}.\n"
+    assert stat.S_IMODE((directory / file).stat().st_mode) == 0o600
+
+
+def test_the_key_file_can_be_discarded(typed, directory):
+    words = ["--call", "add", "--token", "--key-file", os.devnull]
+    code, out, err = typed("keys", "create", "shop", *words)
+    assert (code, out[:7], err) == (OK, "funker_", "The key shop works now.\n")
+    assert not list(directory.iterdir())
+
+
+def test_key_file_alone_leaves_the_token_on_stderr(typed, directory):
+    code, out, err = typed("keys", "create", "shop", "--call", "add", "--key-file", "a")
+    assert (code, out) == (OK, "")
+    assert f"Its token for HTTP: {token_of(directory / 'a')}" in err
+
+
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        (["--key-file", "tls.key"], "tls.key already exists"),
+        (["--key-file", "tls.key", "--replace"], "isn't the file of the key shop"),
+        (["--key-file", "missing/shop.key"], "can't write missing/shop.key"),
+        (["--key-file", "."], "can't write ."),
+        (["--json"], "--token and --json exclude each other"),
+        (["-o", "yaml"], "--token and -o exclude each other"),
+    ],
+)
+def test_a_refused_token_leaves_no_key_and_changes_no_file(typed, memory, directory, words, says):
+    (directory / "tls.key").write_text("other")
+    code, out, err = typed("keys", "create", "shop", "--call", "add", "--token", *words)
+    assert (code, out, memory.keys()) == (2, "", [])
+    assert says in err
+    assert {file.name: file.read_text() for file in directory.iterdir()} == {"tls.key": "other"}
+
+
+def test_replace_updates_the_file_of_the_replaced_key(typed, directory):
+    old = typed("keys", "create", "shop", "--call", "add", "--token")[1]
+    new = typed("keys", "create", "shop", "--replace", "--token")[1]
+    assert old != new == f"{token_of(directory / 'shop.key')}\n"
+    assert [file.name for file in directory.iterdir()] == ["shop.key"]
+
+
+@pytest.mark.parametrize("words", [["shop", "--replace"], ["other", "--call", "add"]])
+def test_keys_and_files_are_unchanged_if_the_token_cannot_be_printed(
+    typed, memory, directory, monkeypatch, words
+):
+    def state():
+        return memory.keys(), {file.name: file.read_text() for file in directory.iterdir()}
+
+    def fail(_):
+        raise BrokenPipeError
+
+    typed("keys", "create", "shop", "--call", "add", "--token")
+    before = state()
+    monkeypatch.setattr(output, "data", fail)
+    monkeypatch.setattr(output, "discard_stdout", lambda: None)
+    assert typed("keys", "create", *words, "--token")[0] != OK
+    assert state() == before
 
 
 def test_a_key_is_removed_by_its_name(
