@@ -94,6 +94,9 @@ def parse(variables: Mapping[str, str]) -> BackupSettings | None:
         schedule = Schedule(variables.get("FUNKER_BACKUP_SCHEDULE") or DEFAULT_SCHEDULE)
     except SpecError as error:
         raise SpecError("backup-schedule", error.problem, hint=error.hint) from None
+    if schedule.has_end:
+        hint = "Use a schedule that repeats, with `*` as the year."
+        raise SpecError("backup-schedule", "backups would stop after its last run", hint=hint)
     keep = parse_count(
         variables.get("FUNKER_BACKUP_KEEP") or str(DEFAULT_KEEP), field="backup-keep"
     )

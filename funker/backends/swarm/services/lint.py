@@ -39,6 +39,7 @@ from funker.images.web_image import has_health_check, has_relocatable_runtime
 from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
 from funker.spec.function import STOP_GRACE_S
 from funker.spec.labels import PORT_LABEL, read_policies, read_port
+from funker.spec.policies.schedule import schedule_warnings
 from funker.spec.reserved_variables import PORT_VARIABLE
 from funker.spec.settings_table import SETTINGS
 
@@ -78,6 +79,7 @@ def advise(spec: Mapping[str, Any]) -> list[Advice]:
         *_health(template.get("ContainerSpec") or {}, isolation_of(spec)),
         *_names(spec),
         *_traefik(spec.get("Labels") or {}),
+        *_schedule(spec),
     ]
 
 
@@ -326,3 +328,10 @@ def _names(spec: Mapping[str, Any]) -> Iterator[Advice]:
 def _traefik(labels: Mapping[str, str]) -> Iterator[Advice]:
     for problem in traefik_labels.conflicts(labels):
         yield Advice(problem, f"# {traefik_labels.FIX}", serious=True)
+
+
+def _schedule(spec: Mapping[str, Any]) -> Iterator[Advice]:
+    if not _is_in_stack(spec):  # `funker deploy` prints these warnings itself
+        return
+    for warning in schedule_warnings(read_policies(spec["Labels"]).triggers.schedule):
+        yield Advice(warning, f"# Correct the label {SETTINGS['schedule'].label}", serious=True)

@@ -69,6 +69,15 @@ def test_a_changed_schedule_has_missed_no_runs(store: Store) -> None:
     assert sources(store) == []
 
 
+def test_a_schedule_that_has_ended_starts_and_misses_no_runs(store):
+    ended = {"report": Triggers(schedule="cron(* * * * ? 1999)", missed="all")}
+    assert add_runs(store, ended, START) == NextCheck(float("inf"), [])
+    add_runs(store, ended, START + 600)
+    assert sources(store) == []
+    assert list(missed_runs(store, ended, (), START + 600)) == []
+    assert describe_schedules(store, ended, START)[0]["next_at"] is None
+
+
 def test_schedules_are_listed_with_their_last_and_next_run(store: Store) -> None:
     add_runs(store, MINUTELY, START)
     (before,) = describe_schedules(store, MINUTELY, START)

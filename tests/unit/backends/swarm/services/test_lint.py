@@ -309,3 +309,16 @@ def test_a_single_web_server_with_data_should_stop_first(labels, replicas, order
     advice = advise(stack_service(labels, replicas=replicas, order=order, Mounts=[VOLUME]))
     lines = [item.lines.partition("update_config:\n    order: ")[2] for item in advice]
     assert [line.split()[0] for line in lines if line] == advised
+
+
+@pytest.mark.parametrize(
+    ("labels", "is_reported"),
+    [
+        ({"funker.schedule": "0 12 * * ? *"}, True),
+        ({"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "0 12 * * ? *"}, True),
+        ({"funker.schedule": "cron(0 12 * * ? *)"}, False),
+    ],
+)
+def test_a_schedule_with_the_fields_of_aws_is_reported(labels, is_reported):
+    problems = [advice.problem for advice in advise(service(labels=STACK | labels))]
+    assert any("`cron(0 12 * * ? *)`" in problem for problem in problems) is is_reported
