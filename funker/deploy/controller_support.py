@@ -7,19 +7,28 @@ from funker.backends.propagation import router_status
 from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.access import Access
+from funker.spec.policies.schedule import has_aws_syntax
 
 
 def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec | None) -> None:
     """Raise `SpecError` if the controller would ignore a setting that `spec` adds to `before`."""
-    if not Access.of(spec).hides_errors or (before and Access.of(before).hides_errors):
+    starts_hiding = Access.of(spec).hides_errors and not (before and Access.of(before).hides_errors)
+    has_aws_schedule = has_aws_syntax(spec.triggers.schedule)
+    if not (starts_hiding or has_aws_schedule):
         return
     try:
         status = router_status(backend)
     except FunkerError:
-        return  # without a router, nobody gets errors over HTTP
-    if not status.can_hide_errors:
-        raise SpecError(
-            "hide-errors",
-            "the controller is from an earlier release, and would show errors to everyone",
-            hint="Upgrade it with `funker up`, and deploy again.",
-        )
+        return  # without a controller, nobody gets errors over HTTP, and no schedule runs
+    if starts_hiding and not status.can_hide_errors:
+        raise _outdated("hide-errors", "would show errors to everyone")
+    if has_aws_schedule and not status.can_read_aws_schedules:
+        raise _outdated("schedule", f'would never run "{spec.triggers.schedule}"')
+
+
+def _outdated(field: str, consequence: str) -> SpecError:
+    return SpecError(
+        field,
+        f"the controller is from an earlier release, and {consequence}",
+        hint="Upgrade it with `funker up`, and deploy again.",
+    )

@@ -530,6 +530,7 @@ class RouterServer:
             ],
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
             can_hide_errors=True,
+            can_read_aws_schedules=True,
             provided=self._core.providers.provided(now),
             functions=functions,
         )

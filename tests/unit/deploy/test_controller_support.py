@@ -9,10 +9,11 @@ import pytest
 
 from funker.backends.errors import NoController
 from funker.deploy.controller_support import require_support
-from funker.spec import FunctionSpec, SpecError
+from funker.spec import FunctionSpec, SpecError, Triggers
 
 PLAIN = FunctionSpec(name="shop", image="sha256:a")
 HIDING = PLAIN.changed(hide_errors=True)
+AT_NOON = PLAIN.changed(triggers=Triggers(schedule="@daily; TZ=CET cron(0 12 * * ? *)"))
 
 
 def backend_with(status):
@@ -32,9 +33,12 @@ def backend_with(status):
         ({}, PLAIN, None, False),
         ({"can_hide_errors": True}, HIDING, None, False),
         (None, HIDING, None, False),
+        ({"can_hide_errors": True}, AT_NOON, None, True),
+        ({"can_read_aws_schedules": True}, AT_NOON, None, False),
+        ({}, PLAIN.changed(triggers=Triggers(schedule="0 12 * * ?")), None, False),
     ],
 )
-def test_only_an_earlier_controller_refuses_hide_errors(status, spec, before, is_refused):
+def test_only_an_earlier_controller_refuses_new_settings(status, spec, before, is_refused):
     refusal = pytest.raises(SpecError, match="earlier release")
     with refusal if is_refused else contextlib.nullcontext():
         require_support(backend_with(status), spec, before)
