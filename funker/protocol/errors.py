@@ -103,7 +103,8 @@ class CallError(FunkerError):
 class FunctionError(CallError):
     """Raised when the handler raised an exception, or returned a value that can't be serialized.
 
-    Fix the handler. The error includes its traceback.
+    Fix the handler. The error includes its traceback. Arguments that don't fit the handler's
+    parameters are the caller's fault, and have HTTP status 400.
     """
 
     code = "function_error"

@@ -27,11 +27,19 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 QUICKSTART = ROOT / "docs/quickstart.md"
+
+
+def _has_examples(page: Path) -> bool:
+    """Return whether a page of the reference is written by hand, and has code blocks."""
+    text = page.read_text("utf-8")
+    return "```" in text and "<!-- Made by scripts/reference" not in text
+
+
 #: Guides with `funker down` come last, so that the tests start fewer controllers.
 PAGES = [
     QUICKSTART,
     ROOT / "README.md",
-    ROOT / "docs/reference/controller-functions.md",
+    *(page for page in sorted((ROOT / "docs/reference").glob("*.md")) if _has_examples(page)),
     *sorted(
         (ROOT / "docs/guides").glob("*.md"),
         key=lambda page: ("$ funker down" in page.read_text("utf-8"), page.name),
@@ -103,6 +111,11 @@ class Section:
     title: str
     swarm: bool
     steps: list[Step] = field(default_factory=list)
+
+
+def name_of(page: Path) -> str:
+    """Return a page's path in the manual. A guide and its reference have the same file name."""
+    return str(page.relative_to(ROOT)).removeprefix("docs/")
 
 
 def sections(text: str) -> list[Section]:

@@ -8,11 +8,11 @@ import yaml
 
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import read_adoptions
-from tests.docs.pages import PAGES
+from tests.docs.pages import PAGES, name_of
 
 _EXAMPLE = re.compile(r"^```yaml needs=stack\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLES = [
-    pytest.param(text, id=f"{page.name}-{number}")
+    pytest.param(text, id=f"{name_of(page)}-{number}")
     for page in PAGES
     for number, text in enumerate(_EXAMPLE.findall(page.read_text("utf-8")), start=1)
 ]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.docs.pages import NEEDS, PAGES, ROOT, Type, Write, sections
+from tests.docs.pages import NEEDS, PAGES, ROOT, Type, Write, name_of, sections
 from tests.docs.reader import Reader, ports
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
@@ -49,7 +49,7 @@ def place(machine: Machine) -> Iterator[Path]:
 @pytest.mark.parametrize(
     "page",
     [pytest.param(page, marks=pytest.mark.smoke if page in FIRST_PAGES else ()) for page in PAGES],
-    ids=lambda page: page.stem,
+    ids=name_of,
 )
 def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path) -> None:
     if "$ curl" in page.read_text("utf-8") and not shutil.which("curl"):
@@ -69,7 +69,7 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path
         return ports(text, numbers).replace("~/.local/state/funker", str(machine.root))
 
     with Reader(place, machine.environ, known) as reader:
-        reader.follow(page.name, steps)
+        reader.follow(name_of(page), steps)
 
 
 @pytest.mark.release

@@ -15,7 +15,7 @@ import pytest
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
 from tests.command_line import Funker
-from tests.docs.pages import PAGES, Section, Step, Type, Write, sections
+from tests.docs.pages import PAGES, Section, Step, Type, Write, name_of, sections
 from tests.docs.reader import Reader, ports
 from tests.ports import free_port
 from tests.swarm import kept_controller
@@ -31,7 +31,7 @@ def _parts() -> Iterator[object]:
         for part in sections(page.read_text("utf-8")):
             if part.swarm and any(isinstance(step, Type) for step in part.steps):
                 marks = [] if page.stem == "quickstart" else [pytest.mark.release]
-                name = f"{page.stem}: {part.title}"
+                name = f"{name_of(page)}: {part.title}"
                 yield pytest.param(page, part, files.copy(), id=name, marks=marks)
             files += [step for step in part.steps if isinstance(step, Write)]
 
@@ -78,4 +78,4 @@ def test_a_section_works_as_it_is_written(page: Path, part: Section, files: list
 
     environ = {**os.environ, "FUNKER_BACKEND": "swarm", "DOCKER_BUILDKIT": "0"}
     with tempfile.TemporaryDirectory() as place, Reader(Path(place), environ, known) as reader:
-        reader.follow(page.name, [*files, *part.steps])
+        reader.follow(name_of(page), [*files, *part.steps])

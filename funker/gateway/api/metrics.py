@@ -1,6 +1,6 @@
 """`/metrics`: Prometheus metrics of the functions that a token may call.
 
-docs/guides/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
+docs/reference/monitoring.md lists them. FUNKER_OPENFAAS_METRICS=1 adds four metrics for OpenFaaS's
 dashboards.
 """
 
