@@ -9,11 +9,12 @@ from typing import Any
 import pytest
 
 from funker.cli import main
+from funker.cli.command_tree import root_command
 
 #: Options of the root command that print or install something and exit, instead of setting a value.
 ACTIONS = ("version", "install_completion", "show_completion")
 
-_cached_root_command = functools.cache(main.root_command)
+_cached_root_command = functools.cache(root_command)
 
 
 def commands() -> dict[str, Any]:

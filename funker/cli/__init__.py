@@ -3,7 +3,9 @@
 Data goes to stdout and everything else to stderr. Modules import docker, pydantic and zmq lazily,
 inside functions, so that `funker --help` starts quickly.
 
-main              entry point: global options, command dispatch and error handling
+main              entry point: runs a command line, and handles errors and signals
+command_tree      the table of commands, the global options and the parser
+help              `-h`, `--help`, and suggestions for unknown commands and options
 commands          one module per command or command group
 views             terminal formatting of results, call trees and function status
 session           selects and connects the backend
@@ -11,7 +13,6 @@ router_address    direct connections to a router (`--router`)
 options           options shared by several commands
 function_options  options generated from the table of function settings
 given_values      warnings about repeated options, and flag names in errors
-grouped_help      `--help` with option groups and examples
 output            output formats, messages, prompts and progress
 progress_bar      progress of long transfers
 exit_codes        exit codes and error formatting

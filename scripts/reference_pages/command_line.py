@@ -9,8 +9,6 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple, Self
 
-import typer
-
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.policies.call_policy import CallPolicy
 from funker.spec.policies.scale_policy import ScalePolicy
@@ -95,11 +93,12 @@ def page() -> str:
     common = _common(commands)
     return markdown.page(
         "The command line",
-        "All commands and their options. `funker COMMAND --help` has a shorter form. See also the "
+        "All commands and their options. `funker COMMAND -h` shows the common options on one "
+        "screen. `funker COMMAND --help` and `funker help COMMAND` show all. See also the "
         "[exit statuses](errors.md#exit-statuses).",
         "If an option that takes a single value is given twice, the last value counts, and Funker "
         "prints a warning.",
-        markdown.table(("Command", "What it does"), ((c.link, c.summary) for c in commands)),
+        *_overview(commands),
         "## Global options",
         f"{_listed(f'`{option}`' for option in sources.ANYWHERE)} may stand before or after the "
         "command's name.",
@@ -119,7 +118,7 @@ def page() -> str:
 @functools.cache
 def read() -> list[Command]:
     """Return the global options, then every command."""
-    root = typer.main.get_command(sources.main.parser())
+    root = sources.command_tree.root_command()
     return [Command("funker", root), *_commands(root, "funker")]
 
 
@@ -131,6 +130,13 @@ def _commands(group: Any, path: str) -> Iterator[Command]:
             yield Command(f"{path} {name}", parser)
         if hasattr(parser, "commands"):
             yield from _commands(parser, f"{path} {name}")
+
+
+def _overview(commands: list[Command]) -> Iterator[str]:
+    """Yield a table of commands for each group of `funker --help`."""
+    for heading, names in sources.command_tree.COMMAND_GROUPS.items():
+        rows = [(each.link, each.summary) for each in commands if each.name.split()[1] in names]
+        yield markdown.table((heading, "What it does"), rows)
 
 
 def _common(commands: list[Command]) -> list[Option]:
@@ -145,7 +151,7 @@ def _section(command: Command, common: list[Option]) -> Iterator[str]:
     if command.name in sources.SWARM_COMMANDS:
         yield "For a swarm only."
     usage = command.parser.get_usage(_context(command.parser, command.name))
-    usage = re.sub(r"[{}]|^Usage: ", "", usage)  # typer puts required arguments in braces
+    usage = usage.removeprefix("Usage: ")
     yield f"`{' '.join(usage.split())}`"
     yield _options(command.options, common)
     if command.of_functions:

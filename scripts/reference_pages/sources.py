@@ -6,14 +6,15 @@ Modules are given by their import names.
 from __future__ import annotations
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
-from funker.cli import exit_codes, grouped_help, main
+from funker.cli import command_tree, exit_codes
+from funker.cli.help import formatting
 from funker.client.transport.router_session import ROUTER_WAIT_S
 from funker.protocol import errors as call_errors
 from funker.spec import labels
 from funker.spec.adoption import labels as adoption_labels
 from funker.spec.settings_table import SETTINGS
 
-__all__ = ["adoption_labels", "call_errors", "exit_codes", "labels", "main"]
+__all__ = ["adoption_labels", "call_errors", "command_tree", "exit_codes", "labels"]
 
 #: By reader, the modules whose docstrings have variables as `NAME  meaning (default)`.
 VARIABLES: dict[str, tuple[str, ...]] = {
@@ -39,9 +40,9 @@ VARIABLES: dict[str, tuple[str, ...]] = {
 DEFAULTS: dict[str, object] = {"FUNKER_ROUTER_WAIT": ROUTER_WAIT_S}
 
 #: Global options.
-ANYWHERE = tuple(main._GLOBAL_OPTIONS)
+ANYWHERE = tuple(command_tree.GLOBAL_OPTIONS)
 #: Option groups, in the order of `--help`.
-GROUPS = grouped_help.GROUPS
+GROUPS = formatting.GROUPS
 #: Options of many commands.
 COMMON = ("--output", "--json", "--router")
 #: By command, other options that the local backend refuses or ignores; and such commands.

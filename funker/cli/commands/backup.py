@@ -67,10 +67,11 @@ def backup(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Write functions, versions, keys, secrets, jobs, certificates and images to an encrypted file.
+    """Write an encrypted backup of functions and the controller.
 
-    Functions and jobs keep running. Create a key first, once, with --new-key. To schedule backups,
-    use `funker up --backup`.
+    It has the functions, versions, keys, secrets, jobs, certificates and images. Functions and jobs
+    keep running. Create a key first, once, with --new-key. To schedule backups, use
+    `funker up --backup`.
     """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     if verify:
@@ -146,10 +147,11 @@ def restore(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Restore a backup onto an empty swarm or state directory, and start the controller.
+    """Restore a backup, and start the controller.
 
-    Jobs and schedules stay paused until `funker up --resume`, because they may have run since the
-    backup. If the restore is interrupted, run it again.
+    The swarm or state directory must be empty. Jobs and schedules stay paused until
+    `funker up --resume`, because they may have run since the backup. If the restore is interrupted,
+    run it again.
     """
     from funker.spec.parse.values import parse_address
 

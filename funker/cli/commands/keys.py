@@ -115,9 +115,9 @@ def create(
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
-    """Create a key and print its credentials, which aren't stored anywhere.
+    """Create a key and print its credentials.
 
-    The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP.
+    The key file on stdout is for FUNKER_KEY_FILE, and the token is for HTTP. Funker stores neither.
     """
     if token:
         source = ctx.get_parameter_source("format")

@@ -8,8 +8,8 @@ import threading
 import pytest
 import typer
 
+from funker.cli.command_tree import parser
 from funker.cli.function_options import FunctionOptions
-from funker.cli.main import parser
 from funker.spec import FunctionConfig
 from funker.spec.settings_table import SETTINGS
 
