@@ -17,6 +17,17 @@ functions:
     runtime: python               # or exec, node; default: detected from the files
     # command: [./convert, --fast]      # run this program for each call
     base: python:3.12-slim        # the base image
+    pull: false                   # true: each deploy pulls the base images, and builds on newer ones
+
+    # For a source with a Dockerfile: docs/guides/dockerfiles.md.
+    # dockerfile: docker/Dockerfile     # relative to the source, as in Compose
+    # target: production          # the stage to build; default: the last one
+    # build_args:                 # values for its ARG lines
+    #   NODE_ENV: production
+    #   GIT_SHA:                  # without a value: taken from your environment
+    # build_secrets:              # for RUN --mount=type=secret,id=NAME; or a list of names from `secrets` below
+    #   npmrc: {file: ./npmrc}    # relative to this file
+    #   token: {environment: NPM_TOKEN}
 
     checks:                       # smoke tests that a new version must pass before it gets traffic
       - size=200 => "200x150"     # arguments as `funker call` takes them, and the expected result

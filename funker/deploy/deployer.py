@@ -412,7 +412,8 @@ class Deployer:
         """
         if function.config.name not in self.before and function.config.name in self._adopted_names:
             raise NameOfAdoptedService(function.config.name)
-        labels = function.config.labels | last_applied.label(function.settings)
+        directory = function.config.directory
+        labels = function.config.labels | last_applied.label(function.settings, directory=directory)
         if function.project:
             labels[PROJECT_LABEL] = function.project
         config = function.config.changed(labels=labels)

@@ -5,6 +5,7 @@ FunctionConfig -> Source -> image -> FunctionSpec -> replicas -> Deployment
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 
 from funker.backends.base import Backend
@@ -13,10 +14,13 @@ from funker.backends.models import Deployment, PreparedImage
 from funker.deploy import typed_schema
 from funker.images.errors import SourceError
 from funker.images.source import git
+from funker.images.source.build_options import BuildOptions
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
+from funker.spec.parse.build_options import DOCKERFILE_FIELDS, parse_build_arg, parse_build_secret
+from funker.spec.settings_table import SETTINGS
 
 
 def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
@@ -33,6 +37,7 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
         handler=config.handler or None,
         runtime=config.runtime,
         command=config.command,
+        options=_build_options(config),
     )
     if config.port is None:
         return source
@@ -42,6 +47,36 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
             hint="Name the command that starts the web server: `--command 'python3 app.py'`.",
         )
     return replace(source, port=config.port)
+
+
+def _build_options(config: FunctionConfig) -> BuildOptions:
+    args: dict[str, str] = {}
+    for name, value in map(parse_build_arg, config.build_args):
+        if value is None and name not in os.environ:
+            report_warning(f"--build-arg: the variable {name} isn't set and is left out")
+        else:
+            args[name] = os.environ[name] if value is None else value
+    return BuildOptions(
+        dockerfile=config.dockerfile or "",
+        args=args,
+        target=config.target or "",
+        secrets=tuple(map(parse_build_secret, config.build_secrets)),
+        pull=config.pull,
+    )
+
+
+def without_build_settings(config: FunctionConfig) -> FunctionConfig:
+    """Return the config of an existing image without build settings, and warn if it has any."""
+    rows = [
+        row
+        for row in SETTINGS.values()
+        if row.field in (*DOCKERFILE_FIELDS, "pull") and getattr(config, row.field)
+    ]
+    if rows:
+        flags = ", ".join(row.flag for row in rows)
+        report_warning(f"{config.image} is an existing image, so this is ignored: {flags}")
+    defaults = FunctionConfig.model_fields
+    return config.changed(**{row.field: defaults[row.field].default for row in rows})
 
 
 def deploy_function(config: FunctionConfig, source: Source | None, backend: Backend) -> Deployment:
@@ -64,7 +99,9 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
     images aren't pushed.
     """
     name = config.name or (source.name if source else "")
-    if source is not None:
+    if source is None:
+        config = without_build_settings(config)
+    else:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
     signature = signature_of(source, config)
     image = _prepare_image(config, source, backend)

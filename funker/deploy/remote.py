@@ -15,7 +15,7 @@ from funker.backends.models import Deployment
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.fallback import open_transport
 from funker.deploy.deployer import TakenBack, about_of, config_from_image
-from funker.deploy.pipeline import build_spec, open_source
+from funker.deploy.pipeline import build_spec, open_source, without_build_settings
 from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.progress_log import progress_prefix, report_progress
@@ -25,6 +25,7 @@ from funker.protocol.key_files import read_client_keys
 from funker.protocol.key_permissions import DEPLOY, PREVIEW
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import is_preview
+from funker.spec.parse.build_options import DOCKERFILE_FIELDS
 from funker.spec.versions import NO_DEPLOY_INFO, DeployInfo
 
 #: Timeout of a deploy request. It is long because nodes may have to pull an image.
@@ -91,10 +92,16 @@ class KeyDeployer:
             config, image_name = self._build_image(function.config, source)
         warnings = warnings_of(function.config, source, config)
         fields: fleet_api.DeployFields = {
-            "config": config.model_dump(mode="json", exclude_defaults=True),
+            # An image's exposed port may change the defaults of these two.
+            "config": config.model_dump(mode="json", exclude_defaults=True)
+            | config.model_dump(include={"isolation", "read_only"}, exclude_unset=True),
             "image_name": image_name,
             "project": function.project,
-            "said": function.settings,
+            "said": {
+                name: value
+                for name, value in function.settings.items()
+                if name not in DOCKERFILE_FIELDS
+            },
             "named": self._is_named,
             "message": self._about.message,
             "commit": about_of(source, self._about).commit,
@@ -153,6 +160,7 @@ class KeyDeployer:
     ) -> tuple[FunctionConfig, str]:
         """Build the image. Return the config that uses it, and the image's human-readable name."""
         if source is None:
+            config = without_build_settings(config)
             return config.changed(base=None, registry=None), config.image or ""
         if not config.registry:
             hint = "Add a registry that accepts your images: `--registry ghcr.io/me`."

@@ -21,11 +21,25 @@ _VARIABLES = {
 _LIST = {"type": "array", "items": {"type": "string"}}
 #: `NAME=VALUE` or `NAME: VALUE`.
 _PAIRS = {"type": "array", "items": {"anyOf": [{"type": "string"}, _VARIABLES]}}
+#: The file or variable with the value of a build secret.
+_SECRET_ORIGINS = {
+    "type": "object",
+    "additionalProperties": {
+        "type": ["object", "null"],
+        "maxProperties": 1,
+        "additionalProperties": False,
+        "properties": {"file": {"type": "string"}, "environment": {"type": "string"}},
+    },
+}
 #: Schemas of the fields that accept alternative forms, and of `env_file`, which isn't a model
 #: field.
 _ALTERNATIVE_FORMS: Mapping[str, Any] = {
     **{field: {"anyOf": [_SCALAR_MAPPING, _PAIRS]} for field in PAIR_PARSERS},
     "env": {"anyOf": [_VARIABLES, _PAIRS]},
+    "build_args": {"anyOf": [_VARIABLES, _PAIRS]},
+    "build_secrets": {
+        "anyOf": [_SECRET_ORIGINS, {"type": "array", "items": {"type": ["string", "object"]}}]
+    },
     "env_file": {"anyOf": [{"type": "string"}, _LIST]},
     **{
         setting.field: {"anyOf": [{"type": "string"}, _LIST]}

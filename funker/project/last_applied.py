@@ -18,12 +18,18 @@ from funker.project.merge import Fields, merged
 from funker.spec.export import differences
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label
+from funker.spec.parse.build_options import (
+    IN_SOURCE,
+    KEYED_LISTS,
+    parse_build_secret,
+    relative_to_source,
+)
 from funker.spec.settings_table import SETTINGS
 
 #: The last-applied label. Looks like a user's label, so that earlier releases leave it alone.
 LABEL = "io.funker.said"
 #: Fields that apply to a single deploy, and aren't recorded.
-_UNRECORDED_FIELDS = ("source", "image", "name", "checks")
+_UNRECORDED_FIELDS = ("source", "image", "name", "checks", "pull")
 #: Options that aren't recorded if their value is from their environment variable. Otherwise each
 #: deploy from another machine would change the label.
 _MACHINE_DEFAULTS = ("base", "registry")
@@ -31,8 +37,14 @@ _FLAGS = {setting.field: setting.flag for setting in SETTINGS.values()}
 _REPLACED_FIELDS = {setting.field for setting in SETTINGS.values() if setting.is_replaced_by_keep}
 
 
-def label(settings: Fields, environ: Mapping[str, str] = os.environ) -> dict[str, str]:
-    """Return the label for these settings, if there are any."""
+def label(
+    settings: Fields, environ: Mapping[str, str] = os.environ, *, directory: str | None = None
+) -> dict[str, str]:
+    """Return the label for these settings, if there are any.
+
+    Paths are stored relative to `directory`, the function's source, so that the label doesn't
+    depend on where the command runs.
+    """
     recorded = {name: value for name, value in settings.items() if name not in _UNRECORDED_FIELDS}
     for option in _MACHINE_DEFAULTS:
         if recorded.get(option) == environ.get(SETTINGS[option].envvar or ""):
@@ -40,8 +52,21 @@ def label(settings: Fields, environ: Mapping[str, str] = os.environ) -> dict[str
     has_labels = bool(recorded.pop("labels", None))
     if "env" in recorded:
         recorded["env"] = dict.fromkeys(sorted(recorded["env"]))
+    if recorded.get("dockerfile"):
+        recorded["dockerfile"] = _stored_path(recorded["dockerfile"], directory)
+    if secrets := recorded.get("build_secrets"):
+        recorded["build_secrets"] = [_stored_secret(secret, directory) for secret in secrets]
     text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)
     return {LABEL: text} if recorded or has_labels else {}
+
+
+def _stored_path(path: str, directory: str | None) -> str:
+    return IN_SOURCE + relative_to_source(path, directory) if path and directory else path
+
+
+def _stored_secret(text: str, directory: str | None) -> str:
+    secret = parse_build_secret(text)
+    return str(secret._replace(src=_stored_path(secret.src, directory), dotenv=""))
 
 
 def read(labels: Mapping[str, str], env: Mapping[str, str]) -> dict[str, Any]:
@@ -71,7 +96,11 @@ def dropped_options(before: Fields, current: Fields) -> list[str]:
     """Return the options that `current` drops, as typed: `--public`, `--env A`, `--min 0`."""
     options: list[str] = []
     for path, old, new in differences(before, current):
-        if isinstance(old, list):
+        if path in KEYED_LISTS:
+            kept = {*map(KEYED_LISTS[path], new or ())}
+            keys = map(KEYED_LISTS[path], old or ())
+            options += [f"{_flag(path)} {key}" for key in keys if key not in kept]
+        elif isinstance(old, list):
             options += [f"{_flag(path)} {item}" for item in old if item not in (new or ())]
         elif new is None and old is False:
             if _default_of(path) is not False:
@@ -80,6 +109,8 @@ def dropped_options(before: Fields, current: Fields) -> list[str]:
             field, _, entry = path.partition(".")
             if field == "env":
                 options.append(f"--env {entry}")
+            elif field == "dockerfile":
+                options.append(f"--dockerfile {old.removeprefix(IN_SOURCE)}")
             elif field == "labels":
                 options.append(f"--label {entry}={old}")
             else:

@@ -1,7 +1,7 @@
 """Merges settings from defaults, files, environments and command-line options. Pure.
 
 Settings are nested by field path: `{scale: {min: 2}}`. Mappings are merged recursively; for other
-values, the last one wins.
+values, the last one wins. Build arguments and secrets are lists, but are merged by name.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from funker.spec.parse.build_options import KEYED_LISTS, last_of_each_key
 from funker.spec.parse.values import SpecError, parse_pair
 from funker.spec.replica_env import parse_variable
 from funker.spec.resource_limits import parse_generic_resources, parse_ulimits
@@ -31,6 +32,8 @@ def merged(*layers: Fields) -> dict[str, Any]:
             if isinstance(value, Mapping):
                 before = result.get(name)
                 value = merged(before if isinstance(before, Mapping) else {}, value)
+            elif name in KEYED_LISTS and value and isinstance(value, list):
+                value = last_of_each_key(name, [*(result.get(name) or ()), *value])
             result[name] = value
     return {name: value for name, value in result.items() if value is not None}
 

@@ -43,12 +43,15 @@ def in_preview(production: Fields, names: Collection[str]) -> dict[str, Any]:
 
 def risky_variables(production: Fields, preview: Fields) -> list[str]:
     """Return the variables that may expose production data, and that the preview doesn't set."""
-    preview_env = _section(preview, "env")
-    return [
-        name
-        for name in _section(production, "env")
-        if _RISKY.search(name) and name not in preview_env
+    inherited = [
+        *(name for name in _section(production, "env") if name not in _section(preview, "env")),
+        *(name for name in _arguments(production) if name not in _arguments(preview)),
     ]
+    return [name for name in dict.fromkeys(inherited) if _RISKY.search(name)]
+
+
+def _arguments(fields: Fields) -> list[str]:
+    return [argument.partition("=")[0] for argument in fields.get("build_args") or ()]
 
 
 def _section(fields: Fields, name: str) -> Mapping[str, Any]:

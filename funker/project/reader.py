@@ -31,6 +31,7 @@ from pydantic import BeforeValidator, Field
 
 from funker.images.source.address import is_git
 from funker.project import preview_settings
+from funker.project.build_settings import COMPOSE_HINT, build_settings
 from funker.project.contents import Content, contents_of
 from funker.project.merge import Fields, merged, parse_item
 from funker.project.yaml_document import Document, FileError, Path_
@@ -505,6 +506,7 @@ class _Layer(NamedTuple):
             )
         if isinstance(settings.get("command"), list):
             settings["command"] = json.dumps(settings["command"])
+        settings |= build_settings(settings, self.document, self.path, environ)
         if "source" in settings:
             settings["source"] = self._origin(str(settings["source"]))
         if "env" in settings or "env_file" in settings:
@@ -646,12 +648,14 @@ def _path_of_flag(match: re.Match[str]) -> str:
 
 def _unknown_setting_hint(name: str) -> str:
     """Return a hint for an unknown setting."""
+    if name == "build":
+        return COMPOSE_HINT
     plain = name.replace("-", "_")
     fields = {option: setting.field for option, setting in SETTINGS.items()}
     fields |= {
         setting.foreign_name: setting.field for setting in SETTINGS.values() if setting.foreign_name
     }
-    fields["build"] = "source"  # in Docker's files
+    fields["context"] = "source"  # in Docker's files
     if (field := fields.get(plain, plain)) != plain:
         return f"It is called `{field}` here."
     return suggest_setting(plain, FunctionConfig.model_fields, fields)

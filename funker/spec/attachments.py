@@ -5,7 +5,6 @@ Each is an immutable model that can be parsed from the syntax of Docker's flag o
 
 from __future__ import annotations
 
-import csv
 import difflib
 import json
 import re
@@ -22,7 +21,7 @@ from pydantic import (
     model_validator,
 )
 
-from funker.spec.parse.values import SpecError, parse_size
+from funker.spec.parse.values import SpecError, parse_entries, parse_size
 
 _TRUE = {"", "1", "true", "yes"}
 _FALSE = {"0", "false", "no"}
@@ -146,7 +145,7 @@ class _File(Attachment):
         field = cls.__name__.lower()
         fields: dict[str, Any] = {}
         if re.search(r"[=,]", text):
-            for key, value in _entries(field, text):
+            for key, value in parse_entries(field, text):
                 match key:
                     case "source" | "src":
                         fields["source"] = value
@@ -206,7 +205,7 @@ class Mount(Attachment):
     def parse(cls, text: str) -> Self:
         """Parse `type=tmpfs,target=/tmp,tmpfs-size=64m`, `type=bind,source=/a,target=/b,ro`..."""
         fields: dict[str, Any] = {}
-        for key, value in _entries("mount", text):
+        for key, value in parse_entries("mount", text):
             match key:
                 case "type" | "bind-propagation" | "volume-driver":
                     fields[key.replace("-", "_")] = value
@@ -247,7 +246,7 @@ class Network(Attachment):
             return cls(name=text.strip())
         name = ""
         aliases = []
-        for key, value in _entries("network", text):
+        for key, value in parse_entries("network", text):
             match key:
                 case "name":
                     name = value
@@ -273,16 +272,6 @@ _MOUNT_KEYS = (
     "volume-nocopy",
     "bind-propagation",
 )
-
-
-def _entries(field: str, text: str) -> list[tuple[str, str]]:
-    """Split `key=value,key=value`. Values with commas need quotes."""
-    try:
-        row = next(csv.reader([text], strict=True))
-    except (csv.Error, StopIteration) as exc:
-        raise SpecError(field, f'can\'t read "{text}": {exc or "it is empty"}') from exc
-    entries = [entry.strip().partition("=") for entry in row if entry.strip()]
-    return [(key.strip().lower(), value) for key, _, value in entries]
 
 
 def _mode(field: str, text: str) -> int:

@@ -11,8 +11,9 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
-from funker.spec.function import FunctionSettings
+from funker.spec.function import FunctionConfig, FunctionSettings
 from funker.spec.labels import is_internal_label
+from funker.spec.parse.build_options import relative_to_source
 from funker.spec.reserved_names import check_user_labels
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults, without_server_defaults
@@ -61,6 +62,8 @@ def export_settings(function: FunctionSettings) -> dict[str, Any]:
     settings = _fields(
         function, exclude={"name", "replicas", "scale", "image_name", "platform", "labels"}
     )
+    if isinstance(function, FunctionConfig) and function.dockerfile:  # as in a file
+        settings["dockerfile"] = relative_to_source(function.dockerfile, function.directory)
     if function.port is not None:
         for name in ("isolation", "read_only", "cap_add"):
             settings.pop(name, None)

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import re
 from typing import Annotated, Any, Self
 
 from pydantic import (
+    AfterValidator,
     BeforeValidator,
     Field,
     PositiveInt,
@@ -25,6 +27,12 @@ from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.defaults import DEFAULT_HANDLER_TIMEOUT_S, MAX_SLOTS
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
+from funker.spec.parse.build_options import (
+    check_dockerfile,
+    check_target,
+    parse_build_args,
+    parse_build_secrets,
+)
 from funker.spec.parse.values import (
     MAX_WAIT_S,
     SpecError,
@@ -247,8 +255,9 @@ class FunctionSettings(Value):
         return self.update_order == "stop-first"
 
     def changed(self, **fields: Any) -> Self:
-        """Return a validated copy with the given fields replaced."""
-        return type(self)(**{**dict(self), **fields})
+        """Return a validated copy with the given fields replaced. Unset fields stay unset."""
+        explicit = {name: value for name, value in self if name in self.model_fields_set}
+        return type(self)(**{**explicit, **fields})
 
     @model_serializer(mode="wrap")
     def _without_optional_defaults(
@@ -385,6 +394,17 @@ class FunctionConfig(FunctionSettings):
     runtime: str | None = None
     #: The program to run. None to detect it from the source files.
     command: str | None = None
+    #: The path of the Dockerfile, from the current directory. It is relative to the source if that
+    #: is a repository, or if it starts with `source://`. None for the source's own.
+    dockerfile: Annotated[str | None, AfterValidator(check_dockerfile)] = None
+    #: `NAME=VALUE`, or `NAME` for the value that the variable has at the time of the build.
+    build_args: Annotated[tuple[str, ...], BeforeValidator(parse_build_args)] = ()
+    #: The stage of the Dockerfile to build. None for the last one.
+    target: Annotated[str | None, AfterValidator(check_target)] = None
+    #: Where the build's secrets come from, like `id=token,env=TOKEN`. Never their values.
+    build_secrets: Annotated[tuple[str, ...], BeforeValidator(parse_build_secrets)] = ()
+    #: Whether to pull the base images, even if the engine has them.
+    pull: bool = False
     #: The base image. None for the default.
     base: str | None = None
     #: The registry to push to, as `HOST[/PATH]`. None for the controller's registry.
@@ -395,6 +415,12 @@ class FunctionConfig(FunctionSettings):
     tool: Tool = "on"
     description: str = ""
     parameters: tuple[str, ...] = ()
+
+    @property
+    def directory(self) -> str | None:
+        """The source, if it is a directory of this machine."""
+        is_local = self.source and os.path.isdir(self.source)  # noqa: PTH112  # never raises
+        return self.source if is_local else None
 
     @model_validator(mode="after")
     def _check_source_or_image(self) -> Self:

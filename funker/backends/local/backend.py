@@ -111,6 +111,7 @@ class Local(StoreBackend, RolloutStore):
 
         if tag:
             _raise_unsupported("tag")
+        source = snapshot.without_build_options(source)
         check_syntax(source)
         self._state.create()
         digest = snapshot.create_snapshot(self._state, source, environ=self._environ)

@@ -12,13 +12,14 @@ from pathlib import Path
 DOCKERIGNORE = ".dockerignore"
 
 
-def ignore_file_of(context: Path) -> Path:
+def ignore_file_of(context: Path, dockerfile: Path | None = None) -> Path:
     """Return the ignore file of a build context. The file may not exist.
 
     As in Docker, a Dockerfile's own ignore file replaces `.dockerignore`.
     """
-    own = context / f"Dockerfile{DOCKERIGNORE}"
-    return own if own.is_file() and (context / "Dockerfile").is_file() else context / DOCKERIGNORE
+    dockerfile = dockerfile or context / "Dockerfile"
+    own = dockerfile.with_name(f"{dockerfile.name}{DOCKERIGNORE}")
+    return own if own.is_file() and dockerfile.is_file() else context / DOCKERIGNORE
 
 
 def included_paths(

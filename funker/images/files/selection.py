@@ -86,7 +86,7 @@ class SourceFile:
 
     def read(self) -> bytes:
         """Return the content of a file to parse. Raises `SourceError` if too large."""
-        return _readable(read_bytes, self.location) if self.content is None else self.content
+        return bytes_of(self.location) if self.content is None else self.content
 
     def text(self) -> str:
         """Return the decoded content. Raises `SourceError`."""
@@ -134,6 +134,11 @@ def generated(path: str, text: str, origin: SourceFile) -> SourceFile:
     content = text.encode()
     digest = hashlib.sha256(content).hexdigest()
     return SourceFile(path, "file", False, digest, origin.location, content)
+
+
+def bytes_of(path: Path) -> bytes:
+    """Read a file to parse. Raises `SourceError`."""
+    return _readable(read_bytes, path)
 
 
 def text_of(path: Path) -> str:

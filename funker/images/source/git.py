@@ -22,6 +22,7 @@ from pathlib import Path
 
 from funker.images.errors import SourceError
 from funker.images.source.address import Git, parse_source_address
+from funker.images.source.build_options import NO_OPTIONS, BuildOptions
 from funker.images.source.git_cache import COMMIT, Checkout, RepositoryCache
 from funker.images.source.git_command import (
     FETCH_TIMEOUT_S,
@@ -52,6 +53,7 @@ def open_source(
     handler: str | None = None,
     runtime: str | None = None,
     command: str | None = None,
+    options: BuildOptions = NO_OPTIONS,
 ) -> Source:
     """Return the source at an address (see `address`). Fetched files are cached for at least a day.
 
@@ -59,7 +61,7 @@ def open_source(
     or `FetchError`, and `SourceError` or `SpecError` for an invalid source.
     """
     address = _parse_local_first(src)
-    read = partial(read_source, handler=handler, runtime=runtime, command=command)
+    read = partial(read_source, handler=handler, runtime=runtime, command=command, options=options)
     if isinstance(address, Git):
         root = checkout(address, update=update)
         source = _read(address, root, name=name or address.name, read=read)

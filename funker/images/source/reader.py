@@ -3,18 +3,28 @@
 from __future__ import annotations
 
 import difflib
+import os
 import re
 import warnings
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from funker.images.errors import SourceError
 from funker.images.files.copy_warnings import copy_warnings
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
-from funker.images.files.selection import SourceFile, describe, generated, select_files
+from funker.images.files.selection import SourceFile, bytes_of, describe, generated, select_files
 from funker.images.languages import javascript_packages, programs, python_packages
 from funker.images.languages.build_step import Step, Tree, join
+from funker.images.source.build_options import (
+    NO_OPTIONS,
+    BuildOptions,
+    located,
+    path_of,
+    without_secrets,
+)
 from funker.images.source.entrypoint import (
     DEFAULT_HANDLER,
     SUFFIXES,
@@ -28,6 +38,7 @@ from funker.images.source.entrypoint import (
 )
 from funker.images.source.typed_usage import uses_typed
 from funker.images.source.workspaces import find_external_files
+from funker.spec.parse.build_options import IN_SOURCE
 from funker.spec.parse.text_files import decoded_leniently
 from funker.spec.parse.values import check_name
 
@@ -53,16 +64,23 @@ class Source:
     build: Step | None = None  # installs other packages or builds a program, in the tree itself
     warnings: tuple[str, ...] = ()  # about files that are ignored, or shouldn't be copied
     check: str = ""  # a shell command that finds syntax errors in the program
-    has_custom_dockerfile: bool = False
+    dockerfile_path: Path | None = None  # of a custom Dockerfile, which may be outside the tree
+    options: BuildOptions = NO_OPTIONS
     runtime: Runtime = "python"
     command: tuple[str, ...] = ()  # for the `exec` runtime; empty if the Dockerfile sets it
     port: int | None = None  # set for a web server
     commit: str = ""  # set if the source was fetched from git
+    #: Reads the source as if `--dockerfile` weren't given, for a backend that builds no images.
+    without_dockerfile: Callable[[], Source] | None = field(default=None, compare=False, repr=False)
+
+    @property
+    def has_custom_dockerfile(self) -> bool:
+        return self.dockerfile_path is not None
 
     def dockerfile(self) -> str:
         """Return the text of the custom Dockerfile. Docker accepts any encoding in comments."""
-        file = next(file for file in self.files if file.path == "Dockerfile")
-        return decoded_leniently(file.read())
+        assert self.dockerfile_path is not None
+        return decoded_leniently(bytes_of(self.dockerfile_path))
 
     def subscriptions(self) -> list[str]:
         """Return the event patterns that the handler's module subscribes to with decorators."""
@@ -84,6 +102,7 @@ def read_source(
     runtime: str | None = None,
     command: str | None = None,
     within: Path | None = None,
+    options: BuildOptions = NO_OPTIONS,
 ) -> Source:
     """Read a directory with a handler or a Dockerfile, or a single file.
 
@@ -92,29 +111,92 @@ def read_source(
     nothing outside of `within`. Raises `SourceError`, or `SpecError` for an invalid name.
     """
     location = Path(path)
+    secrets = tuple(located(secret, location) for secret in options.secrets)
     if location.is_file():
+        if options.dockerfile:
+            raise SourceError(
+                f"--dockerfile needs a directory as its context, and {location} is a file",
+                hint="Give the directory with the files that the Dockerfile copies.",
+            )
         entry, files = _read_file(location, handler=handler, runtime=runtime, command=command)
-        return _source(location, name, entry, Tree({file.path: file for file in files}))
+        source = _source(location, name, entry, Tree({file.path: file for file in files}))
+        return _with_options(source, options)
     if not location.is_dir():
         raise _missing(location)
     name = check_name(name or name_of(location))
+
+    def read_directory(dockerfile: Path | None, ignore_file: Path) -> Source:
+        with _read_errors():
+            files = without_secrets(select_files(location, ignore_file=ignore_file), secrets)
+            paths = {file.path: file.executable for file in files if file.kind != "directory"}
+            if dockerfile is not None:
+                paths["Dockerfile"] = False  # the image may provide the entry point
+            elif "Dockerfile" in paths:
+                dockerfile = location / "Dockerfile"
+            entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
+            if dockerfile is not None:
+                source = _source(location, name, entry, Tree({file.path: file for file in files}))
+                return replace(source, dockerfile_path=dockerfile, build=None)
+            # Only a build of a custom Dockerfile needs .dockerignore itself.
+            files = tuple(file for file in files if file.path != DOCKERIGNORE)
+            if entry.runtime == "python":
+                files = _with_inline_requirements(files, entry.file)
+            external = find_external_files(location, within=within)
+            source = _source(location, name, entry, external.tree(files), external.packages)
+            return replace(source, files=without_secrets(source.files, secrets))
+
+    with _read_errors():
+        dockerfile = _named_dockerfile(options.dockerfile, location, within)
+        ignore_file = ignore_file_of(location, dockerfile)
+    source = read_directory(dockerfile, ignore_file)
+    if dockerfile is not None:
+        source = replace(source, without_dockerfile=partial(read_directory, None, ignore_file))
+    return _with_options(source, replace(options, secrets=secrets))
+
+
+@contextmanager
+def _read_errors() -> Iterator[None]:
     try:
-        files = select_files(location, ignore_file=ignore_file_of(location))
-        paths = {file.path: file.executable for file in files if file.kind != "directory"}
-        entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
-        if "Dockerfile" in paths:
-            tree = Tree({file.path: file for file in files})
-            return replace(
-                _source(location, name, entry, tree), has_custom_dockerfile=True, build=None
-            )
-        # Only a build of a custom Dockerfile needs .dockerignore itself.
-        files = tuple(file for file in files if file.path != DOCKERIGNORE)
-        if entry.runtime == "python":
-            files = _with_inline_requirements(files, entry.file)
-        external = find_external_files(location, within=within)
-        return _source(location, name, entry, external.tree(files), external.packages)
+        yield
     except OSError as exc:
         raise SourceError(f"can't read {exc.filename}: {exc.strerror}") from exc
+
+
+def _named_dockerfile(text: str, context: Path, within: Path | None) -> Path | None:
+    """Return the Dockerfile that the option names, if it is set.
+
+    In a repository, which is at `within`, the path is relative to the context.
+    """
+    if not text:
+        return None
+    written = text.removeprefix(IN_SOURCE)
+    is_in_source = within is not None or written != text
+    path = path_of(IN_SOURCE + written if is_in_source else written, context)
+    for file in (path, Path(f"{path}{DOCKERIGNORE}")):
+        if within and not Path(os.path.realpath(file)).is_relative_to(os.path.realpath(within)):
+            raise SourceError(
+                f"--dockerfile: {written} leads out of the repository",
+                hint=f"Write its path relative to {context}.",
+            )
+    if path.is_file():
+        return path
+    start = f"the source, {context}" if is_in_source else "the current directory"
+    hint = f"Write its path relative to {start}."
+    if (path / "Dockerfile").is_file():
+        hint = f"Did you mean {Path(written, 'Dockerfile')}?"
+    elif not is_in_source and (context / written).is_file():
+        hint = f"Did you mean {context / written}?"
+    raise SourceError(f"--dockerfile: no such file: {path}", hint=hint)
+
+
+def _with_options(source: Source, options: BuildOptions) -> Source:
+    """Add the options. Without a Dockerfile, only `pull` applies, and the others get a warning."""
+    if source.has_custom_dockerfile:
+        return replace(source, options=replace(options, dockerfile=""))
+    warnings = source.warnings
+    if flags := ", ".join(replace(options, pull=False).flags()):
+        warnings += (f"{source.name} has no Dockerfile, so this is ignored: {flags}",)
+    return replace(source, options=BuildOptions(pull=options.pull), warnings=warnings)
 
 
 def _source(

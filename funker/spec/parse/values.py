@@ -6,6 +6,7 @@ values raise `SpecError` with the field name and an example of the correct synta
 
 from __future__ import annotations
 
+import csv
 import math
 import re
 from collections.abc import Iterable
@@ -238,6 +239,16 @@ def parse_capabilities(items: Iterable[str]) -> tuple[str, ...]:
             )
         names.append(name if name == "ALL" else f"CAP_{name}")
     return tuple(dict.fromkeys(names))
+
+
+def parse_entries(field: str, text: str) -> list[tuple[str, str]]:
+    """Split `key=value,key=value`. Values with commas need quotes."""
+    try:
+        row = next(csv.reader([text], strict=True))
+    except (csv.Error, StopIteration) as exc:
+        raise SpecError(field, f'can\'t read "{text}": {exc or "it is empty"}') from exc
+    entries = [entry.strip().partition("=") for entry in row if entry.strip()]
+    return [(key.strip().lower(), value) for key, _, value in entries]
 
 
 def parse_pair(text: str, *, field: str) -> tuple[str, str]:

@@ -38,6 +38,8 @@ REPEATABLE = {
     "ulimit": ("nofile=11", "nproc=22"),
     "writable": "/{}",
     "parameter": "p{}",
+    "build_arg": "A{}=x",
+    "build_secret": "id=s{},env=TOKEN",
     "cap_add": ("KILL", "NET_RAW"),
     "public_path": "/{}",
     "http_host": "h{}.example",

@@ -33,8 +33,9 @@ from tests.unit.spec.test_settings_table import CASES, FILE, SWARM
 
 NETWORK_NAMES = {identity: name for name, identity in SWARM.networks.items()}
 
+#: `--pull` is an action of one deploy, like `--update`.
 every_setting = pytest.mark.parametrize(
-    "options", [case["options"] for case in CASES if case["options"]]
+    "options", [case["options"] for case in CASES if case["options"] not in ("", "--pull")]
 )
 
 
@@ -135,6 +136,15 @@ def test_keep_adds_to_the_settings_that_a_file_has_written_differently(shop: Fun
     file.unlink()
     shop.deploy("--keep --ulimit nproc=8 --public-path /b")
     assert (shop.spec.ulimits, shop.spec.public_paths) == ({"nofile": 64, "nproc": 8}, ("/a", "/b"))
+
+
+def test_pull_applies_to_one_deploy(shop: Function) -> None:
+    shop.deploy()
+    first = (shop.spec, shop.build)
+    shop.deploy("--pull")
+    assert (shop.spec, "pull=True" in shop.build["source"]) == (first[0], True)
+    assert shop.deploy("--keep") == ""
+    assert (shop.spec, shop.build) == first
 
 
 def test_a_base_image_from_the_shell_s_variable_is_not_an_option_of_the_deploy(

@@ -18,7 +18,7 @@ import shutil
 import sys
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -67,6 +67,18 @@ class Snapshot:
     dependencies: tuple[Path, ...] = ()
 
 
+def without_build_options(source: Source) -> Source:
+    """Return the source to copy, and warn of the options that only a build of an image uses."""
+    flags = source.options.flags()
+    if source.command and source.without_dockerfile:
+        flags.insert(0, "--dockerfile")
+        source = replace(source.without_dockerfile(), port=source.port, commit=source.commit)
+    if flags:
+        ignored = ", ".join(flags)
+        report_warning(f"the local backend builds no images, so this is ignored: {ignored}")
+    return source
+
+
 def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[str, str]) -> str:
     """Create the source's snapshot unless it exists, and return the hash.
 
@@ -74,10 +86,11 @@ def create_snapshot(state: StateDirectory, source: Source, *, environ: Mapping[s
     """
     installed = _install(source, environ)
     if source.has_custom_dockerfile:  # with a command, it is neither built nor refused
+        ignore_file = ignore_file_of(source.location, source.dockerfile_path)
         for line in dockerfile_reader.exclude_lines(source.dockerfile()):
             report_warning(
-                f"{source.location / 'Dockerfile'}:{line}: the local backend ignores `--exclude`, "
-                f"and copies these files. List them in {ignore_file_of(source.location)} instead"
+                f"{source.dockerfile_path}:{line}: the local backend ignores `--exclude`, "
+                f"and copies these files. List them in {ignore_file} instead"
             )
     files = [[file.path, file.kind, file.executable, file.digest] for file in source.files]
     text = json.dumps({"files": files, **installed.manifest}, sort_keys=True)
@@ -135,7 +148,7 @@ def _install(source: Source, environ: Mapping[str, str]) -> _Installed:
     if source.runtime == "node":
         if source.has_custom_dockerfile:
             raise dockerfile_reader.DockerfileTooMuch(
-                f"{source.location / 'Dockerfile'}: no engine is here to build it",
+                f"{source.dockerfile_path}: no engine is here to build it",
                 hint="Deploy it to a swarm; or take the Dockerfile away: a handler needs none.",
             )
         from funker.backends.local.builder import node_environment  # most functions need none
@@ -298,7 +311,7 @@ def referenced_snapshots(state: StateDirectory) -> set[str]:
 def _arguments(source: Source) -> list[str]:
     if source.command or not source.has_custom_dockerfile:
         return [*_REPLICA_ARGUMENTS, *source.command]
-    location = str(source.location / "Dockerfile")
+    location = str(source.dockerfile_path)
     entrypoint, command = dockerfile_reader.command(source.dockerfile(), location=location)
     return entrypoint or [*_REPLICA_ARGUMENTS, *command]
 

@@ -1,0 +1,101 @@
+"""Converts the build settings of `funker.yaml`, which have Compose's forms, to those of flags."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from funker.project.yaml_document import Document, Path_
+from funker.spec.parse.build_options import (
+    IN_SOURCE,
+    BuildSecret,
+    parse_build_arg,
+    parse_build_secret,
+)
+from funker.spec.parse.values import SpecError
+
+#: The hint for Compose's key `build`.
+COMPOSE_HINT = (
+    "Write its context as `source`, and beside that `dockerfile`, `build_args`, `target`, "
+    "`build_secrets` and `pull`."
+)
+_SYNTAX_HINT = "Write it like `token: {file: ./token}` or `token: {environment: TOKEN}`."
+
+
+def build_settings(
+    settings: Mapping[str, Any], document: Document, path: Path_, environ: Mapping[str, str]
+) -> dict[str, Any]:
+    """Return the converted build settings of the file's section at `path`. Raises `FileError`.
+
+    `environ` has the variables of the shell and of the `.env` beside the file.
+    """
+    converted: dict[str, Any] = {}
+    if isinstance(dockerfile := settings.get("dockerfile"), str) and dockerfile:
+        converted["dockerfile"] = IN_SOURCE + dockerfile  # as in Compose
+    for field, convert in (("build_args", _argument), ("build_secrets", _secret)):
+        if settings.get(field) is None:
+            continue
+        converted[field] = []
+        for position, name, value in _items(settings[field]):
+            try:
+                converted[field].append(convert(name, value, document, environ))
+            except SpecError as error:
+                hint = error.hint.replace("`--base`", "`base`")
+                error_path = (*path, field, *position)
+                raise document.error_at(error_path, error.problem, hint=hint) from None
+    return converted
+
+
+def _items(setting: Any) -> Iterator[tuple[Path_, Any, Any]]:
+    """Yield the position, name and value of each entry of a mapping, a list or a single text."""
+    if isinstance(setting, Mapping):
+        yield from (((name,), name, value) for name, value in setting.items())
+    elif isinstance(setting, list):
+        for index, item in enumerate(setting):
+            if isinstance(item, Mapping) and not isinstance(item.get("source"), str):
+                yield from (((index,), name, value) for name, value in item.items())
+            else:
+                yield (index,), item, None
+    else:
+        yield (), setting, None
+
+
+def _argument(name: Any, value: Any, _: Document, environ: Mapping[str, str]) -> str:
+    if not isinstance(name, str) or not isinstance(value, str | None):
+        raise SpecError("build-arg", "expected `NAME=VALUE` or `NAME: VALUE`")
+    text = name if value is None else f"{name}={value}"
+    name, value = parse_build_arg(text)
+    return f"{name}={environ[name]}" if value is None and _is_from_dotenv(name, environ) else text
+
+
+def _secret(name: Any, origin: Any, document: Document, environ: Mapping[str, str]) -> str:
+    declared = document.content.get("secrets")
+    declared = declared if isinstance(declared, Mapping) else {}
+    if isinstance(name, Mapping) and name.keys() <= {"source", "target"}:  # Compose's long syntax
+        origin = declared.get(name["source"], {"environment": name["source"]})
+        name = name.get("target") or name["source"]
+    if not isinstance(name, str):
+        raise SpecError("build-secret", "expected a name", hint=_SYNTAX_HINT)
+    secret = parse_build_secret(name)
+    match origin or declared.get(name):
+        case None:
+            pass
+        case {"file": str(file), **others} if file and not others:
+            secret = BuildSecret(secret.id, src=file)
+        case {"environment": str(variable), **others} if variable and not others:
+            secret = BuildSecret(secret.id, env=variable)
+        case _:
+            raise SpecError("build-secret", "expected a file or a variable", hint=_SYNTAX_HINT)
+    if not (secret.src or secret.env):
+        secret = secret._replace(**{"env" if secret.id in environ else "src": secret.id})
+    directory = document.path.parent
+    if secret.src and not secret.src.startswith("~"):
+        secret = secret._replace(src=os.path.normpath(directory / secret.src))
+    if _is_from_dotenv(secret.env, environ):
+        secret = secret._replace(dotenv=str(directory / ".env"))
+    return str(parse_build_secret(str(secret)))
+
+
+def _is_from_dotenv(name: str, environ: Mapping[str, str]) -> bool:
+    return name in environ and name not in os.environ

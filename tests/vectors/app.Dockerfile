@@ -1,0 +1,2 @@
+FROM funker-python AS web
+COPY . /app
