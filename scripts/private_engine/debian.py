@@ -30,6 +30,8 @@ NOT_IN_IMAGE = (
     *("./etc/hostname", "./etc/resolv.conf"),
 )
 ENGINE_PACKAGES = "docker.io iptables procps"
+#: Releases that have no package of buildx. Tests on them use the classic builder.
+WITHOUT_BUILDX = ("bookworm",)
 CERTIFICATES = Path("/etc/ssl/certs/ca-certificates.crt")
 PIP_SETTINGS = f"[global]\ncert = {CERTIFICATES}\n"
 #: Package lists of Debian testing expire after a week, and a mirror's lists may be older.
@@ -56,7 +58,7 @@ chroot "$1" apt-get update -qq
 chroot "$1" apt-get install --yes -qq --no-install-recommends $2
 """
 #: Part of the cached directory's name. Raise the version when this module writes other contents.
-VERSION = 1
+VERSION = 2
 
 
 @dataclass(frozen=True)
@@ -106,7 +108,8 @@ class Release:
         )
         _make_image(root, aside / self.image.name)
         quiet = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-        run(*APART, "sh", "-c", INSTALL, "sh", str(root), ENGINE_PACKAGES, env=quiet)
+        buildx = "" if self.name in WITHOUT_BUILDX else " docker-buildx"
+        run(*APART, "sh", "-c", INSTALL, "sh", str(root), ENGINE_PACKAGES + buildx, env=quiet)
         (root / "usr").rename(aside / self.programs.name)
         shutil.rmtree(root)
         # Rename in one step, so that a crash never leaves half a release in the cache.
