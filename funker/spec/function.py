@@ -444,7 +444,7 @@ class FunctionConfig(FunctionSettings):
     def _check_schedule_interval(self) -> Self:
         # `FunctionSpec` omits this check, so that functions that are already deployed stay valid.
         schedule = self.triggers.schedule
-        if schedule and (Schedule(schedule).after(0) or 0) > MAX_WAIT_S:
+        if schedule and Schedule(schedule).has_only_intervals_over(MAX_WAIT_S):
             hint = "Write it like `@every 30s`. Plain numbers are seconds."
             raise SpecError("schedule", f'"{schedule}" waits for more than 50 years', hint=hint)
         return self

@@ -321,3 +321,8 @@ def test_a_wrong_line_in_a_file_of_variables_is_named_by_its_number(tmp_path: Pa
         parse_env_file(file)
     with pytest.raises(SpecError, match="no-such-file"):
         parse_env_file(tmp_path / "no-such-file")
+
+
+def test_a_schedule_may_start_in_a_later_year() -> None:
+    schedule = "cron(0 8 1 * ? 2030)"
+    assert FunctionConfig(source=".", triggers={"schedule": schedule}).triggers.schedule == schedule
