@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -20,7 +21,8 @@ app = typer.Typer(
 )
 
 
-@app.command()
+# Extra arguments are rejected here, because the parser's error would print them.
+@app.command(context_settings={"allow_extra_args": True})
 def create(
     ctx: typer.Context,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The secret's name.")],
@@ -45,6 +47,11 @@ def create(
     """
     from funker.spec.parse.text_files import read_bytes, read_stdin
 
+    # These errors don't quote the arguments, which are probably the secret.
+    if ctx.args or "=" in name:
+        raise _value_as_argument("the value can't be an argument", name)
+    if file != "-" and not os.path.lexists(file):
+        raise _value_as_argument("the second argument must be an existing file", name)
     if force and not replace:
         raise UsageError("--force needs --replace", hint="Add `--replace`, or leave out `--force`.")
     if file == "-" and sys.stdin.isatty():
@@ -60,6 +67,14 @@ def create(
             f"printf %s 'VALUE' | funker secret create --replace {name}"
         )
     output.data(f"{name}\n")
+
+
+def _value_as_argument(problem: str, name: str) -> UsageError:
+    name = "NAME" if "=" in name else name
+    return UsageError(
+        problem,
+        hint=f"Send a value on stdin: printf %s 'VALUE' | funker secret create {name}",
+    )
 
 
 @app.command("ls")
