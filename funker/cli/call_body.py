@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
 from funker.cli.exit_codes import UsageError
+from funker.cli.output import as_json
 from funker.protocol import arguments
 from funker.protocol.errors import PayloadTooLarge
 from funker.protocol.messages import BYTES, JSON, TEXT
@@ -191,7 +192,7 @@ def _parse_value(name: str, text: str) -> object:
 
 def _pretty(text: str) -> str:
     try:
-        return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
+        return as_json(json.loads(text))
     except (ValueError, RecursionError):
         return text
 

@@ -6,6 +6,7 @@ spinners are used only on terminals.
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import io
 import json
@@ -35,8 +36,8 @@ class Format(StrEnum):
     NAME = "name"
 
 
-def as_json(value: object) -> str:
-    return json.dumps(value, indent=2, ensure_ascii=False, default=str) + "\n"
+def as_json(value: object, *, indent: int | None = 2) -> str:
+    return json.dumps(value, indent=indent, ensure_ascii=not _is_stdout_utf8(), default=str) + "\n"
 
 
 def as_yaml(value: object) -> str:
@@ -44,10 +45,16 @@ def as_yaml(value: object) -> str:
 
     yaml = YAML()
     yaml.default_flow_style = False
+    yaml.allow_unicode = _is_stdout_utf8()
     stream = io.StringIO()
     # Round-trip through JSON, so that both formats show the same values, without Python tags.
     yaml.dump(json.loads(json.dumps(value, default=str)), stream)
     return stream.getvalue().removesuffix("...\n")  # the document end marker after a bare scalar
+
+
+def _is_stdout_utf8() -> bool:
+    """Whether stdout uses UTF-8. If not, JSON and YAML are only valid with their own escapes."""
+    return codecs.lookup(sys.stdout.encoding or "utf-8").name == "utf-8"
 
 
 def as_data(value: object, output_format: Format) -> str:
@@ -161,7 +168,7 @@ def data(text: str) -> None:
     """Write text to stdout and flush, since another program may be waiting for it.
 
     Characters that stdout can't encode, such as surrogates in file names, are backslash-escaped.
-    In JSON, this preserves their meaning.
+    In JSON, this preserves the meaning of surrogates.
     """
     encoding = sys.stdout.encoding or "utf-8"
     sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding))

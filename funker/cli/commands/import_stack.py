@@ -76,7 +76,7 @@ def import_stack(
             functions = [_with_runtime(function, adopt) for function in functions]
     text = stack_file(functions)
     if out is None:
-        output.data(text)
+        output.data_bytes(text.encode())  # a stack file is UTF-8 in any locale
         return
     try:
         out.write_text(text, "utf-8")

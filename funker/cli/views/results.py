@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from funker.cli import output
 from funker.cli.call_body import as_value, for_pipe, for_terminal
 from funker.cli.exit_codes import UsageError
-from funker.cli.output import Format, as_data, as_yaml
+from funker.cli.output import Format, as_data, as_json, as_yaml
 
 if TYPE_CHECKING:
     from funker.client.transport.base import Transport
@@ -83,4 +83,4 @@ def _print_chunk(chunk: Any, output_format: Format, *, is_item: bool) -> None:
     elif output_format is Format.TABLE and not is_item:
         output.data(chunk)
     else:
-        output.data(f"{json.dumps(chunk, ensure_ascii=False)}\n")
+        output.data(as_json(chunk, indent=None))

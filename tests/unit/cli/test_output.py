@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import io
+import json
+import sys
 
 import pytest
+from ruamel.yaml import YAML
 
 from funker.cli import output
+from funker.cli.call_body import for_terminal
 
 
 def test_a_table_has_aligned_columns_and_no_trailing_spaces():
@@ -105,3 +109,26 @@ def test_warnings_are_coloured_on_a_terminal_that_wants_it(
     assert typed("ls")[0] == 0
     assert "the reconciler isn't responding" in screen.getvalue()
     assert ("\x1b[" in screen.getvalue()) is coloured
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "latin-1", "utf-8"])
+@pytest.mark.parametrize(
+    ("write", "load"),
+    [
+        (lambda value: output.data(output.as_json(value)), json.loads),
+        (lambda value: output.data(output.as_yaml(value)), YAML().load),
+        (
+            lambda value: output.data(for_terminal(json.dumps(value).encode(), "application/json")),
+            json.loads,
+        ),
+    ],
+    ids=["json", "yaml", "response"],
+)
+def test_json_and_yaml_are_valid_in_any_locale(monkeypatch, encoding, write, load):
+    stdout = io.TextIOWrapper(io.BytesIO(), encoding)
+    monkeypatch.setattr(sys, "stdout", stdout)
+    value = {"Zoë": "Zoë 日本 🎉"}
+    write(value)
+    text = stdout.buffer.getvalue().decode()
+    assert load(text) == value
+    assert text.isascii() == (encoding != "utf-8")
