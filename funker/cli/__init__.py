@@ -26,5 +26,5 @@ author            the author and git commit of a deploy
 examples          the example calls printed after a deploy
 foreground        temporary functions for `run`, `dev` and `replay`
 mcp_bridge        stdio-to-HTTP proxy for MCP clients
-parallel          a parallel map over threads
+parallel          a parallel map and merge over threads
 """

@@ -1,4 +1,4 @@
-"""A parallel map over threads, for I/O-bound operations on many functions."""
+"""A parallel map and merge over threads, for I/O-bound operations on many functions."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ R = TypeVar("R")
 
 #: Maximum number of threads. Each sends several requests to the Docker engine.
 MAX_THREADS = 16
+#: Items that `interleave` reads ahead of a slow consumer.
+_MAX_BUFFERED_ITEMS = 1000
 
 
 def parallel_map(
@@ -40,3 +42,28 @@ def parallel_map(
     for item, future in futures:
         error = future.exception()
         yield item, error if isinstance(error, FunkerError) else future.result()
+
+
+def interleave(streams: Sequence[Iterator[T]]) -> Iterator[T]:
+    """Yield the items of blocking iterators as they arrive, until all end or one raises."""
+    import queue
+
+    # A 1-tuple is an item, and None the end of a stream.
+    arrivals: queue.Queue[tuple[T] | Exception | None] = queue.Queue(_MAX_BUFFERED_ITEMS)
+
+    def read(stream: Iterator[T]) -> None:
+        try:
+            for item in stream:
+                arrivals.put((item,))
+        except Exception as error:  # noqa: BLE001  # passed on to the consuming thread
+            arrivals.put(error)
+        else:
+            arrivals.put(None)
+
+    for stream in streams:
+        threading.Thread(target=read, args=(stream,), name="interleave", daemon=True).start()
+    for _ in streams:
+        while (arrival := arrivals.get()) is not None:
+            if isinstance(arrival, Exception):
+                raise arrival
+            yield arrival[0]

@@ -1,15 +1,19 @@
-"""`funker logs`: the output of a function's replicas."""
+"""`funker logs`: the output of the replicas of a function or a project."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from funker.cli import call_history, options, output, router_address
 from funker.cli.exit_codes import UsageError
-from funker.cli.output import Format
+from funker.cli.output import Format, as_json
+from funker.cli.projects import project_of
 from funker.cli.session import Session
 from funker.protocol.call_record import CallRecord
 from funker.protocol.errors import FunctionNotFound, FunkerError, RouterUnavailable
@@ -22,11 +26,21 @@ if TYPE_CHECKING:
 MAX_CLOCK_SKEW_S = 60.0
 #: Margin around a proxied request, whose record has the time at which the gateway reported it.
 REQUEST_MARGIN_S = 2.0
+#: Maximum length of the list of functions in a hint.
+_MAX_HINT_CHARS = 200
 
 
 def logs(
     ctx: typer.Context,
-    name: options.Service,
+    name: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="NAME",
+            help="The function or adopted service. Default: the function of this directory, or "
+            "else all functions of the project.",
+            autocompletion=options.complete_services,
+        ),
+    ] = None,
     follow: Annotated[
         bool, typer.Option("-f", "--follow", help="Follow the logs until Ctrl-C.")
     ] = False,
@@ -48,13 +62,20 @@ def logs(
             "--call", metavar="ID", help="Show the logs and the outcome of this call or job."
         ),
     ] = None,
+    environment: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            help="An environment of the project. Without NAME, the default is FUNKER_ENVIRONMENT.",
+        ),
+    ] = None,
     router: options.Router = None,
     format: options.BareOutput = None,
     json: Annotated[
         bool, typer.Option("--json", help="Print a JSON object for each line.")
     ] = False,
 ) -> None:
-    """Show a function's logs.
+    """Show the logs of a function or a project.
 
     Lines that the function wrote to stderr go to stderr. With --call, all output of that call goes
     to stdout. If the logs no longer contain it, the last lines stored by the controller are shown.
@@ -68,13 +89,74 @@ def logs(
         for flag in (flag for flag, value in incompatible_flags.items() if value):
             hint = "--call always prints the complete output."
             raise UsageError(f"--call and {flag} exclude each other", hint=hint)
-        _show_call(session, name, call_id, router, tail=last, json=json)
+    names = [name] if name is not None and not environment else _select(session, name, environment)
+    if call_id is not None:
+        if len(names) > 1:
+            hint = "Write `funker logs NAME --call ID`. `funker calls` shows each call's function."
+            raise UsageError("--call needs the function's name", hint=hint)
+        _show_call(session, names[0], call_id, router, tail=last, json=json)
         return
-    for line in session.backend().logs(name, follow=follow, tail=last, since=start):
+    backend = session.backend()
+    streams = [backend.logs(each, follow=follow, tail=last, since=start) for each in names]
+    for line in _merged(streams, follow=follow):
         if json:
             output.data(as_object(line))
             continue
         print_line(line, one_line(line, timestamps=timestamps))
+
+
+def _select(session: Session, name: str | None, environment: str | None) -> list[str]:
+    """Return the deployed functions that the project or the current directory stands for.
+
+    Raises `UsageError` or `FunctionNotFound` if there are none.
+    """
+    file = session.environ.get("FUNKER_FILE")
+    selection = project_of(
+        Path(file) if file else None, environment or session.environ.get("FUNKER_ENVIRONMENT")
+    )
+    if selection is None:
+        if environment:
+            hint = "Go to the project's directory."
+            raise UsageError(
+                "--environment needs a project, and there is no funker.yaml", hint=hint
+            )
+        deployed = [function.name for function in session.backend().functions()]
+        if Path.cwd().name in deployed:
+            return [Path.cwd().name]
+        known = f"There are {', '.join(deployed)}." if deployed else "No function is deployed."
+        raise UsageError(
+            "this directory is neither a project nor a deployed function",
+            hint=f"Name a function: `funker logs NAME`. {output.truncate(known, _MAX_HINT_CHARS)}",
+        )
+    project, _ = selection
+    session.prefer_context(project.context)
+    if name is not None:
+        return [function.name for function in project.select((name,))]
+    is_at_root = project.path.absolute().parent.samefile(Path())
+    own = () if is_at_root else project.names_of(["."]) or ()
+    wanted = [function.name for function in project.select(own)]
+    deployed = [function.name for function in session.backend().functions()]
+    if names := [each for each in wanted if each in deployed]:
+        return names
+    problem = f"{own[0]} isn't deployed" if own else f"no function of {project.path} is deployed"
+    raise FunctionNotFound(problem, hint="Run `funker deploy` first.")
+
+
+def _merged(streams: Sequence[Iterator[LogLine]], *, follow: bool) -> Iterator[LogLine]:
+    """Merge logs by time or, with `follow`, in the order in which their lines arrive."""
+    if len(streams) == 1:
+        return streams[0]
+    if follow:
+        from funker.cli.parallel import interleave
+
+        return interleave(streams)
+    import heapq
+
+    return heapq.merge(*streams, key=_unix_time)
+
+
+def _unix_time(line: LogLine) -> float:
+    return datetime.fromisoformat(line.time).timestamp() if line.time else 0.0
 
 
 def _show_call(
@@ -130,8 +212,6 @@ def _lines_from_log(
 
 def _lines_during(request: CallRecord, log: list[LogLine]) -> list[LogLine]:
     """Return what a web server has logged around a request. Its lines don't name their request."""
-    from datetime import datetime
-
     if request.at is None or request.run_ms is None or not request.replica:
         return []
     start = request.at - request.run_ms / 1000 - REQUEST_MARGIN_S
@@ -140,7 +220,7 @@ def _lines_during(request: CallRecord, log: list[LogLine]) -> list[LogLine]:
         line
         for line in log
         if line.is_from(request.replica) and line.time and not line.call
-        if start <= datetime.fromisoformat(line.time).timestamp() <= end
+        if start <= _unix_time(line) <= end
     ]
 
 
@@ -156,8 +236,6 @@ def _lines_from_record(record: CallRecord) -> list[LogLine]:
 
 def as_object(line: LogLine) -> str:
     """Format a line as JSON. The keys are always the same."""
-    import json
-
     fields = {
         "time": line.time or None,
         "replica": line.replica,
@@ -166,7 +244,7 @@ def as_object(line: LogLine) -> str:
         "stream": line.stream,
         "text": line.text,
     }
-    return f"{json.dumps(fields, ensure_ascii=False)}\n"
+    return as_json(fields, indent=None)
 
 
 def print_line(line: LogLine, text: str) -> None:

@@ -18,6 +18,7 @@ COMMON_OPTIONS: dict[str, tuple[str, ...]] = {
         *("--data", "--content-type", "--timeout", "--stream", "--repeat", "--concurrency"),
         *("--verbose", "--output"),
     ),
+    "logs": ("--follow", "--tail", "--since", "--timestamps", "--call", "--environment", "--json"),
     "run": (
         *("--call", "--restart", "--name", "--port", "--env", "--env-file", "--secret"),
         *("--handler", "--isolation", "--timeout"),

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import threading
+from pathlib import Path
 
 import pytest
 
+from funker.backends.errors import BackendError
 from funker.backends.models import LogLine
 from funker.cli import options
 from funker.cli.commands import logs
@@ -159,3 +161,74 @@ def test_an_id_that_means_no_call_of_the_function_is_told(typed, tell, id, error
     code, out, err = typed("logs", "add", "--call", id)
     assert (code, out) == (2, "")
     assert err == f"error: --call: {error}\nhint: {hint}\n"
+
+
+SHOP = """\
+name: shop
+functions:
+  add: {source: add}
+  echo: {source: echo}
+  new: {source: new}
+environments:
+  staging: {suffix: -staging}
+"""
+
+
+@pytest.fixture
+def shop(memory, tmp_path, monkeypatch):
+    """A project whose functions `add` and `echo` are deployed, and have logged in turns."""
+    monkeypatch.chdir(tmp_path)
+    for name in ("add", "echo", "new"):
+        Path(name).mkdir()
+        Path(name, "handler.py").write_text("def handle(): ...\n")
+    Path("funker.yaml").write_text(SHOP)
+
+    def read(name, **_):
+        for second in (1, 3) if name == "add" else (2,):
+            time = f"2026-01-01T00:00:0{second}Z"
+            yield LogLine(text=f"{name} {second}", stream="stdout", time=time)
+
+    monkeypatch.setattr(memory, "logs", read)
+
+
+def test_without_a_name_the_logs_of_the_project_are_merged_by_time(typed, shop):
+    assert typed("logs") == (0, "add 1\necho 2\nadd 3\n", "")
+
+
+@pytest.mark.parametrize("is_in_project", [True, False])
+def test_in_a_functions_directory_only_its_logs_are_shown(typed, shop, monkeypatch, is_in_project):
+    if not is_in_project:
+        Path("funker.yaml").unlink()
+    monkeypatch.chdir("echo")
+    assert typed("logs") == (0, "echo 2\n", "")
+
+
+def test_the_logs_of_an_environment(typed, shop, memory, monkeypatch):
+    memory.specs["add-staging"] = memory.specs["add"].changed(name="add-staging")
+    assert typed("logs", "add", "--environment", "staging")[1] == "add-staging 2\n"
+    monkeypatch.setenv("FUNKER_ENVIRONMENT", "staging")
+    assert typed("logs")[1] == "add-staging 2\n"
+    assert typed("logs", "add")[1] == "add 1\nadd 3\n"
+
+
+def test_following_a_project_does_not_wait_for_a_silent_function(typed, shop, memory, monkeypatch):
+    has_echo_logged = threading.Event()
+
+    def read(name, **_):
+        if name == "add":
+            assert has_echo_logged.wait(PATIENCE)
+            raise BackendError("the engine is gone")
+        yield LogLine(text="first", stream="stdout")
+        has_echo_logged.set()
+
+    monkeypatch.setattr(memory, "logs", read)
+    assert typed("logs", "-f") == (125, "first\n", "error: the engine is gone\n")
+
+
+def test_without_a_name_the_errors_say_what_to_do(typed, shop, monkeypatch, tmp_path):
+    assert "--call needs the function's name" in typed("logs", "--call", ID)[2]
+    monkeypatch.chdir("new")
+    assert "new isn't deployed" in typed("logs")[2]
+    (tmp_path / "funker.yaml").unlink()
+    assert typed("logs")[2].endswith("Name a function: `funker logs NAME`. There are add, echo.\n")
+    assert "--environment needs a project" in typed("logs", "--environment", "staging")[2]
