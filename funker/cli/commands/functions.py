@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import time
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -194,7 +195,11 @@ def remove(
             output.note(f"{environment} has no functions")
             return
     elif not names:
-        raise UsageError("the function's name is missing", hint="Usage: funker rm NAME...")
+        usage = "Usage: funker rm NAME..."
+        hint = f"-f names the project file, and doesn't force. {usage}" if file else usage
+        raise UsageError("the function's name is missing", hint=hint)
+    elif file and not os.path.lexists(file):  # `-f a b`, as in `docker rm`
+        output.warn(f"-f names the project file, so {file} isn't removed")
     backend = session.backend()
     functions = backend.functions()
     labels = {function.name: function.labels for function in functions}

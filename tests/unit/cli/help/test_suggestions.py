@@ -154,3 +154,9 @@ def test_a_dockerfile_is_not_a_project_file(typed, monkeypatch, tmp_path, file):
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
     error = f"error: --file names the project file, but {file} is a Dockerfile\n"
     assert typed("config", "-f", file) == (2, "", f"{error}hint: Give a funker.yaml.\n")
+
+
+def test_rm_says_that_f_is_not_force(typed, memory, hint):
+    assert hint("rm -f add").startswith("-f names the project file")
+    assert "so add isn't removed" in typed("rm", "-f", "add", "echo")[2]
+    assert list(memory.deployed()) == ["add"]
