@@ -78,9 +78,9 @@ def run(argv: Sequence[str]) -> int:
     except FunkerError as error:
         reported = with_flag(error, given)
         if error.exit_code == exit_codes.USAGE and name in COMMANDS:
-            from funker.cli.help.usage_errors import misused_file_option
+            from funker.cli.help.usage_errors import misused_option
 
-            reported = misused_file_option(given, command.commands[name]) or reported
+            reported = misused_option(given, command.commands[name]) or reported
         return _report_error(reported, error, debug=debug, code=error.exit_code)
     except Exception as error:  # noqa: BLE001  # last resort: report a bug in one line too
         if usage_error := as_usage_error(error, given):

@@ -21,6 +21,32 @@ class Equivalent(NamedTuple):
     commands: str = ""
 
 
+class Homonym(NamedTuple):
+    """An option that has another meaning in Docker, recognized by its value."""
+
+    flag: str
+    #: A regular expression that finds Docker's kind of value.
+    pattern: str
+    problem: str
+    #: The option that takes this value.
+    intended_flag: str
+
+
+HOMONYMS = (
+    Homonym(
+        "--file",
+        r"(?i)(?:^|[/.])(?:docker|container)file(?:\.(?!ya?ml$)[\w-]+)?$",
+        "--file names the project file, not a Dockerfile",
+        "--dockerfile",
+    ),
+    Homonym(
+        "--secret",
+        r"(?:^|,)id=",
+        "--secret mounts a secret into replicas, and has no `id`",
+        "--build-secret",
+    ),
+)
+
 #: Commands and options that remove or replace something. No loose spelling match leads to them.
 DESTRUCTIVE = (
     *("rm", "down", "restore", "rollback", "cancel", "rotate"),
@@ -170,6 +196,15 @@ _FUNCTION_COMMANDS = "deploy,dev,run"
 #: The first row that applies to a command counts.
 OPTIONS = (
     # Source and build
+    Equivalent("--secret", "--build-secret"),
+    Equivalent("--env -e --build-env-vars --set-build-env-vars", "--build-arg"),
+    Equivalent("--build-args", "--build-arg"),
+    Equivalent("--build-target", "--target"),
+    Equivalent(
+        "--no-cache --force-rebuild",
+        "Builds always use the cache. `--pull` fetches newer base images, and "
+        "`docker builder prune` empties the cache.",
+    ),
     Equivalent("--build", "A changed source is always built.", _FUNCTION_COMMANDS),
     Equivalent("--push", "Push with `funker push NAME --registry HOST`.", "build"),
     Equivalent("--entry-point", "--handler"),

@@ -16,9 +16,6 @@ from funker.cli.exit_codes import UsageError
 from funker.cli.given_values import Given
 from funker.cli.help import foreign_words, suggestions
 
-#: `Dockerfile`, `Containerfile`, `api.Dockerfile` or `Dockerfile.prod`.
-_DOCKERFILE = r"(?i)(?:^|[/.])(?:docker|container)file(?:\.(?!ya?ml$)[\w-]+)?$"
-
 
 def from_parser(
     error: typer.TyperException, argv: Sequence[str], *, global_options: Collection[str]
@@ -42,16 +39,14 @@ def from_parser(
     return UsageError(message, hint=hint or f"See `{context.command_path} --help`.")
 
 
-def misused_file_option(given: Sequence[Given], command: Any) -> UsageError | None:
-    """Return an error if `-f` names a Dockerfile, as in `docker build`, and not a project file."""
-    for option in given:
-        path = str(option.values[-1]) if option.label == "--file" else ""
-        if re.search(_DOCKERFILE, path):
-            has_option = "--dockerfile" in flags_of(command)
-            return UsageError(
-                f"--file names the project file, but {path} is a Dockerfile",
-                hint="Did you mean --dockerfile?" if has_option else "Give a funker.yaml.",
-            )
+def misused_option(given: Sequence[Given], command: Any) -> UsageError | None:
+    """Return an error if an option has a value that Docker's option of that name would take."""
+    values = {option.label: option.values for option in given}
+    for row in foreign_words.HOMONYMS:
+        if any(re.search(row.pattern, str(value)) for value in values.get(row.flag, ())):
+            has_option = row.intended_flag in flags_of(command)
+            hint = f"Did you mean {row.intended_flag}?" if has_option else ""
+            return UsageError(row.problem, hint=hint)
     return None
 
 

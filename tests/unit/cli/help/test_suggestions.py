@@ -81,6 +81,7 @@ def parse_command_lines(sentence):
         ("deploy --domain a", "Did you mean --http-host?"),
         ("deploy --env_file a", "Did you mean --env-file?"),
         ("deploy --reserve 1", "Did you mean --reserve-cpu or --reserve-memory?"),
+        ("deploy --no-cache", "`docker builder prune`"),
         ("up --domain a", "Did you mean --dashboard-host?"),
         ("up -p 80", "Did you mean --http?"),
         ("up -d", "always runs in the background"),
@@ -152,11 +153,23 @@ def test_every_suggested_option_parses(row):
 def test_a_dockerfile_is_not_a_project_file(typed, monkeypatch, tmp_path, file):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
-    error = f"error: --file names the project file, but {file} is a Dockerfile\n"
-    assert typed("config", "-f", file) == (2, "", f"{error}hint: Give a funker.yaml.\n")
+    error = "error: --file names the project file, not a Dockerfile\n"
+    assert typed("deploy", ".", "-f", file) == (2, "", f"{error}hint: Did you mean --dockerfile?\n")
+    assert typed("config", "-f", file) == (2, "", error)
+
+
+def test_a_build_secret_is_not_a_secret_of_replicas(hint, memory, tmp_path):
+    (tmp_path / "Dockerfile").write_text("FROM scratch\n")
+    assert hint("deploy . app --secret id=npm,src=.npmrc") == "Did you mean --build-secret?"
+
+
+def test_docker_s_build_options_lead_to_ours():
+    flags = ["--build-secret", "--build-arg", "--environment"]
+    assert suggestions.for_option("--secret", "build", flags) == "Did you mean --build-secret?"
+    assert suggestions.for_option("--env", "build", flags) == "Did you mean --build-arg?"
 
 
 def test_rm_says_that_f_is_not_force(typed, memory, hint):
     assert hint("rm -f add").startswith("-f names the project file")
-    assert "so add isn't removed" in typed("rm", "-f", "add", "echo")[2]
+    assert "so add isn't removed" in typed("rm", "-f", "add", "echo", "-y")[2]
     assert list(memory.deployed()) == ["add"]
