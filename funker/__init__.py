@@ -22,6 +22,7 @@ In a function's code:
     @funker.subscriber("orders.*")                       # handles these events
     @funker.after_fork                                   # runs in each new process, before its call
     return funker.Response("made", status=201)           # responds with an HTTP status
+    handle = funker.from_lambda(lambda_handler)          # adapts a handler from AWS Lambda
     funker.handle(add)                                   # serves one call from any program
 
 Each name is imported lazily on first use, so `import funker` is fast.
@@ -57,6 +58,7 @@ if TYPE_CHECKING:
         Unauthorized,
     )
     from funker_runtime import handle
+    from funker_runtime.sdk.aws_lambda.python_handler import from_lambda
     from funker_runtime.sdk.child_jobs import ChildJob, start_child, wait_all, wait_any
     from funker_runtime.sdk.hooks import after_fork
     from funker_runtime.sdk.http import Request, Response
@@ -103,6 +105,7 @@ __all__ = [
     "after_fork",
     "aio",
     "call",
+    "from_lambda",
     "function",
     "handle",
     "idempotency_key",
@@ -146,6 +149,7 @@ _MODULES = {
     "Request": "funker_runtime.sdk.http",
     "Response": "funker_runtime.sdk.http",
     "call": "funker.client.functions",
+    "from_lambda": "funker_runtime.sdk.aws_lambda.python_handler",
     "function": "funker.client.functions",
     "handle": "funker_runtime",
     "stream": "funker.client.functions",

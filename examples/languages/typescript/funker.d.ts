@@ -29,3 +29,13 @@ export type File = Buffer & {name: string; contentType: string}
 export type Answer = unknown
 
 export type Handle<Given = unknown> = (given: Given, context: Context) => Answer | Promise<Answer>
+
+/** A handler from AWS Lambda: `export const handle: FromLambda = {fromLambda: handler}`. */
+export interface FromLambda {
+  /** Takes any handler that has the types of `@types/aws-lambda`. */
+  fromLambda: (event: any, context: any, callback: (error?: any, result?: any) => void) => unknown
+  /** The format of HTTP events: '1.0' for REST APIs, '2.0' (the default) for HTTP APIs and function URLs. */
+  payload?: '1.0' | '2.0'
+  /** Routes such as 'GET /orders/{id}', which provide `pathParameters`. Other requests get status 404. */
+  routes?: string[]
+}

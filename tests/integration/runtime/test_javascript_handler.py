@@ -51,6 +51,24 @@ def test_a_module_that_ends_its_process_can_t_be_loaded(javascript, peer, isolat
     assert "no luck" in failed.traceback
 
 
+@pytest.mark.parametrize(
+    ("code", "phrases"),
+    [
+        ("export function main(x) {}", ["It exports main. ", "/handler:main`"]),
+        (
+            "export const a = () => {}, get = async (event) => {}",
+            ["It exports a, get. ", "`export const handle = {fromLambda: get}`", "/handler:get`"],
+        ),
+        ("export const handle = {fromLambda: undefined}", ["fromLambda is not a function"]),
+        ("export const handle = {fromLambda() {}, payload: 1}", ["write '1.0' for a REST API"]),
+        ("export const handle = {fromLambda() {}, route: '/'}", ["unknown option route"]),
+    ],
+)
+def test_the_error_for_an_unusable_export_says_what_to_write(javascript, peer, code, phrases):
+    failed: Pong = peer(javascript(code, "container")).state("failed")
+    assert [phrase for phrase in phrases if phrase not in failed.message] == []
+
+
 def test_output_while_loading_belongs_to_no_call(javascript):
     served = javascript(
         """

@@ -58,6 +58,13 @@ class SharedJavaScript(JavaScript):
 
     async def handle_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ForeignError` for the handler's error."""
+        if self._lambda is None:
+            return await self._call_async(call, body)
+        if (translated := self._lambda.translate_call(call, body)) is None:
+            return self._lambda.not_found()
+        return self._lambda.translate_result(call, await self._call_async(*translated))
+
+    async def _call_async(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         call_number = next(self._call_numbers)
         replies = _Replies()
         self._pending[call_number] = replies, output_by_call.current.get()

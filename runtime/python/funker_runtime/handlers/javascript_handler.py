@@ -5,13 +5,14 @@
 The worker starts Node.js ahead of the call. Messages pass over a stream socket, one at a time, each
 as a line of JSON followed by `size` bytes of body.
 
-    {"load": name}                          → {"loaded": true} | {"failed": description}
+    {"load": name}                          → {"loaded": true, lambda} | {"failed": description}
     {"call": {directory, given, request}} + body → {"answer": {content_type, http}} + body
                                                  | {"error": description}
                                                  | {"part": {content_type, http, items}} + body
     {"more": whether to continue}                → the next chunk, or {"ended": true}
 
-"answer" carries a complete result, and "part" one chunk of a streamed result.
+"answer" carries a complete result, and "part" one chunk of a streamed result. `lambda` has the
+options of a Lambda handler (see `javascript_lambda`), and is missing for other handlers.
 
 `given` describes how to turn the body into the handler's argument. It is {json, files, form}, or
 {refused} with the reason why the body is invalid. `json` is true for a JSON body, null if the raw
@@ -27,7 +28,7 @@ import contextlib
 import os
 import socket
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from funker.protocol.messages import media_type
 from funker.util import fast_json
@@ -41,6 +42,9 @@ from funker_runtime.handlers.child_process import SubprocessHandler
 from funker_runtime.handlers.command import executable
 from funker_runtime.sdk.http import Headers, request_of
 from funker_runtime.settings import call_timeout_ms
+
+if TYPE_CHECKING:
+    from funker_runtime.handlers.javascript_lambda import JavaScriptLambda
 
 SCRIPT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "node", "worker.mjs")  # noqa: PTH118, PTH120
 
@@ -60,6 +64,7 @@ class JavaScript(SubprocessHandler):
         self._name = name
         self._directory = os.getcwd()  # noqa: PTH109 - pathlib costs 5 ms of the start
         self._is_loaded = False
+        self._lambda: JavaScriptLambda | None = None
 
     def start(self) -> None:
         self._link, child_end = socket.socketpair()
@@ -70,17 +75,28 @@ class JavaScript(SubprocessHandler):
         atexit.register(self._shut_down)
 
     def load(self) -> None:
-        """Raises `ForeignError` if the handler can't be loaded."""
+        """Raises `ForeignError` or `HandlerError` if the handler can't be loaded."""
         if self._is_loaded:
             return
         self._send({"load": self._name, "shared": self.is_async})
         message, _ = self._receive()
         if "failed" in message:
             raise ForeignError(message["failed"])
+        if "lambda" in message:
+            from funker_runtime.handlers.javascript_lambda import JavaScriptLambda
+
+            self._lambda = JavaScriptLambda(self._name, message["lambda"])
         self._is_loaded = True
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ForeignError` for the handler's error."""
+        if self._lambda is None:
+            return self._call(call, body)
+        if (translated := self._lambda.translate_call(call, body)) is None:
+            return self._lambda.not_found()
+        return self._lambda.translate_result(call, self._call(*translated))
+
+    def _call(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         self._send({"call": self.call_message(call, body)}, body)
         message, data = self._receive()
         if "part" not in message:
@@ -122,6 +138,7 @@ class JavaScript(SubprocessHandler):
                 "callId": call["id"],
                 "caller": call.get("caller", ""),
                 "jobId": call.get("job", ""),
+                **({"lambda": call["lambda"]} if "lambda" in call else {}),
             },
         }
 

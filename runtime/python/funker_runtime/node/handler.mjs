@@ -28,6 +28,10 @@ export class ValueError extends Error {
 /** Thrown if a result can't be encoded. A retry would fail in the same way. */
 export class ResultError extends ValueError {}
 
+/** Matches the source of a function whose first parameter is Lambda's `event`. */
+const TAKES_EVENT = /^[^(=]*\(?\s*\b_?event\b/
+const MAX_LISTED_EXPORTS = 8
+
 const SUFFIXES = ['.mjs', '.js', '.cjs', '.ts', '.mts', '.cts', '']
 /** A hint on how Node.js differs from TypeScript compilers. */
 const TYPESCRIPT_ADVICE = `
@@ -35,13 +39,15 @@ Node.js runs TypeScript without compiling it: an import names the whole file ('.
 aliases come from package.json ("imports": {"#lib/*": "./lib/*"}), not from "paths" in tsconfig.json.`
 
 /**
- * Returns the function named `module:export`. The module is a path relative to the working
- * directory, without its suffix. The export may be dotted (`app:api.handle`).
+ * Returns the {handler} named `module:export`, with {lambdaOptions} if the export is `{fromLambda}`.
+ * The module is a path relative to the working directory, without its suffix. The export may be
+ * dotted (`app:api.handle`).
  */
 export async function load(name) {
   const [, module, names] = /^(.+):([^:]+)$/.exec(name) ?? []
   if (module === undefined) {
-    throw new HandlerError(`handler "${name}" isn't of the form module:export`)
+    const advice = /^[^:]+\.\w+$/.test(name) ? `. Write \`--handler ${name.replace(/\.(\w+)$/, ':$1')}\`` : ''
+    throw new HandlerError(`handler "${name}" isn't of the form module:export${advice}`)
   }
   const candidates = SUFFIXES.map((suffix) => path.resolve(`${module}${suffix}`))
   const file = candidates.find((candidate) => existsSync(candidate))
@@ -50,15 +56,39 @@ export async function load(name) {
   }
   const exported = await imported(file)
   // In CommonJS the default export holds all exports, or is the function itself.
-  const defaultHandler = names === 'handle' && typeof exported.default === 'function' ? exported.default : undefined
+  const defaultHandler = names === 'handle' && (typeof exported.default === 'function' || exported.default?.fromLambda) ? exported.default : undefined
   const handler = lookUp(exported, names) ?? lookUp(exported.default, names) ?? defaultHandler
   if (handler === undefined) {
-    throw new HandlerError(`handler "${name}": ${path.basename(file)} exports no ${names}`)
+    throw new HandlerError(`handler "${name}": ${path.basename(file)} exports no ${names}${describeExports(module, exported)}`)
+  }
+  if (typeof handler === 'object' && handler !== null && 'fromLambda' in handler) {
+    const {fromLambda, ...lambdaOptions} = handler
+    if (typeof fromLambda !== 'function') {
+      throw new HandlerError(`handler "${name}": fromLambda is not a function but of type ${typeof fromLambda}`)
+    }
+    const {adapt} = await import('./lambda.mjs')
+    return {handler: adapt(fromLambda), lambdaOptions}
   }
   if (typeof handler !== 'function') {
     throw new HandlerError(`handler "${name}" is not a function but of type ${typeof handler}`)
   }
-  return handler
+  return {handler}
+}
+
+/** Returns sentences that name a module's functions, and say how to make one of them the handler. */
+function describeExports(module, exported) {
+  // In CommonJS the default export holds all exports.
+  const values = {...(typeof exported.default === 'object' && exported.default), ...exported}
+  const names = Object.keys(values).filter((name) => typeof values[name] === 'function' || values[name]?.fromLambda)
+  if (names.length === 0) return ''
+  const listed = `. It exports ${names.slice(0, MAX_LISTED_EXPORTS).join(', ')}${names.length > MAX_LISTED_EXPORTS ? ' and more' : ''}`
+  const lambda = names.find((name) => typeof values[name] === 'function' && (name === 'handler' || TAKES_EVENT.test(values[name])))
+  const option = `\`--handler ${module}:${lambda ?? names[0]}\``
+  if (lambda === undefined) return `${listed}. Choose the handler with an option such as ${option}`
+  const adapter = values[lambda] === exported.default?.[lambda]
+    ? `exports.handle = {fromLambda: exports.${lambda}}`
+    : `export const handle = {fromLambda: ${lambda}}`
+  return `${listed}. If ${lambda} is from AWS Lambda, add \`${adapter}\`. Otherwise deploy with ${option}`
 }
 
 /** Matches the first line of a stack that has the source location of a syntax error. */

@@ -32,8 +32,9 @@ function onMessage({load: name, shared, call, id, stop, more}, body) {
 async function prepare(name, shared) {
   try {
     if (shared) concurrent = (await import('./call_context.mjs')).concurrentCalls(channel)
-    handler = await load(name)
-    channel.send({loaded: true})
+    const loaded = await load(name)
+    handler = loaded.handler
+    channel.send({loaded: true, lambda: loaded.lambdaOptions})
   } catch (error) {
     channel.send({failed: describe(error)})
   }

@@ -166,6 +166,14 @@ def request_of(call: Mapping[str, Any]) -> dict[str, Any]:
     return {**http, "path": http["path"] or "/"}
 
 
+def is_from_gateway(call: Mapping[str, Any]) -> bool:
+    """Return whether a call is a client's HTTP request.
+
+    Events and callbacks have headers, too, but only the gateway adds `x-start-time`.
+    """
+    return "http" in call and any(name == "x-start-time" for name, _ in call["http"]["headers"])
+
+
 def as_text(name: str, value: str) -> str:
     """Decode a header's value: as UTF-8 if valid, else as Latin-1.
 

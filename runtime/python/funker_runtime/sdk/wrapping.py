@@ -1,4 +1,4 @@
-"""Wraps a handler that is typed, or takes a request or a file."""
+"""Wraps a handler that is typed, is from AWS Lambda, or takes a request or a file."""
 
 from __future__ import annotations
 
@@ -12,16 +12,20 @@ from funker_runtime.invocation.handler import FileHandler, Handler
 _GENERATOR_FLAGS = 0x20 | 0x200
 #: The attribute that marks a typed handler. `functools.wraps` copies it to wrappers.
 TYPED_MARK = "__funker_typed__"
+#: The attribute of a function from `funker.from_lambda`. Its value makes the `Handler`.
+LAMBDA_MARK = "__funker_lambda__"
 
 
 def prepare_handler(handler: Any) -> Handler:
-    """Return the handler for `invoke`, wrapped if it is typed, or takes a request or a file."""
+    """Return the handler for `invoke`, wrapped unless it takes plain arguments."""
     function, is_bound = unwrapped(handler)
     code = getattr(function, "__code__", None)
     if code and code.co_flags & _GENERATOR_FLAGS:
         from funker_runtime.codec import result_stream  # noqa: F401 - preload before the call
     if code and {"funker", "step"} <= {*code.co_names}:
         from funker_runtime.sdk import steps  # noqa: F401 - preload before the call
+    if (make_handler := getattr(handler, LAMBDA_MARK, None)) is not None:
+        return make_handler(handler)  # type: ignore[no-any-return]
     if code and (hasattr(handler, TYPED_MARK) or hasattr(function, TYPED_MARK)):
         return _typed_handler(handler)
     if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:

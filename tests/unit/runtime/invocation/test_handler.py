@@ -31,6 +31,7 @@ def invoke(handler: Handler, content_type: str, body: bytes) -> tuple[str, bytes
 def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[WriteModule]:
     """Write modules into the replica's directory, and unload all modules after the test."""
     monkeypatch.chdir(tmp_path)
+    sys.modules.pop("handler", None)  # other test files load a module of this name
     known, path = set(sys.modules), list(sys.path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
 
@@ -114,6 +115,39 @@ def test_the_error_for_a_missing_attribute_names_the_attribute(module: WriteModu
         load("handler:handel")
     with pytest.raises(HandlerError, match=r"handler has no 'api\.handle'"):
         load("handler:api.handle")
+
+
+@pytest.mark.parametrize(
+    ("code", "phrases"),
+    [
+        (
+            "from json import loads\ndef _private(): ...\ndef main(x): ...\ndef other(): ...",
+            ["It has main, other. ", "`--handler handler:main`"],
+        ),
+        (
+            "def connect(): ...\ndef handler(event, context): ...",
+            ["It has handler, connect. ", "from_lambda(handler)`", "`--handler handler:handler`"],
+        ),
+        (
+            "class App:\n  def __call__(self, event, context): ...\nlambda_handler = App()",
+            ["It has lambda_handler. ", "`handle = funker.from_lambda(lambda_handler)`"],
+        ),
+        (
+            "import funker\n@funker.from_lambda\ndef handler(event, context): ...",
+            ["It has handler. Choose", "`--handler handler:handler`"],
+        ),
+    ],
+)
+def test_the_error_for_a_missing_handler_names_the_functions_that_exist(module, code, phrases):
+    module(code)
+    with pytest.raises(HandlerError) as caught:
+        load("handler:handle")
+    assert [phrase for phrase in phrases if phrase not in str(caught.value)] == []
+
+
+def test_a_name_in_the_form_of_lambda_gets_the_right_form():
+    with pytest.raises(HandlerError, match=r"Write `--handler src\.app:lambda_handler`"):
+        load("src/app.lambda_handler")
 
 
 def test_a_handler_must_be_callable(module: WriteModule) -> None:
