@@ -6,5 +6,6 @@ command                 parses a program's command, and locates its executable
 child_process           base class for handlers that run in a subprocess of the worker
 javascript_handler      Node.js, for one call
 concurrent_javascript   Node.js, for concurrent calls
+javascript_lambda       a JavaScript handler from AWS Lambda
 web                     HTTP servers
 """
