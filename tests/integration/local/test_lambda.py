@@ -202,13 +202,15 @@ def test_the_event_describes_the_request(site, function, sent, fields):
 
 @pytest.mark.parametrize("function", FUNCTIONS)
 def test_the_context_describes_the_call_in_each_isolation(site, function):
+    sent_at = int(time.time())
     reply = site.request(function, headers=[("Accept", "text/csv")])
     seen = json.loads(reply.body)
     context = seen["event"]["requestContext"]
     assert seen["name"] == function
     assert seen["id"] == context["requestId"] == reply.headers["x-call-id"]
     assert 20_000 < seen["remaining"] <= 50_000
-    assert abs(context.get("timeEpoch", context.get("requestTimeEpoch")) / 1000 - time.time()) < 60
+    received_at = context.get("timeEpoch", context.get("requestTimeEpoch")) / 1000
+    assert sent_at <= received_at <= time.time()
     assert seen["accept"] == ("text/csv" if function.endswith("v1") else None)
 
 
