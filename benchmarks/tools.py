@@ -16,10 +16,9 @@ from pathlib import Path
 from benchmarks.report import Report, at_most_times, main, percentile
 from benchmarks.rig.processes import free_port
 from funker.backends.local.backend import Local
+from funker.deploy.deployer import Deployer
 from funker.deploy.keys import create_key
-from funker.deploy.pipeline import deploy_function, open_source
-from funker.project.reader import read_function_settings
-from funker.spec import FunctionConfig
+from funker.project.reader import read_function
 
 EXAMPLES = Path(__file__).resolve().parent.parent / "examples"
 #: Targets for a tool call and for `print(1)`, as ratios to a plain call over HTTP.
@@ -35,12 +34,9 @@ def measure(report: Report, *, calls: int) -> None:
         backend.up({"FUNKER_HTTP": str(port)})
         try:
             for name in ("add", "sandbox"):
-                settings = {
-                    "isolation": "process",
-                    **read_function_settings(str(EXAMPLES / name), own),
-                }
-                config = FunctionConfig(name=name, source=str(EXAMPLES / name), **settings)
-                deploy_function(config, open_source(config), backend)
+                origin = {"name": name, "source": str(EXAMPLES / name)}
+                function = read_function(origin, own, earlier={"isolation": "process"})
+                Deployer(backend).deploy(function)
             token = create_key(backend, "model", call=["*"], serve=[]).token
             compare(report, http.client.HTTPConnection("127.0.0.1", port), token, calls)
         finally:

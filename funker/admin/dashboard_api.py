@@ -108,8 +108,8 @@ def tools(*, bypass_cache: bool) -> BuiltinRequest[list[ToolEntry]]:
     return BuiltinRequest(DASHBOARD_FUNCTION, "tools", new=bypass_cache)
 
 
-def invite(token: str) -> BuiltinRequest[Invitation]:
-    return BuiltinRequest(DASHBOARD_FUNCTION, "invite", token=token)
+def invite(token: str, *, lifetime_s: float | None = None) -> BuiltinRequest[Invitation]:
+    return BuiltinRequest(DASHBOARD_FUNCTION, "invite", token=token, lasts=lifetime_s)
 
 
 def invite_to_app(credential: str, *, lifetime_s: float) -> BuiltinRequest[Invitation]:

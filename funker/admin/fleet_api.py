@@ -70,6 +70,19 @@ class Validated(TypedDict):
     errors: dict[str, dict[str, str]]
 
 
+class Endpoint(TypedDict):
+    """How a deployed function is reached."""
+
+    name: str
+    #: Empty if nothing serves HTTP.
+    url: str
+    is_app: bool
+    #: The result of `Access.to_json`.
+    access: dict[str, Any]
+    #: Empty for no schedule.
+    schedule: str
+
+
 class RemovedPreview(TypedDict):
     removed: list[str]
     warnings: list[str]
@@ -115,6 +128,10 @@ def deploy(
 ) -> BuiltinRequest[dict[str, Any]]:
     """With `wait`, the result has the fields of a `Deployment`."""
     return BuiltinRequest(scope, "deploy", **fields, wait=wait or None)
+
+
+def endpoints(names: Sequence[str], *, scope: str) -> BuiltinRequest[list[Endpoint]]:
+    return BuiltinRequest(scope, "endpoints", names=names)
 
 
 def remove(name: str) -> BuiltinRequest[object]:

@@ -149,6 +149,10 @@ class NetworkUnusable(BackendError):
     """
 
 
+class SourceChanged(BackendError):
+    """A file has changed since the source was read."""
+
+
 class MissingResource(BackendError):
     """Raised when a secret, config or network of the function doesn't exist."""
 

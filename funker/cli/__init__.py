@@ -18,8 +18,10 @@ progress_bar      progress of long transfers
 exit_codes        exit codes and error formatting
 call_body         request bodies from arguments, and formatting of response bodies
 call_history      queries for call records
+selection         resolves names and directories to functions and their settings
 projects          finds the project and its deployed functions
 deploy_all        parallel deploys and dry runs of several functions
+sign_in           keys and codes that sign a browser in
 certificate       reads and verifies the operator's TLS certificate
 canary_watch      follows canaries until they are promoted or rolled back
 author            the author and git commit of a deploy

@@ -5,12 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from funker.images.source.handler_arguments import arguments_of, required, takes_body
-from funker.spec.function_url import urls_of
 
 if TYPE_CHECKING:
-    from funker.backends.base import Backend
     from funker.images.source.reader import Source
-    from funker.spec import FunctionConfig
 
 
 class Example(NamedTuple):
@@ -30,23 +27,3 @@ def example(name: str, source: Source | None) -> Example:
     cli_arguments = "".join(f" {argument}=..." for argument in names)
     keywords = "".join(f", {argument}=..." for argument in names)
     return Example(f"funker call {name}{cli_arguments}", f'funker.call("{name}"{keywords})')
-
-
-def describe_url(config: FunctionConfig, backend: Backend) -> str:
-    """Return the function's URL with a note on access, or a hint on how to enable HTTP."""
-    from funker.spec.access import Access
-
-    urls = urls_of(config.name, config.address, backend.gateway(), https=backend.https())
-    if not urls:
-        return "The function has no URL yet. `funker up --http 8080` serves HTTP."
-    is_app = config.port is not None
-    url = urls[0 if config.address or is_app else -1]
-    if config.public:
-        access = "for anyone"
-    elif paths := Access.of(config).paths:
-        access = f"for anyone at {', '.join(paths)}, and with a token elsewhere"
-    else:
-        access = "with a token; `--public` lets anyone in"
-    if is_app and "/function/" in url:
-        access += "; logins and most scripts need a host name: `--http-host`"
-    return f"{url}   # over HTTP, {access}"

@@ -61,14 +61,18 @@ class FunctionOptions:
         return variables | parse_env(self.values.get("env", ()), warn=output.warn)
 
     @property
+    def env_files(self) -> list[Path]:
+        return [file.absolute() for file in self.values.get("env_file", ())]
+
+    def reread_env_files(self) -> None:
+        """Make `variables` read the files again, unless one of them is a pipe."""
+        if not any(file.is_fifo() for file in self.env_files):
+            self.__dict__.pop("variables", None)
+
+    @property
     def bare_variables(self) -> list[str]:
         """The arguments of `--env` that have no value."""
         return [text for text in self.values.get("env", ()) if "=" not in text]
-
-    @property
-    def has_autoscaling(self) -> bool:
-        """Whether any autoscaling option is set."""
-        return any(field_of(name).startswith("scale.") for name in self.values)
 
     def settings(self) -> dict[str, Any]:
         """Return the options, nested like the fields of a function config.
@@ -98,18 +102,24 @@ class FunctionOptions:
             fields["labels"] = dict(parse_pair(text, field="label") for text in fields["labels"])
         return fields
 
-    def fields(self) -> dict[str, Any]:
-        """Return the fields for a `FunctionConfig`. Raises `UsageError`, `SpecError`."""
-        from funker.spec.export import with_implied_defaults
 
-        return with_implied_defaults(self.settings())
+class BuildOptions(FunctionOptions):
+    """The function settings that affect its image, for `funker build`."""
+
+    @staticmethod
+    def parameters() -> list[inspect.Parameter]:
+        options = {row.option for row in SETTINGS.values() if row.group == "Source and build"}
+        options = (options | {"port"}) - {"registry"}
+        return [
+            parameter for parameter in FunctionOptions.parameters() if parameter.name in options
+        ]
 
 
 def expand_options(command: Callable[..., None]) -> Callable[..., None]:
     """Replace a command's `FunctionOptions` or `ControllerOptions` parameter with its options."""
     # Compare the annotations as strings: evaluating them would slow down every command.
     annotations = inspect.get_annotations(command)
-    group_types = ("FunctionOptions", "ControllerOptions")
+    group_types = ("FunctionOptions", "BuildOptions", "ControllerOptions")
     group_name = next((name for name, hint in annotations.items() if hint in group_types), None)
     if group_name is None:
         return command

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +22,8 @@ def project_of(
     environment: str | None,
     arguments: Sequence[str] = (),
     flags: Mapping[str, Any] | None = None,
+    *,
+    warn: Callable[[str], object] = output.warn,
 ) -> tuple[Project, tuple[str, ...]] | None:
     """Return the project and the function names that `arguments` select. No names means all.
 
@@ -43,7 +45,7 @@ def project_of(
             project.select(tuple(arguments))  # raises for the unknown name
         return None
     for warning in project.warnings:
-        output.warn(warning)
+        warn(warning)
     return project, tuple(arguments) if names is None else names
 
 

@@ -25,16 +25,32 @@ class BackendName(StrEnum):
     LOCAL = "local"
 
 
+class HttpAddress(NamedTuple):
+    """Where the gateway of a temporary controller listens."""
+
+    #: `[HOST:]PORT`, `off`, or empty for the first free one of the default ports.
+    address: str
+    #: Whether it is an error if the address is in use. Otherwise a default port replaces it.
+    is_required: bool = False
+
+
+NO_GATEWAY = HttpAddress("off")
+
+
 class ForegroundBackend(NamedTuple):
     """The backend that hosts the temporary functions of `run` and `dev`."""
 
     backend: Backend
     #: Environment variables that another terminal needs to reach the backend.
     variables: Mapping[str, str]
+    #: Whether functions are processes of this machine, rather than services beside production's.
+    is_on_this_machine: bool = True
     #: Whether the backend was started for this command alone.
     private: bool = False
     #: Kills the remaining functions of a private backend.
     kill: Callable[[], None] | None = None
+    #: Gives a private backend the user's secret of this name. Raises `MissingResource`.
+    provide_secret: Callable[[str], object] = str
 
 
 class Session:
@@ -73,6 +89,11 @@ class Session:
             backend_name = BackendName.SWARM
         return cls(context=context, backend=backend_name)
 
+    @property
+    def is_swarm_selected(self) -> bool:
+        """Whether the user has asked for the swarm. Only valid before a backend is opened."""
+        return self._backend_name is BackendName.SWARM
+
     def prefer_context(self, context: str) -> None:
         """Use this Docker context, unless the user has selected a backend or a context."""
         if context and self._context is None and self._backend_name is None:
@@ -97,17 +118,19 @@ class Session:
         return open_backend(self, subnet=subnet)
 
     @contextlib.contextmanager
-    def foreground_backend(self, *, join: bool) -> Iterator[ForegroundBackend]:
+    def foreground_backend(
+        self, *, join: bool, http: HttpAddress = NO_GATEWAY
+    ) -> Iterator[ForegroundBackend]:
         """Yield the backend for the temporary functions of `run` or `dev`.
 
         Unless the swarm was selected, this starts a private local controller, where names can't
         collide. With `join`, a running local controller is reused instead. Raises `BackendError`.
         """
-        if self._backend_name is BackendName.SWARM:
+        if self.is_swarm_selected:
             variables = {"FUNKER_BACKEND": str(BackendName.SWARM)}
             if self._context:
                 variables["FUNKER_CONTEXT"] = self._context
-            yield ForegroundBackend(self.backend(), variables)
+            yield ForegroundBackend(self.backend(), variables, is_on_this_machine=False)
         elif (
             join
             and self.backend_name() is BackendName.LOCAL
@@ -117,20 +140,30 @@ class Session:
         else:
             from funker.backends.local.temporary import temporary_controller
 
-            with temporary_controller(self.environ) as controller:
+            with temporary_controller(
+                self.environ, http=http.address, is_http_required=http.is_required
+            ) as controller:
                 yield ForegroundBackend(
                     controller.backend,
                     controller.variables,
                     private=True,
                     kill=controller.skip_drain,
+                    provide_secret=controller.provide_secret,
                 )
 
     def engine(self) -> Engine:
         """Return the swarm's engine. Raises `BackendError`."""
         if self._engine is None:
+            from funker.backends.errors import EngineUnavailable
+            from funker.backends.local import temporary_state_directories
             from funker.backends.swarm.engine.client import connect
 
-            self._engine = connect(self._context)
+            try:
+                self._engine = connect(self._context)
+            except EngineUnavailable as error:
+                for root in temporary_state_directories():
+                    error.hint += f" To reach a running `funker dev`, set FUNKER_STATE_DIR={root}."
+                raise
         return self._engine
 
     def build_backend(self) -> Backend:

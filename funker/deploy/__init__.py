@@ -1,6 +1,6 @@
 """Deploys functions and projects, for the CLI and for `funker.fleet`.
 
-pipeline              from a source to a running function
+pipeline              from a source to the spec to deploy
 deployer              plans and applies deploys, with canaries and smoke tests
 remote                deploys through the controller with a key, without engine access
 typed_schema          gets the JSON schema of a typed handler's arguments
@@ -12,6 +12,7 @@ rollback              rollbacks that a user requests
 smoke_tests           calls that a new version must pass before it gets traffic
 ownership             decides whether a deploy may replace an existing function
 pending_deploys       tracks incomplete project deploys
+endpoints             the URLs, access and schedules of deployed functions
 deployed_environment  the URLs, expiry and removal of a deployed environment
 keys                  creates, replaces, rotates and removes keys
 """

@@ -314,6 +314,7 @@ class Deployer:
             configs=_with_new(after.configs, spec.configs, new_contents),
         )
         warnings = self._require_names(spec, function.config.checks)
+        warnings += warnings_of(function.config, source, spec)
         if before is None:
             return Change(name, "create", diff_specs(None, after), warnings=warnings)
         changes = diff_specs(before, after)

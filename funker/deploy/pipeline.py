@@ -1,6 +1,6 @@
-"""The pipeline from source to running function, shared by `funker deploy`, `run` and `dev`.
+"""The pipeline from a function's settings to the spec that `Deployer` deploys.
 
-FunctionConfig -> Source -> image -> FunctionSpec -> replicas -> Deployment
+FunctionConfig -> Source -> image -> FunctionSpec
 """
 
 from __future__ import annotations
@@ -9,8 +9,7 @@ import os
 from dataclasses import replace
 
 from funker.backends.base import Backend
-from funker.backends.deployment import needs_release
-from funker.backends.models import Deployment, PreparedImage
+from funker.backends.models import PreparedImage
 from funker.deploy import typed_schema
 from funker.images.errors import SourceError
 from funker.images.source import git
@@ -79,20 +78,8 @@ def without_build_settings(config: FunctionConfig) -> FunctionConfig:
     return config.changed(**{row.field: defaults[row.field].default for row in rows})
 
 
-def deploy_function(config: FunctionConfig, source: Source | None, backend: Backend) -> Deployment:
-    """Deploy a function, and wait until its replicas are up.
-
-    Without `source`, the config names an existing image. Raises `FunkerError`, in which case the
-    previous version is kept.
-    """
-    backend.require_ready()
-    spec = build_spec(config, source, backend)
-    old = backend.deployed().get(spec.name) if spec.release_arguments else None
-    return backend.deploy(spec, release=needs_release(spec, old))
-
-
 def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) -> FunctionSpec:
-    """Build the image, and return the spec to deploy. Raises like `deploy_function`.
+    """Build the image, and return the spec to deploy. Raises `FunkerError`.
 
     This may take minutes, so call `backend.require_ready()` first. If the config's registry is
     None, images go to the backend's registry, or stay local if the push fails. If it is empty,

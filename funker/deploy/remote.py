@@ -136,6 +136,12 @@ class KeyDeployer:
         result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 
+    def endpoints(self, functions: Sequence[DesiredFunction]) -> list[fleet_api.Endpoint]:
+        """Return how the functions are reached. Raises `FunkerError`, also if unsupported."""
+        scope = PREVIEW if is_preview(functions[0].config.labels) else DEPLOY
+        names = [function.name for function in functions]
+        return self._send(fleet_api.endpoints(names, scope=scope))
+
     def remove_preview(self, full_name: str, keep: Sequence[str] = ()) -> fleet_api.RemovedPreview:
         """Remove a preview through the controller's `RmPreview`. Raises `FunkerError`."""
         return self._send(fleet_api.remove_preview(full_name, keep=keep))

@@ -1,4 +1,4 @@
-"""Warnings about a function that can be deployed, but won't work as its source suggests."""
+"""Warnings about a function that can be deployed, but won't work as its author expects."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from funker.images.source.reader import Source
 from funker.images.source.unconverted_parameters import unconverted_parameters
 from funker.mcp.tool_schema import provider_warnings
 from funker.spec import FunctionConfig, FunctionSpec
+from funker.spec.policies.schedule import schedule_warnings
 from funker.spec.signature import Signature
 from funker.spec.signature import read as read_signature
 
@@ -17,13 +18,19 @@ def warnings_of(
     config: FunctionConfig, source: Source | None, built: FunctionConfig | FunctionSpec
 ) -> tuple[str, ...]:
     """Return the warnings. `built` is the function with its image, and the labels of the build."""
+    name = config.name or (source.name if source else "")
+    warnings = [f"{name}: {text}" for text in schedule_warnings(config.triggers.schedule)]
     if source is None:
-        return ()
-    name = config.name or source.name
+        if unused := [field for field in ("runtime", "command") if getattr(config, field)]:
+            warnings.append(
+                f"{name}: `{unused[0]}` has no effect with an image, which has its own command. "
+                "Remove it, or build an image with that command"
+            )
+        return tuple(warnings)
     signature = read_signature(built.labels)
-    warnings = [*_annotation_warnings(name, source), *provider_warnings(name, signature)]
+    warnings += [*_annotation_warnings(name, source), *provider_warnings(name, signature)]
     if config.triggers.schedule:
-        warnings += _schedule_warnings(name, source, signature)
+        warnings += _missing_argument_warnings(name, source, signature)
     if signature.is_typed and not signature.schema and not config.parameters:
         warnings.append(
             f"{name} validates its arguments, but its tool has only an approximate schema: "
@@ -33,7 +40,7 @@ def warnings_of(
     return tuple(warnings)
 
 
-def _schedule_warnings(name: str, source: Source, signature: Signature) -> Iterator[str]:
+def _missing_argument_warnings(name: str, source: Source, signature: Signature) -> Iterator[str]:
     missing = missing_without_a_body(source)
     if signature.schema and not signature.takes_body:  # a `Field(…)` may be required
         missing = signature.schema.get("required", [])

@@ -3,10 +3,12 @@
 reader            parses a project or a function's own settings file
 yaml_document     YAML with string values and source positions
 merge             merges layers of settings
+build_settings    the settings of a Dockerfile's build, in Compose's forms
 preview_settings  the defaults of preview environments
 contents          secrets and configs whose content is in the project
 last_applied      the options of a function's last deploy
 file_schema       the JSON Schema of the file
 stack_files       reads Docker's stack files, for `funker adopt`
+discovery         finds the directories that are functions
 scaffold          generates an initial file
 """

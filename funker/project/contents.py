@@ -45,6 +45,12 @@ class Content(NamedTuple):
     origin: Mapping[str, Any]
     environ: Mapping[str, str]
 
+    @property
+    def file(self) -> Path | None:
+        """The file with the content. None if it comes from a variable, or the entry is invalid."""
+        name = self.origin.get("file")
+        return self._file() if isinstance(name, str) and _is_name(name) else None
+
     def read(self) -> bytes:
         """Return the content. Raises `FileError`."""
         limit = MAX_CONTENT_BYTES[self.kind]

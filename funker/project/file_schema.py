@@ -58,6 +58,8 @@ def schema() -> dict[str, Any]:
         for name, definition in function.pop("$defs").items()
         for field in [{"ScalePolicy": "scale", "CallPolicy": "calls"}.get(name, name.lower())]
     }
+    schedule = definitions["Triggers"]["properties"]["schedule"]
+    schedule |= {"anyOf": [{"type": schedule.pop("type")}, _LIST]}
     function_schema = _relax(function, "")
     function_schema["properties"].pop("name")
     for name, field_schema in _ALTERNATIVE_FORMS.items():

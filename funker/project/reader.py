@@ -33,6 +33,7 @@ from funker.images.source.address import is_git
 from funker.project import preview_settings
 from funker.project.build_settings import COMPOSE_HINT, build_settings
 from funker.project.contents import Content, contents_of
+from funker.project.last_applied import merge_with_previous
 from funker.project.merge import Fields, merged, parse_item
 from funker.project.yaml_document import Document, FileError, Path_
 from funker.protocol.errors import FunkerError
@@ -53,6 +54,7 @@ from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import MAX_TTL_S, as_texts, check_name, parse_duration
+from funker.spec.policies.schedule import join_schedules
 from funker.spec.route import Address
 from funker.spec.settings_table import SETTINGS, field_of
 
@@ -214,19 +216,37 @@ def find(start: Path) -> Path | None:
     return None
 
 
-def read_function_settings(
-    source: str, environ: Mapping[str, str], *, warn: Callable[[str], object] = str
-) -> dict[str, Any]:
-    """Return the settings in a function's own file, if any. Raises `FileError`."""
-    if (file := function_settings_file(source)) is None:
-        return {}
-    document, variables = _open(file, environ)
-    layer = _Layer(document, ())
-    settings = merged(layer.settings(variables))
-    _validated_config("function", {"source": "."} | settings, [layer])  # the caller adds the name
-    for warning in _warnings(document, variables):
-        warn(warning)
-    return settings
+def read_function(
+    origin: Mapping[str, str],
+    environ: Mapping[str, str],
+    *,
+    flags: Fields | None = None,
+    earlier: Fields | None = None,
+    warn: Callable[[str], object] = str,
+) -> DesiredFunction:
+    """Read a function outside of a project. `origin` has its `name`, and its `source` or `image`.
+
+    Later settings win: `earlier` ones to keep, the file in the source's directory, and `flags`.
+    Raises `FileError`, `TextError` or `SpecError`.
+    """
+    flags = flags or {}
+    layers: list[_Layer] = []
+    own: dict[str, Any] = {}
+    if "source" in origin and (file := function_settings_file(origin["source"])):
+        document, variables = _open(file, environ)
+        layers.append(_Layer(document, ()))
+        own = layers[0].settings(variables)
+        for warning in _warnings(document, variables):
+            warn(warning)
+    settings = merged(own, flags)
+    if earlier:
+        settings = merge_with_previous(earlier, settings)
+    fields = {name: value for name, value in (settings | {**origin}).items() if name != "name"}
+    # Errors about anything that the file doesn't set name the option instead.
+    not_in_file = {name: value for name, value in {**fields, **origin}.items() if name not in own}
+    config = _validated_config(origin["name"], fields, layers, {**not_in_file, **flags})
+    locate = partial(_located, layers, {**not_in_file, **flags})
+    return DesiredFunction(config.name, config, settings, locate=locate)
 
 
 def function_settings_file(source: str) -> Path | None:
@@ -504,6 +524,10 @@ class _Layer(NamedTuple):
             raise self.document.error_at(
                 (*self.path, "replicas"), "`replicas` and `scale` exclude each other", hint=hint
             )
+        triggers = settings.get("triggers")
+        schedules = triggers.get("schedule") if isinstance(triggers, dict) else None
+        if isinstance(schedules, list) and all(isinstance(text, str) for text in schedules):
+            settings["triggers"] = {**settings["triggers"], "schedule": join_schedules(schedules)}
         if isinstance(settings.get("command"), list):
             settings["command"] = json.dumps(settings["command"])
         settings |= build_settings(settings, self.document, self.path, environ)
@@ -610,7 +634,7 @@ def _error_at(
 
     If the value is from `flags`, the error is returned unchanged.
     """
-    if flags and _is_from_flags(error, path, flags):
+    if not layers or (flags and _is_from_flags(error, path, flags)):
         return error
     defining_layers = [layer for layer in layers if layer.document.has((*layer.path, *path))]
     defining_layers = defining_layers or [
@@ -653,7 +677,9 @@ def _unknown_setting_hint(name: str) -> str:
     plain = name.replace("-", "_")
     fields = {option: setting.field for option, setting in SETTINGS.items()}
     fields |= {
-        setting.foreign_name: setting.field for setting in SETTINGS.values() if setting.foreign_name
+        name: setting.field
+        for setting in SETTINGS.values()
+        for name in setting.foreign_names.split()
     }
     fields["context"] = "source"  # in Docker's files
     if (field := fields.get(plain, plain)) != plain:

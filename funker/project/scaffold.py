@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+import textwrap
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 from funker.images.source.reader import name_of
+from funker.project import last_applied
+from funker.project.discovery import find_functions
+from funker.project.reader import function_settings_file
+from funker.project.yaml_document import Document, FileError
 from funker.protocol.hidden_errors import HIDE_ERRORS
 from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import export_settings
+from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import similar_name
 
 #: The `funker.yaml` of a new function whose template has none.
@@ -21,12 +28,10 @@ FUNCTION_FILE_TEMPLATE = b"""\
 # The settings for `funker deploy`.
 hide_errors: true  # callers without a token get the call's id instead of an exception's text
 """
-#: File names that identify a function's directory.
-_HANDLERS = ("handler.py", "handler.mjs", "handler.js", "handler")
-#: How many directory levels to search for functions.
-_MAX_SEARCH_DEPTH = 3
-#: Matches the names of directories to skip.
-_SKIPPED_DIRECTORIES = re.compile(r"\.|node_modules$|__pycache__$|venv$|site-packages$")
+#: Settings of the build that a deployed function doesn't have, and that contain no paths.
+_BUILD_FIELDS = ("handler", "runtime", "command", "target")
+#: Stands for the settings of the root's function while the other content is formatted.
+_PLACEHOLDER = "funker-own-settings"
 
 
 def scaffold_project(
@@ -48,22 +53,52 @@ def scaffold_project(
             fields["source"] = os.path.relpath(sources[name], directory)
         if name in running:
             spec = running[name]
-            if name not in sources:
+            if name in sources:
+                applied = last_applied.read(spec.labels, spec.env)
+                fields |= {field: applied[field] for field in _BUILD_FIELDS if field in applied}
+            else:
                 fields["image"] = spec.image_name or spec.image
             fields |= {
                 name: value for name, value in export_settings(spec).items() if name != "image"
             }
-        else:
+        elif function_settings_file(str(sources[name])) is None:
             fields[HIDE_ERRORS] = True  # callers of a deployed function may rely on the text
         functions[name] = fields
     name = _name_of(directory.resolve()) or "functions"
     return {"name": name, "functions": functions}
 
 
+def with_own_settings(content: Mapping[str, Any], file: Path, *, dump: Callable[[Any], str]) -> str:
+    """Return the text of a project's file that replaces `file`, the settings of one function.
+
+    That function's entry gets the old text, with its comments and variables. `dump` formats YAML.
+    Raises `FileError` if the entry would mean something else.
+    """
+    own_text = read_text(file, limit=MAX_SETTINGS_BYTES)
+    own = Document(file, text=own_text).content or {}
+    functions = content["functions"]
+    name = next((name for name in functions if functions[name].get("source") == "."), None)
+    refusal = FileError(
+        f"{file} has the settings of one function, and can't become a project's file",
+        hint="Move the function into a subdirectory, or write `functions:` by hand.",
+    )
+    if name is None or not isinstance(own, dict) or any(key.startswith("x-") for key in own):
+        raise refusal
+    entry = {} if "source" in own else {"source": "."}
+    text = dump({**content, "functions": {**functions, name: entry | {_PLACEHOLDER: 0}}})
+    block = textwrap.indent(re.sub(r"\A---\n", "", own_text).rstrip() + "\n", "    ").lstrip("\n")
+    text = text.replace(f"    {_PLACEHOLDER}: 0\n", block)
+    with contextlib.suppress(FileError):
+        if Document(file, text=text).content["functions"][name] == entry | own:
+            return text
+    raise refusal
+
+
 def _sources(directory: Path, warn: Callable[[str], object]) -> dict[str, Path]:
     """Return the directories of functions by name. Of two similar names, the exact one wins."""
     sources: dict[str, Path] = {}
-    for path in sorted(_functions(directory), key=lambda path: _name_of(path) != name_of(path)):
+    found = find_functions(directory, warn)
+    for path in sorted(found, key=lambda path: (_name_of(path) != name_of(path), len(path.parts))):
         name = _name_of(path)
         if name and name not in sources:
             sources[name] = path
@@ -71,17 +106,6 @@ def _sources(directory: Path, warn: Callable[[str], object]) -> dict[str, Path]:
         reason = f"{sources[name]} is already called {name}" if name else "its name isn't valid"
         warn(f"{path} is left out, because {reason}. Add it to the file under another name")
     return sources
-
-
-def _functions(directory: Path, depth: int = _MAX_SEARCH_DEPTH) -> Iterator[Path]:
-    """Yield the directories of functions, without searching inside them."""
-    if any((directory / name).is_file() for name in _HANDLERS):
-        yield directory
-        return
-    if depth:
-        for entry in sorted(directory.iterdir()):
-            if entry.is_dir() and not _SKIPPED_DIRECTORIES.match(entry.name):
-                yield from _functions(entry, depth - 1)
 
 
 def _name_of(directory: Path) -> str:

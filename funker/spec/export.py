@@ -24,6 +24,8 @@ _UNITS = {setting.field.rpartition(".")[2]: setting.unit for setting in SETTINGS
 _SIZE_FIELDS = {"as", "fsize", "tmpfs_size"}
 #: Nested fields that hold permission bits, which are written in octal.
 _MODE_FIELDS = {"mode", "tmpfs_mode"}
+#: The texts that pydantic reads as false.
+_FALSE = ("false", "f", "no", "n", "off", "0")
 
 
 class Difference(NamedTuple):
@@ -49,7 +51,7 @@ def with_implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
         if fields.get("update_order") == "stop-first" and isinstance(scale, Mapping):
             scale = {"max": 1, **scale}
     # A function without network access needs no permission to call others.
-    is_offline = str(fields.get("internet")).lower() == "false"
+    is_offline = str(fields.get("internet")).lower() in _FALSE
     return {
         **({"may_call": ()} if is_offline else {}),
         **with_server_defaults(fields),

@@ -31,6 +31,8 @@ replicas, the router and the reconciler detect its exit and shut down.
 
 from __future__ import annotations
 
+import contextlib
+import os
 import socket
 from collections.abc import Mapping
 
@@ -46,3 +48,15 @@ def is_running(environ: Mapping[str, str]) -> bool:
         except OSError:  # no socket, or a stale one from a killed agent
             return False
     return True
+
+
+def temporary_state_directories() -> list[str]:
+    """Return the state directories of this user's running temporary controllers."""
+    import tempfile
+    from pathlib import Path
+
+    roots = sorted(Path(tempfile.gettempdir()).glob(f"{paths.TEMPORARY_PREFIX}*"))
+    with contextlib.suppress(OSError):  # one of them has just ended
+        own = [str(root) for root in roots if root.lstat().st_uid == os.getuid()]
+        return [root for root in own if is_running({"FUNKER_STATE_DIR": root})]
+    return []

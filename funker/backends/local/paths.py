@@ -13,6 +13,8 @@ from collections.abc import Mapping
 #: Name prefixes of the processes that finish in-flight requests after their agent is killed.
 GATEWAY = "gateway"
 CADDY = "caddy"
+#: Name prefix of a temporary controller's state directory.
+TEMPORARY_PREFIX = "funker-"
 #: Maximum length of a Unix socket's path on macOS. Linux allows 107 bytes.
 MAX_SOCKET_PATH_BYTES = 103
 #: Length of the longest socket file name, including the slash.

@@ -8,12 +8,16 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
+from funker.cli.function_options import BuildOptions
 from funker.cli.output import Format, render_one
 from funker.cli.projects import is_source
+from funker.cli.selection import Request, select_functions
 from funker.cli.session import backend_of
 
 if TYPE_CHECKING:
+    from funker.backends.models import PreparedImage
     from funker.images.source.reader import Source
+    from funker.project.reader import DesiredFunction
     from funker.spec import FunctionConfig
 
 
@@ -23,7 +27,8 @@ def build(
         str | None,
         typer.Argument(
             metavar="SRC",
-            help="A directory, a .py file or a git URL. With --image, the function's name.",
+            help="A directory, a .py file, a git URL, or a function of the project. With --image, "
+            "the function's name.",
         ),
     ] = None,
     image: Annotated[
@@ -33,55 +38,65 @@ def build(
             help="Build on this web server image instead of a source. Requires --port.",
         ),
     ] = None,
-    port: options.Port = None,
     name: Annotated[
         str | None,
         typer.Option(
             metavar="NAME", help="The function's name. Default: the directory or image name."
         ),
     ] = None,
-    base: options.Base = None,
     tag: Annotated[
         str | None,
         typer.Option("-t", "--tag", metavar="NAME:TAG", help="An additional tag for the image."),
     ] = None,
-    handler: options.Handler = None,
-    runtime: options.Runtime = None,
-    command: options.Command = None,
+    *,
+    flags: BuildOptions,
     update: options.Update = False,
+    file: options.ProjectFile = None,
+    environment: options.ProjectEnvironment = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
-    """Build a function's image and print the image name."""
-    from funker.spec import FunctionConfig
+    """Build a function's image and print the image name.
 
+    The settings are those of `funker deploy`, also from funker.yaml.
+    """
     output_format = options.resolve_format(format, json, default=Format.NAME)
-    flags = options.without_none(
-        name=name, port=port, handler=handler, runtime=runtime, command=command
-    )
     if image is not None:
-        if unused := [*flags.keys() - {"name", "port"}, *(["tag"] if tag else [])]:
-            raise UsageError(f"--{unused[0]} and --image exclude each other")
-        if port is None:
+        if unused := [*flags.values.keys() - {"port", "base", "pull"}, *(["tag"] if tag else [])]:
+            raise UsageError(f"--{unused[0].replace('_', '-')} and --image exclude each other")
+        if "port" not in flags.values:
             hint = "Give the port of its web server: `--port 3000`."
             raise UsageError("--image needs a port", hint=hint)
-        config = FunctionConfig(image=image, name=name or path or basename(image), port=port)
-        with output.progress():
-            prepared = backend_of(ctx).adopt(image, config.name, port=config.port, base=base)
-    elif path is None:
-        raise UsageError("the source is missing", hint="Usage: funker build SRC")
-    else:
-        source = fetch_source(FunctionConfig(source=path, **flags), update=update)
-        with output.progress():
-            prepared = backend_of(ctx).prepare(source, base=base, tag=tag)
+    request = Request(
+        "funker build SRC",
+        arguments=[] if path is None else [path],
+        flags=flags.settings(),
+        name=name,
+        image=image,
+        file=file,
+        environment=environment,
+    )
+    prepared = _build(ctx, select_functions(request).only(), update=update, tag=tag)
     fields = {"image": prepared.image_name, "digest": prepared.image, "platform": prepared.platform}
     output.data(render_one(fields, output_format, key="image"))
 
 
-def basename(reference: str) -> str:
-    """Return the default function name for an image: `add` for `ghcr.io/me/add:1`."""
-    repository = reference.partition("@")[0].rpartition("/")[2]
-    return repository.partition(":")[0]
+def _build(
+    ctx: typer.Context, function: DesiredFunction, *, update: bool = False, tag: str | None = None
+) -> PreparedImage:
+    """Build the function's image without pushing it. Raises `FunkerError`."""
+    from funker.deploy.pipeline import without_build_settings
+
+    config = function.config
+    if (image := config.image) is not None:
+        if tag:
+            raise UsageError(f"--tag needs a source, and {config.name} has an image")
+        with output.progress():
+            config = without_build_settings(config)
+            return backend_of(ctx).adopt(image, config.name, port=config.port, base=config.base)
+    source = fetch_source(config, update=update)
+    with output.progress():
+        return backend_of(ctx).prepare(source, base=config.base, tag=tag)
 
 
 def push(
@@ -97,18 +112,25 @@ def push(
         options.setting_option("registry", "Push the image to this registry."),
     ],
     base: options.Base = None,
+    file: options.ProjectFile = None,
+    environment: options.ProjectEnvironment = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
     """Push a function's image and print its digest reference."""
     output_format = options.resolve_format(format, json, default=Format.NAME)
-    backend = backend_of(ctx)
-    from funker.spec import FunctionConfig
-
-    local_source = fetch_source(FunctionConfig(source=source)) if is_source(source) else None
+    image = source
+    if is_source(source):
+        request = Request(
+            "funker push NAME|PATH",
+            arguments=[source],
+            flags=options.without_none(base=base),
+            file=file,
+            environment=environment,
+        )
+        image = _build(ctx, select_functions(request).only()).image
     with output.progress():
-        image = backend.prepare(local_source, base=base).image if local_source else source
-        pushed = backend.push(image, registry)
+        pushed = backend_of(ctx).push(image, registry)
     output.data(render_one({"image": pushed}, output_format, key="image"))
 
 

@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from funker.admin import dashboard_api
-from funker.cli import options, output
+from funker.cli import options, output, sign_in
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, age, columns_of, render
 from funker.cli.session import backend_of
-from funker.protocol.key_permissions import Key, covers
+from funker.protocol.key_permissions import covers
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -79,7 +78,7 @@ def invite(
     links = [
         {"name": app.name, "url": f"{url}#{code}"}
         for app, url, code in zip(
-            apps, sign_in_urls, sign_in_codes(backend, key, len(apps), LINK_TTL_S), strict=True
+            apps, sign_in_urls, sign_in.app_codes(backend, key, len(apps), LINK_TTL_S), strict=True
         )
     ]
     if output_format is Format.TABLE:
@@ -126,10 +125,3 @@ def sign_in_url_of(app: DeployedFunction, backend: Backend) -> str:
             return f"https://{app.http['host']}{app.http.get('path', '')}/.funker/sign-in"
         raise UsageError(f"{app.name} needs a host name of its own: `--http-host`", hint=hint)
     return f"{url}/.funker/sign-in"
-
-
-def sign_in_codes(backend: Backend, key: Key, count: int, lifetime_s: float) -> Sequence[str]:
-    """Create `count` single-use sign-in codes for a key."""
-    request = dashboard_api.invite_to_app(key.token, lifetime_s=lifetime_s)
-    with backend.controller() as controller:
-        return [request.result(controller.run(request.call()))["code"] for _ in range(count)]

@@ -14,10 +14,10 @@ import typer
 
 from funker.cli import options, output
 from funker.cli.commands import invite
-from funker.cli.commands.open_dashboard import dashboard_url, new_key
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import Format, as_data
 from funker.cli.session import Session
+from funker.cli.sign_in import dashboard_url, new_key
 from funker.protocol.key_permissions import covers
 
 if TYPE_CHECKING:

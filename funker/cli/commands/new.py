@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import shlex
 from enum import StrEnum
 from pathlib import Path
@@ -12,6 +14,7 @@ import typer
 from funker import packaged
 from funker.cli import output
 from funker.cli.exit_codes import UsageError
+from funker.protocol.errors import FunkerError
 
 _HANDLER_TEMPLATE = '''\
 """The function `{name}`. Each call runs in a fresh container and returns one result."""
@@ -32,7 +35,7 @@ def handle(name: str = "world") -> str:
 # Optional files next to this one:
 #   requirements.txt   Python packages, installed with pip
 #   packages.txt       system packages, one per line, installed with apt-get
-#   Dockerfile         your own image instead of all this (FROM funker-python)
+#   Dockerfile         your own image instead of all this (ARG FUNKER_BASE, FROM ${{FUNKER_BASE}})
 '''
 
 
@@ -109,13 +112,23 @@ def new(
     if ignore_file := add_ignore_file(directory):
         created.append(ignore_file)
     output.data("".join(f"{file}\n" for file in created))
+    _print_next_steps(path, name, language)
+
+
+def _print_next_steps(path: str, name: str, language: Language | None) -> None:
+    from funker.project import reader
+
+    target = f"{'--public ' if language in _WEB_APP_TEMPLATES else ''}{shlex.quote(path)}"
     output.note("Next:")
-    if language in _WEB_APP_TEMPLATES:
-        output.note(f"  funker deploy --public {shlex.quote(path)}")
-        return
-    call = _EXAMPLE_ARGUMENTS.get(language, "-d '# Hello'") if language else "name=Ada"
-    output.note(f"  funker deploy {shlex.quote(path)}")
-    output.note(f"  funker call {name} {call}")
+    with contextlib.suppress(FunkerError):  # the commands that use the file report its errors
+        if project_file := reader.find(Path(path).expanduser()):
+            source = os.path.relpath(Path(path).expanduser(), project_file.parent)
+            output.note(f"  add `{name}: {{source: {source}}}` to the functions in {project_file}")
+    output.note(f"  funker dev {target}   # prints a URL, and reloads when you save")
+    output.note(f"  funker deploy {target}   # after `funker up`")
+    if language not in _WEB_APP_TEMPLATES:
+        call = _EXAMPLE_ARGUMENTS.get(language, "-d '# Hello'") if language else "name=Ada"
+        output.note(f"  funker call {name} {call}")
 
 
 def add_ignore_file(directory: Path) -> Path | None:

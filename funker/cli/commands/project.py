@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -12,9 +13,13 @@ from funker.cli import options, output
 from funker.cli.commands.new import add_ignore_file
 from funker.cli.exit_codes import UsageError
 from funker.cli.output import as_json, as_yaml
-from funker.cli.projects import project_of
+from funker.cli.projects import is_source
+from funker.cli.selection import Request, select_functions
 from funker.cli.session import Session, backend_of
 from funker.protocol.errors import FunkerError
+
+if TYPE_CHECKING:
+    from funker.spec import FunctionConfig
 
 _FILE_HEADER = """\
 # The functions that `funker deploy` deploys. `funker config` shows them with all defaults.
@@ -45,7 +50,7 @@ def config(
     ] = False,
     json: options.Json = False,
 ) -> None:
-    """Show the resolved configuration of the project's functions.
+    """Show the resolved settings of a project or a directory.
 
     Defaults, environments and variables are applied.
     """
@@ -54,17 +59,26 @@ def config(
 
         output.data(as_json(project_schema()))
         return
-    selection = project_of(
-        file, environment, (), options.without_none(registry=registry, base=base)
-    )
-    if selection is None:
+    from funker.project import reader
+
+    if not (names or file or reader.find(Path()) or reader.function_settings_file(".")):
         hint = "`funker init` writes one."
         raise UsageError("there is no funker.yaml here or in a directory above", hint=hint)
-    project, _ = selection
-    functions = project.select(tuple(names or ()))
+    request = Request(
+        "funker config [NAME]...",
+        arguments=names or (),
+        flags=options.without_none(registry=registry, base=base),
+        file=file,
+        environment=environment,
+    )
+    functions, project, _ = select_functions(
+        request, is_strict=True, project_flag="--environment" if environment else ""
+    )
+    if project is None:
+        _require_source(functions[0].config, names or ())
     if compose:
         session: Session = ctx.obj
-        session.prefer_context(project.context)
+        session.prefer_context(project.context if project else "")
         from funker.backends.stack_file import stack_file
         from funker.deploy.deployer import Deployer
 
@@ -75,15 +89,22 @@ def config(
         for function in configs:
             if any(mount.tmpfs_mode is not None for mount in function.mounts):
                 output.warn(f"{function.name}: stack files have no `tmpfs-mode`, so it is left out")
-        output.data(stack_file(configs))
+        output.data_bytes(stack_file(configs).encode())
         return
     from funker.spec.export import export_settings
 
-    content: dict[str, Any] = {"name": project.name} if project.name else {}
+    content: dict[str, Any] = {"name": project.name} if project and project.name else {}
     content["functions"] = {
         function.name: export_settings(function.config) for function in functions
     }
     output.data(as_json(content) if json else as_yaml(content))
+
+
+def _require_source(function: FunctionConfig, names: Sequence[str]) -> None:
+    """Raise `UsageError` unless the arguments are one existing source."""
+    if len(names) > 1 or not is_source(str(function.source)):
+        hint = "Name one directory, or functions of a project. `funker init` writes its file."
+        raise UsageError(f"there is no project with the function {names[-1]}", hint=hint)
 
 
 def init(
@@ -94,28 +115,37 @@ def init(
 ) -> None:
     """Create a funker.yaml for this directory.
 
-    The file lists the functions below the directory, and deployed functions that belong to no
-    project. Each function's directory gets a .dockerignore, unless it has one.
+    The file lists each directory at or below this one that `funker deploy` accepts, and deployed
+    functions that belong to no project. Each function's directory gets a .dockerignore, unless it
+    has one.
     """
-    from funker.project.scaffold import FUNCTION_FILE_TEMPLATE, scaffold_project
+    from funker.backends.errors import EngineUnavailable
+    from funker.project import reader, scaffold
 
-    file = directory / "funker.yaml"
     if not directory.is_dir():
         raise UsageError(f"no such directory: {directory}", hint="Give the project's directory.")
-    # The project's file has the same setting as the one from `funker new`, and can replace it.
-    if file.exists() and not (file.is_file() and file.read_bytes() == FUNCTION_FILE_TEMPLATE):
-        raise UsageError(f"{file} exists", hint="`funker config` shows its content.")
+    own_file = reader.function_settings_file(str(directory))
+    existing = [directory / name for name in reader.FILES if (directory / name).exists()]
+    if other := next((file for file in existing if file != own_file), None):
+        raise UsageError(f"{other} exists", hint="`funker config` shows its content.")
     try:
         running = backend_of(ctx).deployed()
     except FunkerError as error:
-        output.note(f"deployed functions are left out: {error.message}")
+        reason = "no controller is up" if isinstance(error, EngineUnavailable) else error.message
+        output.note(f"only directories are listed, not deployed functions: {reason}")
         running = {}
-    content = scaffold_project(directory, running, warn=output.warn)
+    content = scaffold.scaffold_project(directory, running, warn=output.warn)
     if not content["functions"]:
         hint = "`funker new hello` creates one."
         raise UsageError(f"there are no functions in {directory.absolute()}", hint=hint)
+    file = own_file or directory / reader.FILES[0]
+    if own_file:
+        text = scaffold.with_own_settings(content, own_file, dump=as_yaml)
+        output.note(f"the settings in {file} are now an entry of the project")
+    else:
+        text = as_yaml(content)
     try:
-        file.write_text(_FILE_HEADER + as_yaml(content), "utf-8")
+        file.write_text(_FILE_HEADER + text, "utf-8")
     except OSError as error:
         raise UsageError(f"can't write {file}: {error.strerror}") from None
     output.data(f"{file}\n")
@@ -129,4 +159,5 @@ def init(
             output.warn(error.message)
     output.note(f"{len(names)} function{'' if len(names) == 1 else 's'}: {', '.join(names)}. Next:")
     file_option = "" if directory.absolute() == Path.cwd() else f" -f {os.fspath(file)}"
+    output.note(f"  funker dev{file_option}")
     output.note(f"  funker deploy{file_option} --dry-run")

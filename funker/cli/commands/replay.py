@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.admin import jobs_admin_api
-from funker.cli import foreground, options, output
+from funker.cli import options, output
 from funker.cli.commands.jobs.group import send_request
+from funker.cli.foreground import group
+from funker.cli.foreground.function import Foreground
 from funker.cli.output import Format
 from funker.cli.views.results import print_result
 from funker.protocol.errors import FunctionNotFound
@@ -47,8 +49,9 @@ def replay(
     job = send_request(ctx, None, jobs_admin_api.replay(id))
     backend = ctx.obj.backend()
     config = config_of(backend, job, env or [], timeout or _DEFAULT_TIMEOUT)
-    with foreground.temporary_functions(ctx.obj, [config], [None], join=True) as (function,):
-        _deploy(function, job)
+    with group.temporary_functions(ctx.obj, join=True) as functions:
+        function = functions.add(config.name)
+        _deploy(function, config, job)
         call = request(
             function.name,
             b64decode(job["body"]),
@@ -99,13 +102,16 @@ def config_of(
     )
 
 
-def _deploy(function: foreground.Foreground, job: jobs_admin_api.ReplayInput) -> None:
+def _deploy(function: Foreground, config: FunctionConfig, job: jobs_admin_api.ReplayInput) -> None:
     """Deploy the job's image. Raises `ImageMissing` if it no longer exists."""
     from funker.backends.errors import ImageMissing, Unsupported
+    from funker.project.reader import DesiredFunction
 
+    desired = DesiredFunction(config.name, config, {})
     try:
-        # Logs go to stderr, because stdout is reserved for the result.
-        function.deploy(None, show=lambda line: output.note(line.text))
+        with output.progress():
+            # Logs go to stderr, because stdout is reserved for the result.
+            function.deploy(desired, None, show=lambda line: output.note(line.text))
     except (ImageMissing, Unsupported) as error:
         raise ImageMissing(
             f"the image of the job {job['id']} is gone: {job['image']}",

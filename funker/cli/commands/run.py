@@ -2,29 +2,54 @@
 
 from __future__ import annotations
 
+import secrets
 import threading
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from funker.cli import call_body, exit_codes, foreground, options, output
+from funker.cli import call_body, exit_codes, options, output
 from funker.cli.commands import build
 from funker.cli.commands.logs import print_line
 from funker.cli.exit_codes import UsageError
-from funker.cli.foreground import Foreground
+from funker.cli.foreground import group
+from funker.cli.foreground.function import Foreground, show_call
 from funker.cli.function_options import FunctionOptions
 from funker.cli.output import Format
+from funker.cli.projects import reject_environment_as_variable
+from funker.cli.selection import Request, select_functions
+from funker.cli.session import NO_GATEWAY, HttpAddress
 from funker.cli.views.results import print_result
 
 if TYPE_CHECKING:
+    from funker.backends.models import LogLine
     from funker.cli.call_body import Payload
+
+#: Number of random bytes in a generated function name.
+_RANDOM_SUFFIX_BYTES = 3
+
+Name = Annotated[
+    str | None, typer.Option("-n", "--name", metavar="NAME", help="The function's name.")
+]
+Http = Annotated[
+    str | None,
+    typer.Option(
+        "--http",
+        envvar="FUNKER_HTTP",
+        metavar="[HOST:]PORT",
+        help="Serve HTTP on this port, or `off`. Default: 8090, or the next free port.",
+    ),
+]
 
 
 def run(
     ctx: typer.Context,
     src: Annotated[
-        str, typer.Argument(metavar="SRC", help="A directory, a .py file or a git URL.")
-    ],
+        str | None,
+        typer.Argument(
+            metavar="SRC", help="A directory, a .py file, a git URL, or a function of the project."
+        ),
+    ] = None,
     restart: Annotated[
         bool, typer.Option("-r", "--restart", help="Keep serving calls until Ctrl-C.")
     ] = False,
@@ -37,9 +62,12 @@ def run(
             help="Make one call with this body (or @FILE) and print the result.",
         ),
     ] = None,
-    name: foreground.Name = None,
+    name: Name = None,
+    http: Http = None,
     *,
     flags: FunctionOptions,
+    file: options.ProjectFile = None,
+    environment: options.ProjectEnvironment = None,
 ) -> None:
     """Run a function from its source, without deploying it.
 
@@ -47,24 +75,77 @@ def run(
     if the function fails. The function gets its own controller on this machine. With --backend
     swarm, it runs as a service on the swarm.
     """
+    from funker.cli.foreground.settings import beside_production, on_this_machine, with_suffix
+    from funker.cli.foreground.usage import usage_of
+    from funker.deploy.deployer import with_error_location
+    from funker.spec.access import Access
+
     if restart and data is not None:
         raise UsageError("--call and -r exclude each other", hint="--call makes only one call.")
     request_body = (
         None if data is None else call_body.from_data(data, flag="--call").require_single_message()
     )
-    config = foreground.config(src, name, flags)
-    source = build.fetch_source(config, update=update)
-    with foreground.temporary_functions(ctx.obj, [config], [source], join=False) as (function,):
+    reject_environment_as_variable(flags.bare_variables, file)
+    require_replicas(flags)
+    request = Request(
+        "funker run SRC",
+        arguments=[] if src is None else [src],
+        flags=flags.settings(),
+        name=name,
+        file=file,
+        environment=environment,
+    )
+    desired = select_functions(request).only()
+    config = desired.config
+    source = build.fetch_source(config, update=update) if config.source else None
+    address = http_address(ctx, http)
+    is_for_http = address.is_required or config.port or config.public or Access.of(config).paths
+    if request_body is not None or not is_for_http:
+        address = NO_GATEWAY
+    with (
+        group.temporary_functions(ctx.obj, join=False, http=address) as functions,
+        usage_of(functions) as usage,
+    ):
+        if functions.target.private:
+            (desired,) = on_this_machine([desired], "", {})
+        else:
+            suffix = "" if name else f"-{secrets.token_hex(_RANDOM_SUFFIX_BYTES)}"
+            desired = desired._replace(config=config.changed(name=with_suffix(config.name, suffix)))
+            desired = beside_production(desired, request.flags, output.warn)
+        function = functions.add(desired.name)
         if not restart and request_body is None:
             function.require_controller()
-        if request_body is not None:  # stdout is reserved for the result
-            function.deploy(source, show=lambda line: output.note(line.text))
+        with output.progress(), with_error_location(desired):
+            function.deploy(desired, source, show=_print_note if data is not None else _print_text)
+        if request_body is not None:
             _call(function, request_body)
             return
-        function.deploy(source, show=lambda line: print_line(line, line.text))
-        function.print_usage(source)
+        usage.show_function(function.name, source)
         code = _serve(function, restart=restart)
     raise typer.Exit(code)
+
+
+def require_replicas(flags: FunctionOptions) -> None:
+    """Raise `UsageError` for `--replicas 0`."""
+    if flags.values.get("replicas") == 0:
+        raise UsageError(
+            "--replicas 0: no replica would serve calls", hint="Leave it out to run one replica."
+        )
+
+
+def http_address(ctx: typer.Context, http: str | None) -> HttpAddress:
+    """Return the gateway's address. FUNKER_HTTP may be meant for `funker up`, and so be in use."""
+    origin = ctx.get_parameter_source("http")
+    return HttpAddress(http or "", is_required=origin is not None and origin.name == "COMMANDLINE")
+
+
+def _print_note(line: LogLine) -> None:
+    """Print a log line on stderr, because stdout is reserved for the result."""
+    output.note(line.text)
+
+
+def _print_text(line: LogLine) -> None:
+    print_line(line, line.text)
 
 
 def _serve(function: Foreground, *, restart: bool) -> int:
@@ -73,7 +154,7 @@ def _serve(function: Foreground, *, restart: bool) -> int:
 
     try:
         for record in function.calls():
-            foreground.show_call(record)
+            show_call(record)
             # A call without a replica failed before it reached the function, and doesn't count.
             if record.replica and not restart:
                 return exit_codes.outcome_code(record.outcome)

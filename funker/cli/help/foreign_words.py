@@ -198,8 +198,6 @@ OPTIONS = (
     # Source and build
     Equivalent("--secret", "--build-secret"),
     Equivalent("--env -e --build-env-vars --set-build-env-vars", "--build-arg"),
-    Equivalent("--build-args", "--build-arg"),
-    Equivalent("--build-target", "--target"),
     Equivalent(
         "--no-cache --force-rebuild",
         "Builds always use the cache. `--pull` fetches newer base images, and "
@@ -207,11 +205,8 @@ OPTIONS = (
     ),
     Equivalent("--build", "A changed source is always built.", _FUNCTION_COMMANDS),
     Equivalent("--push", "Push with `funker push NAME --registry HOST`.", "build"),
-    Equivalent("--entry-point", "--handler"),
-    Equivalent("--entrypoint --cmd --args", "--command"),
     Equivalent("--language --template -t --runtime -l", "--lang"),
     Equivalent("--lang --language", "--runtime"),
-    Equivalent("--base-image", "--base"),
     Equivalent("-i", "--image", "deploy,build"),
     # HTTP
     Equivalent("-p --port", "--http", "up"),
@@ -219,44 +214,26 @@ OPTIONS = (
         "-p --publish --expose --internal-port",
         "Give only the port on which the server listens: `--port 8000`. The gateway publishes it.",
     ),
-    Equivalent("--allow-unauthenticated --unauthenticated", "--public"),
     Equivalent("--no-allow-unauthenticated --private", "--no-public"),
-    Equivalent("--domain --host --hostname", "--http-host"),
     Equivalent("--domain --host --hostname", "--dashboard-host"),
     Equivalent("--tls --ssl", "--https"),
-    Equivalent("--health-cmd --health-check --readiness-probe", "--health-path"),
     # Environment and storage
-    Equivalent("--set-env-vars --update-env-vars --env-vars --env-var", "--env"),
-    Equivalent("--env-vars-file --dotenv", "--env-file"),
-    Equivalent("--set-secrets --update-secrets", "--secret"),
     Equivalent("-v --volume --add-volume", "Write `--mount type=volume,source=NAME,target=/data`."),
     Equivalent("--tmpfs", "Write `--mount type=tmpfs,target=/data`."),
-    Equivalent("--net", "--network"),
     # Scaling and resources
-    Equivalent("--min-instances --min-replicas --min-containers --min-scale --keep-warm", "--min"),
-    Equivalent("--max-instances --max-replicas --max-containers --max-scale", "--max"),
-    Equivalent("--scale --instances --count", "--replicas"),
     Equivalent("--scale-to-zero", "Write `--min 0`."),
-    Equivalent("--idle-timeout --scaledown-window", "--idle"),
     Equivalent(
         "--concurrency",
         "`--slots N` sets the concurrent calls of a replica, and `--max-inflight N` limits those "
         "of all replicas.",
     ),
-    Equivalent("--mem --vm-memory --memory-size --memory-limit", "--limit-memory"),
-    Equivalent("--cpu --vm-cpus --cpu-limit", "--limit-cpu"),
-    Equivalent("--memory-reservation --memory-request", "--reserve-memory"),
-    Equivalent("--cpu-request", "--reserve-cpu"),
-    Equivalent("--pids-limit", "--limit-pids"),
     Equivalent("--gpus --gpu", "Write `--generic-resource gpu=1`."),
     Equivalent("--region --node-selector", "Choose nodes with `--constraint node.labels.zone==a`."),
-    Equivalent("--max-retries", "--retries"),
     # Projects and rollouts
     Equivalent("--stage -s --env --namespace --profile --config-env", "--environment"),
     Equivalent("--yaml --compose-file --filename --template-file -c --config", "--file"),
     Equivalent("--remove-orphans", "--prune"),
     Equivalent("--traffic --no-traffic", "Send a share of the calls with `--canary 10%`."),
-    Equivalent("--strategy", "--update-order"),
     Equivalent("--plan --diff --no-execute-changeset", "--dry-run"),
     Equivalent("--reload --hot-reload", "`funker dev` always reloads.", _FUNCTION_COMMANDS),
     Equivalent("-d --detach", "The controller always runs in the background.", "up"),
@@ -299,16 +276,17 @@ OPTIONS = (
     Equivalent("-q --quiet --token-only --print-token", "--token"),
     Equivalent("--ttl --expiry --duration", "--expires"),
     Equivalent("--force -f --confirm --no-prompts", "`--yes` skips the confirmation."),
+    # Function settings
+    *(
+        Equivalent(f"--{name.replace('_', '-')}", setting.flag)
+        for setting in SETTINGS.values()
+        for name in setting.foreign_names.split()
+    ),
     # Global options
     Equivalent("-v -V", "--version"),
     Equivalent("-H --host --gateway --kube-context", "--context"),
     Equivalent("--local", "Write `--backend local`."),
     Equivalent("-D", "--debug"),
-    *(
-        Equivalent(f"--{setting.foreign_name.replace('_', '-')}", setting.flag)
-        for setting in SETTINGS.values()
-        if setting.foreign_name
-    ),
 )
 
 #: Options of other tools for what Funker takes as an argument.

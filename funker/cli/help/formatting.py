@@ -14,7 +14,7 @@ from typing import Any, get_args
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from funker.backends import controller_settings
-from funker.cli.help.common_options import COMMON_OPTIONS
+from funker.cli.help.common_options import COMMON_OPTIONS, COMMON_SETTINGS
 from funker.spec import settings_table
 
 #: Maximum number of lines of `-h`, at 80 columns.
@@ -89,7 +89,10 @@ class Command(TyperCommand):
         global_options = ctx.find_root().command.params
         by_flag = {flag: option for option in (*global_options, *options) for flag in option.opts}
         flags = COMMON_OPTIONS.get(ctx.command_path.partition(" ")[2])
-        common = [by_flag[flag] for flag in flags] if flags else options
+        common = options
+        if flags:
+            settings = [flag for flag in COMMON_SETTINGS if flag in by_flag]
+            common = [by_flag[flag] for flag in (*flags, *settings)]
         formatter = ctx.make_formatter()
         self.format_usage(ctx, formatter)
         formatter.write_paragraph()

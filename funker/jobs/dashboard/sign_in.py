@@ -24,15 +24,21 @@ class SignIn(Request):
 
 
 class Invite(DashboardRequest):
-    """Return a single-use code, valid for a minute, that the dashboard exchanges for `token`."""
+    """Return a single-use code that the dashboard exchanges for `token`."""
 
     do = "invite"
     token: str = Field(min_length=1, max_length=200, repr=False)
+    #: The code's lifetime in seconds. Only the CLI may extend it.
+    lasts: float = Field(default=sign_in_codes.DEFAULT_LIFETIME_S, gt=0, le=86_400)
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
         if self.token.startswith(APP_CREDENTIAL_PREFIX):
             raise Unauthorized(f"the key {viewer.name} may not invite users to apps")
-        code = await context.store_thread.run(lambda store: sign_in_codes.add(store, self.token))
+        if self.lasts > sign_in_codes.DEFAULT_LIFETIME_S and viewer.name not in ("", CONTROL):
+            raise Unauthorized(f"the key {viewer.name} may not create long-lived sign-in links")
+        code = await context.store_thread.run(
+            lambda store: sign_in_codes.add(store, self.token, self.lasts)
+        )
         return {"code": code}
 
 

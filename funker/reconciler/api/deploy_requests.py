@@ -11,13 +11,14 @@ from pydantic import Field
 
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy import deployed_environment
+from funker.deploy.endpoints import endpoints_of
 from funker.protocol.errors import FunkerError
 from funker.reconciler.api import preview_permissions
 from funker.reconciler.api.background_deploys import MAX_CONCURRENT_DEPLOYS, DeployOptions
 from funker.reconciler.api.context import FleetContext, FleetRequest
 from funker.reconciler.api.deploy_permissions import with_operator_settings
 from funker.spec import FunctionConfig, FunctionSpec
-from funker.spec.environments import is_preview
+from funker.spec.environments import PROJECT_LABEL, is_preview
 from funker.spec.reserved_names import check_function_name
 
 
@@ -126,6 +127,32 @@ class BeginPreview(Begin):
     """Validate all functions of a preview."""
 
     kind = DeployPreview
+
+
+class Endpoints(FleetRequest):
+    """Return the URL, access and schedule of each of these functions that exists."""
+
+    do = "endpoints"
+    requires_remote_deploy = True
+    names: tuple[str, ...]
+    by: str = ""
+
+    def handle(self, fleet: FleetContext) -> object:
+        return endpoints_of(fleet.backend, self.names)
+
+
+class PreviewEndpoints(Endpoints):
+    """Like `Endpoints`, but only for functions of previews that the caller may deploy."""
+
+    def handle(self, fleet: FleetContext) -> object:
+        previews = {
+            name: spec.labels.get(PROJECT_LABEL, "")
+            for name, spec in fleet.backend.deployed().items()
+            if name in self.names and is_preview(spec.labels)
+        }
+        for preview_name in {*previews.values()}:
+            fleet.require_preview_permission(self.by, preview_name)
+        return endpoints_of(fleet.backend, [name for name in self.names if name in previews])
 
 
 class RmPreview(FleetRequest):

@@ -32,6 +32,8 @@ from funker.reconciler.api.deploy_requests import (
     BeginPreview,
     Deploy,
     DeployPreview,
+    Endpoints,
+    PreviewEndpoints,
     RmPreview,
 )
 from funker.reconciler.api.function_requests import (
@@ -115,6 +117,7 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
         Rollback,
         Begin,
         Deploy,
+        Endpoints,
         Rm,
         Secrets,
         SecretSet,
@@ -123,6 +126,9 @@ REQUESTS: Mapping[str, type[FleetRequest]] = {
 }
 #: The requests of each restricted scope. A key can be granted a scope instead of the entire API.
 SCOPES: Mapping[str, Mapping[str, type[FleetRequest]]] = {
-    DEPLOY: {request.do: request for request in (Begin, Deploy)},
-    PREVIEW: {request.do: request for request in (BeginPreview, DeployPreview, RmPreview)},
+    DEPLOY: {request.do: request for request in (Begin, Deploy, Endpoints)},
+    PREVIEW: {
+        request.do: request
+        for request in (BeginPreview, DeployPreview, PreviewEndpoints, RmPreview)
+    },
 }

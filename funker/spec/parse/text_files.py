@@ -7,7 +7,10 @@ lines with CR LF.
 from __future__ import annotations
 
 import codecs
+import contextlib
 import sys
+from collections.abc import Iterator
+from contextvars import ContextVar
 from pathlib import Path
 from typing import BinaryIO
 
@@ -27,6 +30,8 @@ _BOM_ENCODINGS = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
+#: Collects the paths of the files that are read, inside `recorded_reads`.
+_recorded_paths: ContextVar[set[Path] | None] = ContextVar("recorded_paths", default=None)
 
 
 class TextError(FunkerError):
@@ -66,6 +71,8 @@ def read_text(path: Path, *, limit: int = MAX_PARSED_BYTES) -> str:
 
 def read_bytes(path: Path, *, limit: int = MAX_PARSED_BYTES) -> bytes:
     """Read a file of at most `limit` bytes. Raises `TextError`."""
+    if (recorded := _recorded_paths.get()) is not None:
+        recorded.add(path)
     try:
         with path.open("rb") as file:
             return _read_at_most(file, limit, path)
@@ -73,6 +80,17 @@ def read_bytes(path: Path, *, limit: int = MAX_PARSED_BYTES) -> bytes:
         raise TextError(f"can't read {path}: {error.strerror}") from error
     except ValueError:  # a NUL or a lone surrogate
         raise TextError(f"{str(path)!r} isn't a valid path") from None
+
+
+@contextlib.contextmanager
+def recorded_reads() -> Iterator[set[Path]]:
+    """Yield a set that collects the path of each file that this thread tries to read."""
+    paths: set[Path] = set()
+    token = _recorded_paths.set(paths)
+    try:
+        yield paths
+    finally:
+        _recorded_paths.reset(token)
 
 
 def read_stdin(*, limit: int = MAX_PARSED_BYTES) -> bytes:

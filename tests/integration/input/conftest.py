@@ -13,7 +13,8 @@ from typing import Any, NamedTuple, NoReturn
 import pytest
 
 from funker.backends.local.control_plane import lifecycle
-from funker.cli import foreground, main, router_address
+from funker.cli import main, router_address
+from funker.cli.foreground import group
 from funker.client.transport import direct
 from funker.deploy import remote
 from funker.images.source import git
@@ -133,7 +134,7 @@ def run(
     monkeypatch.setenv("DOCKER_HOST", engine_guard.NO_ENGINE)
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "docker"))
     monkeypatch.setattr(lifecycle, "up", accept)
-    monkeypatch.setattr(foreground, "temporary_functions", accept)
+    monkeypatch.setattr(group, "temporary_functions", accept)
     monkeypatch.setattr(router_address, "connect", accept)
     monkeypatch.setattr(direct, "Direct", accept)
     monkeypatch.setattr(remote, "open_transport", accept)

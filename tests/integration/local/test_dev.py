@@ -101,7 +101,6 @@ def test_it_joins_the_controller_in_the_background_and_leaves_it_as_it_was(comma
     try:
         process = command.start("dev", source)
         answer = command.run("call", "word")
-        taken = command.run("dev", source)
         process.send_signal(signal.SIGINT)
         code = process.wait(30)
         listed = command.run("ls", "-o", "name")
@@ -109,8 +108,6 @@ def test_it_joins_the_controller_in_the_background_and_leaves_it_as_it_was(comma
         assert command.run("down", "-y", "--backend", "local").code == 0
 
     assert (answer.stdout, code) == ("1\n", 130), answer.stderr
-    assert taken.code == 2
-    assert taken.stderr.startswith("error: a function word already exists\n")
     assert (listed.code, listed.stdout) == (0, "")
 
 

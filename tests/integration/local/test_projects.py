@@ -21,7 +21,7 @@ def write_project(machine: Machine, **functions: str) -> Path:
 def test_a_setting_that_the_backend_lacks_is_reported_with_its_place(up: Machine) -> None:
     up.write(WORKS, "f")
     file = write_project(up, plain="source: f", limited="source: f, limit_memory: 256m")
-    for command in (["deploy"], ["deploy", "--dry-run"], ["dev"]):
+    for command in (["deploy"], ["deploy", "--dry-run"]):
         refused = up.funker(*command, "--file", file)
         assert refused.code == 2
         assert (
@@ -62,6 +62,6 @@ def test_a_deploy_is_validated_first_and_is_incomplete_until_all_functions_start
     )
 
     write_project(machine, cart=f"{image}, timeout: 9s", pay=image)
-    machine.funker.ok(*deploy)
+    assert "pay will be public" in machine.funker.ok(*deploy, "--public").stderr
     listed = machine.funker.ok("ls")
     assert "incomplete" not in listed.stdout + listed.stderr

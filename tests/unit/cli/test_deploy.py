@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from funker.cli.commands import build
+from funker.cli import selection
 from funker.deploy.pipeline import build_spec
 from funker.spec import FunctionConfig
 
@@ -85,7 +85,7 @@ def test_the_flags_of_deploy_are_docker_s(typed, memory, tmp_path, monkeypatch):
     ],
 )
 def test_an_image_s_name_suggests_the_function_s(reference, name):
-    assert build.basename(reference) == name
+    assert selection.image_basename(reference) == name
 
 
 def test_an_image_goes_to_the_controllers_registry_unless_it_is_in_one(memory, monkeypatch):

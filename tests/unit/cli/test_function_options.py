@@ -11,6 +11,7 @@ import typer
 from funker.cli.command_tree import parser
 from funker.cli.function_options import FunctionOptions
 from funker.spec import FunctionConfig
+from funker.spec.export import with_implied_defaults
 from funker.spec.settings_table import SETTINGS
 
 
@@ -52,7 +53,7 @@ def test_options_become_the_fields_of_a_config(tmp_path):
         env=["B=flag"], env_file=[tmp_path / "env"], secret=["db"], min=0, max=3, retries=2,
         schedule=["@daily"], label=["team=blue"], isolation="process",
     )  # fmt: skip
-    config = FunctionConfig(image="x", name="x", **given.fields())
+    config = FunctionConfig(image="x", name="x", **with_implied_defaults(given.settings()))
     assert config.env == {"A": "file", "B": "flag"}
     assert config.secrets[0].source == "db"
     assert (config.scale.min, config.scale.max, config.calls.retries) == (0, 3, 2)
@@ -73,9 +74,10 @@ def test_a_file_of_variables_is_read_once_since_it_may_be_a_pipe(typed, memory, 
     assert memory.inspect("add")["settings"]["env"] == {"OLD": "1", "NEW": "2"}
 
 
-def test_who_deploys_a_public_function_is_told_its_url(typed, memory):
+def test_a_deploy_prints_the_url_and_whether_it_is_public(typed, memory):
     deploy = ("deploy", "--public", "--image", "add:1", "add")
     assert "funker up --http" in typed(*deploy)[2]
     memory.address = "10.0.0.1:80"
-    assert "http://10.0.0.1:80/function/add " in typed(*deploy)[2]
-    assert "http://" not in typed("deploy", "--image", "add:1", "add")[2]
+    assert "http://10.0.0.1:80/function/add   # public\n" in typed(*deploy)[2]
+    private = typed("deploy", "--image", "add:1", "add")[2]
+    assert "http://10.0.0.1:80/function/add   # private, needs a token\n" in private

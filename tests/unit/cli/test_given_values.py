@@ -15,7 +15,7 @@ from typer.core import TyperCommand
 from funker.cli.function_options import FunctionOptions
 from funker.cli.session import Session
 from funker.spec import FunctionConfig
-from funker.spec.export import export_settings
+from funker.spec.export import export_settings, with_implied_defaults
 from funker.spec.settings_table import SETTINGS
 from tests import command_tree
 from tests.command_tree import arguments_of, flag_of, options_of
@@ -126,7 +126,9 @@ def test_both_values_of_a_repeatable_setting_reach_the_function(
         for file in values:
             (tmp_path / file).write_text(f"V{file}=x")
         values = [tmp_path / file for file in values]
-    fields = FunctionOptions(isolation="process", **{option: list(values)}).fields()
+    fields = with_implied_defaults(
+        FunctionOptions(isolation="process", **{option: list(values)}).settings()
+    )
     settings = str(export_settings(FunctionConfig(source=".", **fields)))
     assert [text for text in expected if text in settings] == list(expected)
 

@@ -11,7 +11,11 @@ from funker import packaged
 from funker.cli import examples
 from funker.cli.commands.new import Language
 from funker.images.source.reader import read_source
-from funker.project.reader import read_function_settings
+from funker.project.reader import read_function
+
+
+def settings_in(directory):
+    return read_function({"name": "any", "source": str(directory)}, {}).settings
 
 
 @pytest.mark.parametrize("target", ["", "deep/er"])
@@ -24,9 +28,10 @@ def test_new_makes_a_function_that_works_and_says_what_comes_next(
     assert out == "".join(
         f"{directory}/{file}\n" for file in ("handler.py", "funker.yaml", ".dockerignore")
     )
-    assert read_function_settings(str(directory), {}) == {"hide_errors": "true"}
-    assert [line.strip() for line in err.splitlines()] == [
+    assert settings_in(directory) == {"hide_errors": "true"}
+    assert [line.partition("#")[0].strip() for line in err.splitlines()] == [
         "Next:",
+        f"funker dev {directory}",
         f"funker deploy {directory}",
         "funker call hello name=Ada",
     ]
@@ -43,7 +48,7 @@ def test_new_has_a_function_for_each_language_that_it_names(typed, tmp_path):
         assert code == 0
         assert {Path(line).is_file() for line in out.splitlines()} == {True}
         assert f"{language}" in err
-        settings = read_function_settings(str(tmp_path / language), {})
+        settings = settings_in(tmp_path / language)
         assert settings["hide_errors"] == "true"
         assert ("port" in settings) == ("--public" in err), "web apps have a port"
         source = read_source(tmp_path / language, command=settings.get("command"))

@@ -6,8 +6,8 @@ import pytest
 
 from funker.backends.errors import NoController
 from funker.cli import main
-from funker.cli.commands.open_dashboard import new_key
 from funker.cli.exit_codes import USAGE
+from funker.cli.sign_in import new_key
 from funker.protocol.key_permissions import Key
 from tests.unit.cli.fake_backend import FakeBackend
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from funker.project.reader import Project, find, read_function_settings, read_project
+from funker.project.reader import Project, find, read_function, read_project
 from funker.project.yaml_document import MAX_VALUES, Document, FileError
 from funker.spec import FunctionConfig
 
@@ -87,8 +87,8 @@ def test_a_function_s_own_directory_has_a_say(project: Callable[..., Project]) -
     thumb = project("functions: {thumb: {source: functions/thumb, max_body: 2m}}").functions[0]
     assert (thumb.config.timeout, thumb.config.max_body) == (7, 2 << 20)
     assert thumb.config.env == {"A": "file"}
-    assert read_function_settings("functions/thumb", {})["timeout"] == "7s"
-    assert read_function_settings("functions/resize", {}) == {}
+    assert read_function({"name": "a", "source": "functions/thumb"}, {}).settings["timeout"] == "7s"
+    assert read_function({"name": "a", "source": "functions/resize"}, {}).settings == {}
 
 
 def test_a_path_stands_for_all_functions_with_that_source(project: Callable[..., Project]) -> None:

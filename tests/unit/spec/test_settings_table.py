@@ -22,7 +22,7 @@ from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.cli.function_options import FunctionOptions, expand_options
 from funker.spec import FunctionConfig
-from funker.spec.export import export_settings
+from funker.spec.export import export_settings, with_implied_defaults
 from funker.spec.labels import write_policies
 from funker.spec.replica_env import environment, settings_of
 from funker.spec.settings_table import SETTINGS
@@ -52,7 +52,9 @@ def parsed(options: str) -> FunctionOptions:
 def outcome(options: str) -> dict[str, Any]:
     unset = {row.envvar: "" for row in SETTINGS.values() if row.envvar}
     with contextlib.chdir(FILE.parent), mock.patch.dict(os.environ, unset):
-        config = FunctionConfig(source=".", name="add", **parsed(options).fields())
+        config = FunctionConfig(
+            source=".", name="add", **with_implied_defaults(parsed(options).settings())
+        )
     spec = config.with_image("sha256:" + "a" * 64, name="add", image_name="add:1")
     variables = environment(spec)
     return {

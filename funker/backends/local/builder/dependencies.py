@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from funker.backends.errors import BackendError
+from funker.backends.errors import BackendError, SourceChanged
 from funker.backends.local.paths import xdg_home
 from funker.progress_log import report_progress
 
@@ -48,10 +48,6 @@ class RequirementsFailed(BackendError):
 
 class ToolMissing(BackendError):
     """A build tool or package manager isn't on PATH."""
-
-
-class SourceChanged(BackendError):
-    """A file has changed since the source was read."""
 
 
 def cached(

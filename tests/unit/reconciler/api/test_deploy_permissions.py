@@ -7,6 +7,7 @@ import pytest
 from funker.reconciler.api.deploy_permissions import last_applied_settings, with_operator_settings
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import LABEL, PROJECT_LABEL
+from funker.spec.export import with_implied_defaults
 from funker.spec.function import FunctionSettings
 from funker.spec.settings_table import SETTINGS
 from funker.spec.signature import LABEL as SIGNATURE
@@ -27,7 +28,7 @@ def test_a_deployer_sets_and_repeats_what_the_table_allows(
         if row.envvar:
             monkeypatch.delenv(row.envvar, raising=False)
     given = parsed(options)
-    fields = given.fields()
+    fields = with_implied_defaults(given.settings())
     config = FunctionConfig(name="add", image="add:1", **fields)
     stored = {name: fields[name] for name in fields.keys() & FunctionSettings.model_fields.keys()}
     runs = FunctionSettings(name="add", **stored)

@@ -23,7 +23,8 @@ from funker.backends.errors import (
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
 from funker.images.registry import PushError
 from funker.project import last_applied
-from funker.protocol.errors import FunctionNotFound, FunkerError
+from funker.protocol.errors import FunctionNotFound, FunkerError, Unauthorized
+from funker.protocol.key_permissions import Key
 from funker.protocol.messages import Call
 from funker.reconciler.api import background_deploys, fleet_function, function_requests
 from funker.reconciler.api.context import FleetContext
@@ -318,7 +319,7 @@ def test_a_caller_who_may_only_deploy_hears_the_result(fleet: Fleet) -> None:
     assert fleet.backend.about == DeployInfo(by="ci", message="v2")
     assert fleet.backend.made[0].image_name == "sub:2"
     for do in ("ls", "rm", "secret_set"):
-        with pytest.raises(SpecError, match=r"isn't one of begin, deploy$"):
+        with pytest.raises(SpecError, match=r"isn't one of begin, deploy, endpoints$"):
             ask(do)
     fleet.backend.trouble = BackendError("no such module")
     with pytest.raises(BackendError, match="no such module"):
@@ -469,3 +470,20 @@ def test_a_deployer_can_t_take_the_controller_s_names(fleet: Fleet) -> None:
         fleet.deploy(name="funker")
     with pytest.raises(SpecError, match="funker-store is reserved"):
         fleet.ask("secret_set", name="funker-store", value="eA==")
+
+
+def test_a_preview_key_learns_only_the_endpoints_of_its_own_previews(fleet: Fleet, monkeypatch):
+    for name, project in {"web-1": "shop", "blog-1": "blog"}.items():
+        label = EnvironmentLabel(project, "preview/1", "-1", (), branch="1").label()
+        labels = label | {PROJECT_LABEL: f"{project}/preview/1"}
+        fleet.backend.specs[name] = FunctionSpec(name=name, image=DIGEST, labels=labels)
+    fleet.backend.specs["web"] = FunctionSpec(name="web", image=DIGEST)
+    key = Key("ci", "", call=(f"{fleet_function.PREVIEW}:shop",))
+    for method, result in {"keys": [key], "gateway": "10.0.0.1:80", "https": 0}.items():
+        monkeypatch.setattr(fleet.backend, method, lambda result=result: result, raising=False)
+    ask = functools.partial(fleet.ask, "endpoints", function=fleet_function.PREVIEW)
+
+    urls = [endpoint["url"] for endpoint in ask(names=["web", "web-1"])]
+    assert urls == ["http://10.0.0.1:80/function/web-1"]
+    with pytest.raises(Unauthorized):
+        ask(names=["blog-1"])

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from funker.backends.local.builder.dependencies import SourceChanged, copy
+from funker.backends.errors import SourceChanged
+from funker.backends.local.builder.dependencies import copy
 from funker.images.files.selection import select_files
 
 

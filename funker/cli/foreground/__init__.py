@@ -1,0 +1,9 @@
+"""Temporary functions, which exist only while `funker run`, `dev` or `replay` is running.
+
+group       the functions of one command, and their backend
+function    deploys, follows and removes one function
+settings    how a temporary function's settings differ from a deployed one's (pure)
+usage       prints how to reach a function, with the credentials that this takes
+dev_server  the loop of `funker dev`: reads the functions again, and deploys what has changed
+watcher     detects changes of files
+"""

@@ -1,0 +1,148 @@
+"""How the settings of a temporary function differ from those of a deployed one. Pure."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from funker.project.reader import DesiredFunction
+from funker.spec import FunctionConfig, FunctionSpec, environments, previews
+from funker.spec.environments import EnvironmentLabel
+from funker.spec.settings_table import SETTINGS
+
+#: Holds the id of the command that has deployed a temporary function. A deploy that replaces the
+#: function drops the label, and the command then leaves the function alone.
+OWNER_LABEL = "io.funker.temporary"
+#: The environment of functions that run beside deployed ones, and the suffix of their names.
+_ENVIRONMENT = "dev"
+#: Maximum length of a function name (Docker's limit for service names).
+_MAX_NAME_LENGTH = 63
+
+Warn = Callable[[str], object]
+
+
+def as_temporary(
+    function: DesiredFunction, *, owner: str, is_local: bool, warn: Warn
+) -> DesiredFunction:
+    """Return the function as the command `owner` deploys it.
+
+    It belongs to no project, so that `deploy --prune` ignores it. Smoke tests and automatic
+    rollback are off, because the running version must match the source.
+    """
+    config = function.config
+    if not function.settings.keys() & {"replicas", "scale"}:
+        config = config.changed(scale=None, replicas=1)
+    elif config.scale is None and not config.replicas:
+        warn(f"{config.name} runs with one replica, because none would serve no calls")
+        config = config.changed(replicas=1)
+    if is_local:
+        config = _without_swarm_settings(config, function.settings, warn)
+    config = config.changed(watch=0, checks=(), labels=config.labels | {OWNER_LABEL: owner})
+    return function._replace(config=config, settings={}, project="")
+
+
+def _without_swarm_settings(
+    config: FunctionConfig, given: Collection[str], warn: Warn
+) -> FunctionConfig:
+    """Drop what only a swarm can enforce, so that production's file also works on this machine."""
+    values = config.non_defaults()
+    fields = [row.field for row in SETTINGS.values() if row.swarm_only_hint and row.field in values]
+    if named := [field for field in fields if field in given]:
+        warn(
+            f"{config.name} runs without {', '.join(named)}, which the local backend doesn't "
+            "support. `--backend swarm` applies all settings"
+        )
+    return _with_defaults(config, fields)
+
+
+def beside_production(
+    function: DesiredFunction, flags: Collection[str], warn: Warn
+) -> DesiredFunction:
+    """Return a function for a run under another name on a swarm, where production may run, too.
+
+    The settings that only production should have are dropped, unless they are in `flags`.
+    """
+    values = function.config.non_defaults()
+    marked = (row.field.partition(".")[0] for row in SETTINGS.values() if row.is_for_production)
+    fields = [field for field in dict.fromkeys(marked) if field in values and field not in flags]
+    if fields:
+        warn(
+            f"{function.name} runs without these settings of funker.yaml, which are production's: "
+            f"{', '.join(fields)}. Options can set them"
+        )
+    return function._replace(config=_with_defaults(function.config, fields))
+
+
+def _with_defaults(config: FunctionConfig, fields: Collection[str]) -> FunctionConfig:
+    kept = config.model_fields_set.difference(fields)
+    return FunctionConfig(**{name: value for name, value in config if name in kept})
+
+
+def with_suffix(name: str, suffix: str) -> str:
+    return f"{name[: _MAX_NAME_LENGTH - len(suffix)]}{suffix}"
+
+
+def free_suffix(
+    functions: Sequence[DesiredFunction], others: Mapping[str, FunctionSpec], current: str
+) -> str:
+    """Return a suffix with which no function gets a name or an address of `others`.
+
+    That is `current` if possible, so that URLs stay the same. Otherwise it is `-dev`, `-dev2` and
+    so on.
+    """
+    taken_addresses = {address for spec in others.values() for address in spec.addresses}
+
+    def is_free(suffix: str) -> bool:
+        return not any(
+            function.name in others or taken_addresses.intersection(function.config.addresses)
+            for function in on_this_machine(functions, suffix, others)
+        )
+
+    numbered = (f"-{_ENVIRONMENT}{number}" for number in range(2, len(others) + 3))
+    candidates = itertools.chain((current, f"-{_ENVIRONMENT}"), numbered)
+    return next(filter(is_free, candidates), current)
+
+
+def on_this_machine(
+    functions: Sequence[DesiredFunction],
+    suffix: str,
+    others: Mapping[str, FunctionSpec],
+    warn: Warn = str,
+) -> list[DesiredFunction]:
+    """Return the functions with addresses that lead to this machine.
+
+    With a `suffix`, they run beside the deployed functions `others`: they call each other instead
+    of those, and leave them their custom domains and their schedules.
+    """
+    label = _environment_label(functions, suffix) if suffix else {}
+    first_by_host: dict[str, str] = {}
+    result = []
+    for function in functions:
+        config = function.config.changed(
+            name=with_suffix(function.name, suffix), labels=function.config.labels | label
+        )
+        if address := config.address:
+            # Functions that share a host keep sharing one, since pages call the others by path.
+            alias = previews.placeholder_host(first_by_host.setdefault(address.host, config.name))
+            if suffix or not address.host.endswith(previews.PLACEHOLDER_DOMAIN):
+                addresses = [address._replace(host=alias), *([] if suffix else config.addresses)]
+                config = config.changed(**previews.address_settings(addresses), http_redirect=False)
+        deployed = others.get(function.name)
+        schedule = config.triggers.schedule
+        if schedule and deployed and deployed.triggers.schedule == schedule:
+            warn(f"{config.name} runs without its schedule, which {deployed.name} already follows")
+            config = config.changed(triggers=config.triggers.model_copy(update={"schedule": ""}))
+        result.append(function._replace(config=config))
+    return result
+
+
+def _environment_label(functions: Sequence[DesiredFunction], suffix: str) -> dict[str, str]:
+    """Return the label with which the functions' calls to each other reach the copies."""
+    keys = {function.key for function in functions}
+    if not functions:
+        return {}
+    if selected := environments.read(functions[0].config.labels):
+        if not keys.issuperset(selected.names):
+            return {}  # calls to the environment's other functions must not reach production
+        suffix = selected.suffix + suffix
+    return EnvironmentLabel("", _ENVIRONMENT, suffix, names=tuple(sorted(keys))).label()

@@ -1,0 +1,197 @@
+"""Resolves a command's arguments to functions and their settings.
+
+Every command that takes a source or a project's function goes through `select_functions`, so all of
+them see the same settings:
+
+    no argument              all functions of the project, or else the function in this directory
+    a name or path           that function of the project, with the settings of the project's file
+    a project's directory    its function of the same name, or else all its functions
+    any other source         one function, with the settings of the funker.yaml in its directory
+
+Flags override the files.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from funker.cli import output
+from funker.cli.exit_codes import UsageError
+from funker.cli.projects import is_source, project_of
+from funker.protocol.errors import FunkerError
+
+if TYPE_CHECKING:
+    from funker.project.reader import DesiredFunction, Project
+
+
+class Request(NamedTuple):
+    """What the user has typed to select functions."""
+
+    #: The command's usage line, for errors.
+    usage: str
+    #: Functions of the project, or a source and optionally its name. With `image`, only the name.
+    arguments: Sequence[str] = ()
+    #: The settings from flags.
+    flags: Mapping[str, Any] = {}
+    #: The name from an option, which also renames a function of the project.
+    name: str | None = None
+    image: str | None = None
+    file: Path | None = None
+    environment: str | None = None
+
+
+class Selection(NamedTuple):
+    functions: tuple[DesiredFunction, ...]
+    #: None for a single function outside of a project.
+    project: Project | None = None
+    #: False if all functions of the project are selected because the user has named none.
+    is_named: bool = True
+
+    @property
+    def left_out(self) -> list[str]:
+        """The names of the project's functions that aren't selected."""
+        keys = {function.key for function in self.functions}
+        others = self.project.functions if self.project else ()
+        return [function.name for function in others if function.key not in keys]
+
+    def only(self) -> DesiredFunction:
+        """Return the function, for commands that take one. Raises `UsageError` for several."""
+        if len(self.functions) != 1:
+            names = ", ".join(function.key for function in self.functions) or "none"
+            raise UsageError("this command takes one function", hint=f"Name one of these: {names}.")
+        return self.functions[0]
+
+
+def select_functions(
+    request: Request,
+    *,
+    is_strict: bool = False,
+    project_flag: str = "",
+    kept: Callable[[str], Mapping[str, Any]] | None = None,
+    warn: Callable[[str], object] = output.warn,
+) -> Selection:
+    """Return the selected functions. Raises `UsageError`, `SpecError` or `FileError`.
+
+    `--file` and `--environment` may come from variables that were set for `deploy`. So unless
+    `is_strict` is set, a source outside of the project is only a warning. `project_flag` names an
+    option that is an error without a project. `kept` returns a single function's earlier settings,
+    given its name.
+    """
+    if not request.image and (selection := _from_project(request, warn, is_strict=is_strict)):
+        return _renamed(selection, request.name, warn)
+    if project_flag:
+        hint = "Run this in the project's directory, or add `--file`. `funker init` writes one."
+        raise UsageError(f"{project_flag} needs a project, and there is no funker.yaml", hint=hint)
+    function = _single_function(request, kept, warn)
+    if request.environment:
+        warn(f"the environment {request.environment} has no effect: no project has this function")
+    return Selection((function,))
+
+
+def image_basename(reference: str) -> str:
+    """Return the default function name for an image: `add` for `ghcr.io/me/add:1`."""
+    repository = reference.partition("@")[0].rpartition("/")[2]
+    return repository.partition(":")[0]
+
+
+def _from_project(
+    request: Request, warn: Callable[[str], object], *, is_strict: bool = True
+) -> Selection | None:
+    arguments = request.arguments
+    found = project_of(request.file, request.environment, arguments, request.flags, warn=warn)
+    if found is None:
+        return _from_other_project(request, warn) if len(arguments) == 1 else None
+    project, names = found
+    if not is_strict and project.names_of(arguments) is None and is_source(arguments[0]):
+        warn(f"{project.path} has no effect: {arguments[0]} isn't one of its functions")
+        return None
+    return Selection(project.select(names), project, is_named=bool(names))
+
+
+def _from_other_project(request: Request, warn: Callable[[str], object]) -> Selection | None:
+    """Select from the project in the directory that the argument names, if there is one.
+
+    Released versions deploy any directory that is a function under the directory's name. So a
+    project applies only where it keeps that name, or where the directory isn't a function.
+    """
+    from funker.images.source.git import default_name
+    from funker.project import discovery, reader
+
+    (source,) = request.arguments
+    if not os.path.isdir(source) or (file := reader.find(Path(source))) is None:  # noqa: PTH112
+        return None
+    is_root = file.parent.samefile(source)
+    if is_root and not discovery.is_function(Path(source), request.flags):
+        return _from_project(request._replace(file=file, arguments=()), warn)
+    names: Sequence[str] = ()
+    with contextlib.suppress(FunkerError):  # the directory doesn't depend on that file
+        project = reader.read_project(file, os.environ)
+        names = project.names_of([os.path.abspath(source)]) or ()  # noqa: PTH100
+    if is_root and (name := default_name(source)) in names:
+        return _from_project(request._replace(file=file, arguments=[name]), warn)
+    if names:
+        warn(
+            f"{source} doesn't get the settings that {file} has for it. To use them, run this in "
+            f"{file.parent}, or add `--file {file}`"
+        )
+    return None
+
+
+def _renamed(selection: Selection, name: str | None, warn: Callable[[str], object]) -> Selection:
+    if not name:
+        return selection
+    if len(selection.functions) != 1:
+        warn(f"--name {name} has no effect, because there are several functions")
+        return selection
+    (function,) = selection.functions
+    renamed = function._replace(config=function.config.changed(name=name))
+    return selection._replace(functions=(renamed,))
+
+
+def _single_function(
+    request: Request,
+    kept: Callable[[str], Mapping[str, Any]] | None,
+    warn: Callable[[str], object],
+) -> DesiredFunction:
+    from funker.project.reader import read_function
+
+    origin = _image_origin(request, request.image) if request.image else _source_origin(request)
+    earlier = kept(origin["name"]) if kept else {}
+    return read_function(origin, os.environ, flags=request.flags, earlier=earlier, warn=warn)
+
+
+def _image_origin(request: Request, image: str) -> dict[str, str]:
+    """Return the config fields `name` and `image`. Raises `UsageError`."""
+    if len(request.arguments) > 1:
+        raise UsageError(
+            f"{request.arguments[0]!r} and --image exclude each other",
+            hint="With --image, give only the function's name.",
+        )
+    for option in ("runtime", "command"):
+        if option in request.flags:
+            raise UsageError(f"--{option} and --image exclude each other")
+    name = request.name or next(iter(request.arguments), image_basename(image))
+    return {"image": image, "name": name}
+
+
+def _source_origin(request: Request) -> dict[str, str]:
+    """Return the config fields `name` and `source`. Raises `UsageError`."""
+    from funker.images.source.git import default_name
+    from funker.project.reader import function_settings_file
+
+    arguments = request.arguments or (["."] if function_settings_file(".") else [])
+    if not arguments:
+        raise UsageError("the source is missing", hint=f"Usage: {request.usage}")
+    path, *names = arguments
+    if len(names) > 1:
+        raise UsageError("too many arguments", hint=f"Usage: {request.usage}")
+    if not is_source(path) and ("/" in path or ":" in path):
+        raise UsageError(
+            f"no such directory: {path}",
+            hint=f"To deploy an existing image: funker deploy --image {path} NAME",
+        )
+    return {"source": path, "name": request.name or (names[0] if names else default_name(path))}

@@ -1,0 +1,108 @@
+"""Finds the directories that are functions, by the rules that a deploy applies."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from funker.images.errors import SourceError
+from funker.images.languages.programs import LANGUAGES
+from funker.images.source.entrypoint import Entry, find_entry
+from funker.project.reader import function_settings_file
+from funker.protocol.errors import FunkerError
+
+#: Directories of dependencies and build results. Hidden directories are skipped, too.
+_SKIPPED_DIRECTORIES = frozenset({"node_modules", "__pycache__", "venv", "site-packages"})
+#: Directories that are skipped only inside a function, where they come from its build.
+_BUILD_DIRECTORIES = frozenset({"vendor", "target", "build", "dist"})
+#: The directories below a function's own that may hold its handler.
+_HANDLER_DIRECTORIES = ("", "src/", "handler/", "src/handler/")
+#: Flags with which any directory may be a function.
+_ENTRY_FLAGS = ("command", "handler", "dockerfile")
+
+
+class _Enclosing(NamedTuple):
+    """The nearest function above a directory."""
+
+    directory: Path
+    #: None if only its funker.yaml says what it runs.
+    entry: Entry | None
+
+
+def is_function(directory: Path, flags: Mapping[str, Any]) -> bool:
+    """Whether a deploy with these flags finds something to run in the directory."""
+    return any(flag in flags for flag in _ENTRY_FLAGS) or _entry_of(directory) is not None
+
+
+def find_functions(root: Path, warn: Callable[[str], object]) -> Iterator[Path]:
+    """Yield the functions' directories at and below `root`. Calls `warn` for unreadable ones."""
+    visited: set[Path] = set()
+    pending: list[tuple[Path, _Enclosing | None]] = [(root, None)]
+    links: list[tuple[Path, _Enclosing | None]] = []
+    while pending or links:  # links come last, so that a function is listed under its own path
+        directory, enclosing = (pending or links).pop()
+        if (real_path := directory.resolve()) in visited:
+            continue
+        visited.add(real_path)
+        try:
+            children = sorted(filter(_is_searched, directory.iterdir()), reverse=True)
+            entry = _entry_of(directory)
+            if _has_settings(directory) or (entry and not _is_part(directory, entry, enclosing)):
+                yield directory
+                enclosing = _Enclosing(directory, entry)
+        except OSError as error:
+            warn(f"{directory} is left out: {error.strerror}")
+            continue
+        for child in children:
+            if child.is_symlink():
+                if not root.resolve().is_relative_to(child.resolve()):
+                    links.append((child, enclosing))
+            elif not (enclosing and child.name in _BUILD_DIRECTORIES) or _has_settings(child):
+                pending.append((child, enclosing))
+
+
+def _is_searched(path: Path) -> bool:
+    is_skipped = path.name.startswith(".") or path.name in _SKIPPED_DIRECTORIES
+    # Unlike the methods of `Path`, these don't raise for a directory without permissions.
+    return not is_skipped and os.path.isdir(path) and not os.path.exists(path / "pyvenv.cfg")  # noqa: PTH110, PTH112
+
+
+def _has_settings(directory: Path) -> bool:
+    try:
+        return function_settings_file(str(directory)) is not None
+    except FunkerError:  # reading the project reports the error, with its position
+        return True
+
+
+def _entry_of(directory: Path) -> Entry | None:
+    """Return what a deploy without options would run, or None."""
+    files = {
+        prefix + file.name: os.access(file, os.X_OK)
+        for prefix in _HANDLER_DIRECTORIES
+        for file in (directory / prefix).glob("*")
+        if file.is_file()
+    }
+    try:
+        return find_entry(directory, files, handler=None, runtime=None, command=None)
+    except SourceError:
+        return None
+
+
+def _is_part(directory: Path, entry: Entry, enclosing: _Enclosing | None) -> bool:
+    """Whether a directory that looks like a function is only a part of the enclosing one.
+
+    Examples are `src` with a handler.py, and `cmd/tool` with a main.go. Below a Dockerfile or a
+    manifest, which the root of any repository may have, other kinds of functions count.
+    """
+    if enclosing is None:
+        return False
+    outer = enclosing.entry
+    if outer is None or outer.file is not None:
+        return True
+    return bool(_languages(directory) & _languages(enclosing.directory)) and entry.file is None
+
+
+def _languages(directory: Path) -> set[str]:
+    return {language.name for language in LANGUAGES if (directory / language.file).is_file()}

@@ -1,0 +1,138 @@
+"""Each template goes through the commands of a first day, alone and inside a project."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from funker.cli.commands.new import Language
+from tests.integration.local.dev_process import dev_processes, request
+from tests.ports import free_port
+
+#: Seconds for a first build, which downloads and compiles the template's dependencies.
+BUILD_TIMEOUT_S = 300
+
+
+class Template(NamedTuple):
+    program: str
+    #: A replacement in a file, after which the response contains `Edited`.
+    edit: tuple[str, str, str]
+    test_command: str
+    #: None for a web app, which gets a GET.
+    body: str | None = "# Hello"
+
+
+PYTEST = "uv pip install -q --target .packages -r requirements.txt && PYTHONPATH=.packages pytest"
+NPM_TEST = "npm install --silent && npm test"
+NAME = '{"name": "Ada"}'
+TEMPLATES = {
+    "bash": Template("jq", ("handler.sh", "Hello", "Edited"), "bash test.sh", NAME),
+    "express": Template("node", ("server.mjs", "Hello", "Edited"), NPM_TEST, None),
+    "fastapi": Template("python3", ("main.py", "Hello", "Edited"), PYTEST, None),
+    "go": Template("go", ("main.go", "Convert(markdown", 'Convert([]byte("Edited")'), "go test"),
+    "java": Template(
+        "mvn", ("src/main/java/Handler.java", "Hello", "Edited"), "mvn -q -B test", NAME
+    ),
+    "javascript": Template("node", ("handler.mjs", "String(text)", "'Edited'"), NPM_TEST),
+    "php": Template(
+        "composer",
+        ("handler.php", "stream_get_contents(STDIN)", "'Edited'"),
+        "composer install -q && php test.php",
+    ),
+    "python": Template("python3", ("handler.py", "markdown(text)", "markdown('Edited')"), PYTEST),
+    "ruby": Template(
+        "bundle",
+        ("handler.rb", "$stdin.read", "'Edited'"),
+        "export BUNDLE_PATH=.gems && bundle install --quiet && bundle exec ruby test_handler.rb",
+    ),
+    "rust": Template(
+        "cargo", ("src/main.rs", "Parser::new(markdown)", 'Parser::new("Edited")'), "cargo test -q"
+    ),
+    "typescript": Template("node", ("handler.ts", "String(text)", "'Edited'"), NPM_TEST),
+}
+#: Settings in which a temporary function differs by design.
+TEMPORARY = ("labels", "watch", "scale")
+#: The cases of every run. `scripts/test release` has the others.
+ALWAYS = {("fastapi", "alone"), ("python", "project"), ("javascript", "project")}
+
+
+def test_the_table_has_every_template():
+    assert {*TEMPLATES} == {*Language}
+
+
+@pytest.mark.parametrize(
+    ("language", "layout"),
+    [
+        pytest.param(*case, marks=() if case in ALWAYS else pytest.mark.release)
+        for case in (
+            (language, layout) for language in TEMPLATES for layout in ("alone", "project")
+        )
+    ],
+)
+def test_from_a_template_to_a_second_deploy(machine, language, layout):
+    template = TEMPLATES[language]
+    machine.environ["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    if not shutil.which(template.program, path=machine.environ["PATH"]) and "CI" not in os.environ:
+        pytest.skip(f"there is no {template.program} on PATH")
+    root = machine.sources / "work"
+    root.mkdir()
+    source = root / "demo"
+    cwd, target = (source, ()) if layout == "alone" else (root, ("demo",))
+
+    def funker(*words, **options):
+        return machine.funker.ok(*words, **{"cwd": cwd, "timeout": BUILD_TIMEOUT_S, **options})
+
+    def settings(**variables):
+        """Return the settings of the running function that every command must apply."""
+        listed = json.loads(funker("inspect", "demo", "--json", env=variables).stdout)
+        details = listed[0] if isinstance(listed, list) else listed
+        return {name: value for name, value in details["settings"].items() if name not in TEMPORARY}
+
+    funker("new", "--lang", language, "demo", cwd=root)
+    with (source / "funker.yaml").open("a") as file:
+        file.write("timeout: 45s\n")
+    configured = json.loads(funker("config", "--json", cwd=source).stdout)["functions"]["demo"]
+    funker("init")
+    after_init = json.loads(funker("config", "--json").stdout)["functions"]
+    assert after_init == {"demo": configured | {"source": after_init["demo"]["source"]}}
+
+    # The tests install packages, so they get a copy.
+    copy = shutil.copytree(source, machine.sources / "copy")
+    subprocess.run(template.test_command, shell=True, cwd=copy, env=machine.environ, check=True)
+
+    headers = {"Content-Type": "application/json" if template.body == NAME else "text/plain"}
+    with dev_processes(machine.environ, machine.sources) as dev:
+        server = dev(*target, cwd=cwd)
+        server.url_of("demo", within=BUILD_TIMEOUT_S)
+        assert "Hello" in server.call("demo", template.body, headers=headers)
+        file, old, new = template.edit
+        with server.printing("demo is up again", within=BUILD_TIMEOUT_S):
+            (source / file).write_text((source / file).read_text().replace(old, new))
+        assert "Edited" in server.call("demo", template.body, headers=headers)
+        server.wait_for("Dashboard: ")
+        in_dev = settings(FUNKER_STATE_DIR=re.search(r"FUNKER_STATE_DIR=(\S+)", server.output)[1])
+
+    if template.body is not None:
+        assert "Edited" in funker("run", *target, "--call", template.body).stdout
+    else:
+        with dev_processes(machine.environ, machine.sources, command="run") as run:
+            assert "Edited" in run("-r", *target, cwd=cwd).call("demo")
+
+    funker("up", "--backend", "local", "--http", str(free_port()))
+    deployed = funker("deploy")
+    assert settings() == in_dev
+    assert (in_dev["timeout"], in_dev["hide_errors"]) == (45, True)
+    url = re.search(r"^  (http://\S+) +# demo: private", deployed.stderr, re.M)[1]
+    assert request(url, template.body, headers=headers)[0] == 401
+    assert "1 function unchanged" in funker("deploy").stderr
+
+    (source / file).write_text((source / file).read_text().replace("Edited", "Again"))
+    assert "# demo: public" in funker("deploy", "--public").stderr
+    status, text = request(url, template.body, headers=headers)
+    assert (status, "Again" in text) == (200, True), text

@@ -1,0 +1,97 @@
+"""How temporary functions differ from deployed ones."""
+
+import pytest
+
+from funker.cli.foreground import settings
+from funker.project.reader import DesiredFunction
+from funker.spec import FunctionConfig, environments
+from funker.spec.environments import EnvironmentLabel
+from funker.spec.export import with_implied_defaults
+from funker.spec.settings_table import SETTINGS
+from tests.unit.spec.test_settings_table import CASES, FILE, parsed
+
+
+def function(name, key=None, **given):
+    config = FunctionConfig(name=name, source=".", **with_implied_defaults(given))
+    return DesiredFunction(key or name, config, given, project="shop")
+
+
+def deployed(*functions):
+    return {f.name: f.config.with_image("sha256:0", name=f.name) for f in functions}
+
+
+@pytest.mark.parametrize("options", [case["options"] for case in CASES])
+def test_each_setting_is_kept_or_named_in_a_warning(options, monkeypatch):
+    monkeypatch.chdir(FILE.parent)
+    given = parsed(options).settings()
+    desired, warnings = function("add", **given), []
+    config = settings.as_temporary(desired, owner="me", is_local=True, warn=warnings.append).config
+    swarm_only = {row.field for row in SETTINGS.values() if row.swarm_only_hint}
+    assert not swarm_only & config.non_defaults().keys()
+    for field in given.keys() - {"watch", "labels"}:
+        is_kept = getattr(config, field) == getattr(desired.config, field)
+        assert is_kept or field in "".join(warnings)
+
+
+@pytest.mark.parametrize(
+    ("given", "replicas"), [({}, 1), ({"replicas": 0}, 1), ({"replicas": 3}, 3)]
+)
+def test_a_function_without_scaling_settings_has_one_replica(given, replicas):
+    temporary = settings.as_temporary(function("a", **given), owner="", is_local=False, warn=str)
+    assert (temporary.config.scale, temporary.config.replicas) == (None, replicas)
+    assert not temporary.project
+
+
+@pytest.mark.parametrize(
+    ("taken", "current", "suffix"),
+    [
+        ([], "", ""),
+        ([], "-dev", "-dev"),
+        ([function("other")], "", ""),
+        ([function("api")], "", "-dev"),
+        ([function("api"), function("web-dev")], "", "-dev2"),
+        ([function("other", http_host="shop.example.com")], "", "-dev"),
+    ],
+)
+def test_all_functions_get_a_suffix_if_a_name_or_address_is_taken(taken, current, suffix):
+    functions = [function("web", http_host="shop.example.com"), function("api")]
+    assert settings.free_suffix(functions, deployed(*taken), current) == suffix
+
+
+@pytest.mark.parametrize(
+    ("suffix", "hosts"), [("", "web.localhost,shop.example.com"), ("-dev", "web-dev.localhost")]
+)
+def test_functions_that_share_a_domain_share_a_host_on_this_machine(suffix, hosts):
+    functions = [
+        function("web", http_host="shop.example.com", http_redirect=True),
+        function("api", http_host="shop.example.com", http_path="/api"),
+    ]
+    web, api = (f.config for f in settings.on_this_machine(functions, suffix, {}))
+    assert (web.http_host, api.http_host, api.http_path) == (hosts, hosts, "/api")
+    assert not web.http_redirect
+
+
+@pytest.mark.parametrize(("schedule", "kept"), [("@daily", ""), ("@every 5s", "@every 5s")])
+def test_a_copy_doesn_t_repeat_the_deployed_function_s_runs(schedule, kept):
+    others = deployed(function("report", triggers={"schedule": "@daily"}))
+    copy = function("report", triggers={"schedule": schedule})
+    assert settings.on_this_machine([copy], "-dev", others)[0].config.triggers.schedule == kept
+
+
+@pytest.mark.parametrize(("keys", "suffix"), [(["a", "b"], "-qa-dev"), (["a"], "-qa")])
+def test_a_copy_in_an_environment_never_calls_production(keys, suffix):
+    label = EnvironmentLabel("shop", "qa", "-qa", names=("a", "b")).label()
+    functions = [function(f"{key}-qa", key) for key in keys]
+    functions = [f._replace(config=f.config.changed(labels=label)) for f in functions]
+    copy = settings.on_this_machine(functions, "-dev", {})[0]
+    environment = environments.read(copy.config.labels)
+    assert (copy.name, environment.suffix, environment.names) == ("a-qa-dev", suffix, ("a", "b"))
+
+
+def test_a_run_on_a_swarm_gets_production_s_data_and_domain_only_from_flags():
+    given = {"public": True, "http_host": "a.example", "release_command": "migrate", "timeout": 5}
+    given |= {"mounts": ["type=volume,source=db,target=/db"], "triggers": {"schedule": "@daily"}}
+    warnings = []
+    config = settings.beside_production(function("a", **given), ["public"], warnings.append).config
+    assert config.non_defaults().keys() & given.keys() == {"public", "timeout"}
+    assert "mounts, release_command, triggers, http_host" in warnings[0]
