@@ -8,6 +8,10 @@ A code block is one of these:
   `...` matches any text. IDs, times, sizes of memory, widths of columns and lengths of bars may
   differ. If the output has a line `error: ...`, the command has to fail. With `^C` at the end, the
   reader interrupts the command after this output.
+- `console running`: a terminal whose command keeps running during the following steps. The first
+  such block has the `$ command`. Each block has output that the reader waits for, and the last one
+  ends with `^C`.
+- `text tree`: a directory as `tree` draws it. The reader's directory has exactly these files.
 - Any other `python` block is a program to run. The comment after a `print(...)` is the expected
   output.
 
@@ -27,6 +31,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 QUICKSTART = ROOT / "docs/quickstart.md"
+TUTORIAL = ROOT / "docs/tutorial.md"
 
 
 def _has_examples(page: Path) -> bool:
@@ -37,6 +42,7 @@ def _has_examples(page: Path) -> bool:
 
 #: Guides with `funker down` come last, so that the tests start fewer controllers.
 PAGES = [
+    TUTORIAL,
     QUICKSTART,
     ROOT / "README.md",
     *(page for page in sorted((ROOT / "docs/reference").glob("*.md")) if _has_examples(page)),
@@ -57,7 +63,10 @@ NEEDS = {
     "stack": "It is a part of the reader's stack. test_label_examples.py checks its labels.",
 }
 
-_BLOCK = re.compile(r"^( *)```(\w*)(?: +needs=(\w+))?\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
+_BLOCK = re.compile(
+    r"^( *)```(console running|text tree|\w*)(?: +needs=(\w+))?\n(.*?)^\1```$",
+    re.MULTILINE | re.DOTALL,
+)
 _PATH = re.compile(r"(?:#|//|<!--|<\?php //) ((?:[\w-]*[./])+[\w.-]+)(?: -->)?\n")
 _HEREDOC = re.compile(r"<<-?\s*['\"]?(\w+)")
 _PRINTED = re.compile(r"^ *print\(.*\)  # (.+)$", re.MULTILINE)
@@ -91,6 +100,23 @@ class Type(Step):
     @property
     def fails(self) -> bool:
         return re.search(r"^error: ", self.output, re.MULTILINE) is not None
+
+
+@dataclass(frozen=True)
+class Watch(Step):
+    """Waits for output in the terminal whose command keeps running."""
+
+    #: The command to start first. Empty if it runs already.
+    command: str
+    output: str
+
+
+@dataclass(frozen=True)
+class Tree(Step):
+    """Compares a directory with the page's drawing of it."""
+
+    directory: str
+    files: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -164,10 +190,27 @@ def _steps(block: re.Match[str], line: int) -> Iterator[Step]:
         yield Write(line, path[1], text)
     elif language == "console":
         yield from _typed(text, line)
+    elif language == "console running":
+        first, _, rest = text.partition("\n")
+        command, output = (first[2:], rest) if first.startswith("$ ") else ("", text)
+        yield Watch(line, command, output.strip("\n"))
+    elif language == "text tree":
+        yield _tree(text, line)
     elif language == "python":
         yield Run(line, text)
     else:
         raise AssertionError(f"line {line}: neither a file nor anything that runs: ```{language}")
+
+
+def _tree(text: str, line: int) -> Tree:
+    """Read the output of `tree -F`. A comment may follow each name."""
+    parents: list[str] = []
+    files = set()
+    for lines, name in re.findall(r"^(.*)[├└]── (\S+)", text, re.MULTILINE):
+        parents[len(lines) // 4 :] = [name]  # each level is indented by four columns
+        if not name.endswith("/"):
+            files.add("".join(parents))
+    return Tree(line, text.split()[0], frozenset(files))
 
 
 def _typed(text: str, line: int) -> Iterator[Type]:

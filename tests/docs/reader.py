@@ -13,7 +13,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import NamedTuple
 
-from tests.docs.pages import Run, Step, Type, Write, shows
+from tests.docs.pages import Run, Step, Tree, Type, Watch, Write, shows
 from tests.warm_python import FUNKER, IS_ENABLED, loaded
 
 #: Seconds until a test gives up waiting. No step takes nearly as long.
@@ -37,6 +37,40 @@ class Said(NamedTuple):
 
     def __str__(self) -> str:
         return f"status {self.status}\n--- stdout\n{self.stdout}\n--- stderr\n{self.stderr}"
+
+
+class _Terminal:
+    """A command that runs until the reader interrupts it."""
+
+    def __init__(self, command: str, process: int, notes: Path) -> None:
+        self._command = command
+        self._process = process
+        self._notes = notes
+        self._seen = Said(None, "", "")
+
+    def wait_for(self, where: str, output: str) -> None:
+        """Wait until what the command has printed since the last wait matches `output`."""
+        give_up = time.monotonic() + PATIENCE
+        while True:
+            is_running = _lives(self._process)
+            said = _read(self._notes)
+            stdout = said.stdout.removeprefix(self._seen.stdout)
+            stderr = said.stderr.removeprefix(self._seen.stderr)
+            if shows(output, stdout) or shows(output, stderr):
+                self._seen = said
+                return
+            assert is_running, f"{where}: {self._command} has ended\n{said}"
+            assert time.monotonic() < give_up, f"{where}: {self._command}\n{said}"
+            time.sleep(0.02)
+
+    def interrupt(self, where: str) -> None:
+        give_up = time.monotonic() + PATIENCE
+        while _lives(self._process):  # like a reader, press Ctrl-C again if nothing happens
+            assert time.monotonic() < give_up, f"{where}: {self._command}: Ctrl-C doesn't end it"
+            os.kill(self._process, signal.SIGINT)
+            again = time.monotonic() + 3.0
+            while _lives(self._process) and time.monotonic() < again:
+                time.sleep(0.02)
 
 
 class Reader:
@@ -77,6 +111,7 @@ class Reader:
         os.close(steps)
         os.close(ended)
         self._typed = 0
+        self._terminal: _Terminal | None = None
 
     def __enter__(self) -> Reader:
         return self
@@ -102,6 +137,10 @@ class Reader:
                     file.write_text(self._known(text))
                 case Type(command=command, output=output):
                     self._type(where, command, output, fails=step.fails)
+                case Watch(command=command, output=output):
+                    self._watch(where, self._known(command), self._known(output))
+                case Tree(directory=directory, files=files):
+                    assert _files_in(self.directory / directory) == files, where
                 case Run(code=code):
                     program = self._notes / "program.py"
                     program.write_text(self._known(code))
@@ -110,7 +149,9 @@ class Reader:
     def _type(self, where: str, command: str, output: str, *, fails: bool) -> None:
         command, output = self._known(command), self._known(output)
         if output.endswith("^C"):
-            self._interrupt(where, command, output.removesuffix("^C"))
+            terminal = self._start(command)
+            terminal.wait_for(where, f"...{output.removesuffix('^C')}")
+            terminal.interrupt(where)
             return
         said = self._say(command)
         assert (said.status != 0) == fails, f"{where}: {command}\n{said}{self._beside()}"
@@ -134,23 +175,24 @@ class Reader:
             status += os.read(self._ended, 1) or b"-1\n"
         return _read(step, int(status))
 
-    def _interrupt(self, where: str, command: str, output: str) -> None:
-        """Run the command until its output ends with `output`, then press Ctrl-C."""
-        notes = self._notes / f"interrupted-{self._typed + 1}"
+    def _start(self, command: str) -> _Terminal:
+        """Start a command, and let it run."""
+        notes = self._notes / f"running-{self._typed + 1}"
         for end in ("out", "err"):
             Path(f"{notes}.{end}").touch()
         self._say(f"{command} >>'{notes}.out' 2>>'{notes}.err' &")
-        process = int(self._say("echo $!").stdout)
-        give_up = time.monotonic() + PATIENCE
-        while not any(shows(f"...{output}", each) for each in _read(notes)[1:]):
-            assert time.monotonic() < give_up, f"{where}: {command}\n{_read(notes)}"
-            time.sleep(0.02)
-        while _lives(process):  # like a reader, press Ctrl-C again if nothing happens
-            assert time.monotonic() < give_up, f"{where}: {command}: Ctrl-C doesn't end it"
-            os.kill(process, signal.SIGINT)
-            again = time.monotonic() + 3.0
-            while _lives(process) and time.monotonic() < again:
-                time.sleep(0.02)
+        return _Terminal(command, int(self._say("echo $!").stdout), notes)
+
+    def _watch(self, where: str, command: str, output: str) -> None:
+        if command:
+            assert self._terminal is None, f"{where}: the previous command still runs"
+            self._terminal = self._start(command)
+        assert self._terminal is not None, f"{where}: no command runs"
+        if shown := output.removesuffix("^C").strip("\n"):
+            self._terminal.wait_for(where, f"...{shown}...")
+        if output.endswith("^C"):
+            self._terminal.interrupt(where)
+            self._terminal = None
 
     def _next(self, command: str) -> Path:
         self._typed += 1
@@ -158,6 +200,12 @@ class Reader:
         step.write_text(f"{command}\n")
         os.write(self._steps, f"{step}\n".encode())
         return step
+
+
+def _files_in(directory: Path) -> set[str]:
+    """Return the relative paths of all files, except for the caches of Python and pytest."""
+    files = [path.relative_to(directory) for path in directory.rglob("*") if path.is_file()]
+    return {str(file) for file in files if not {"__pycache__", ".pytest_cache"} & {*file.parts}}
 
 
 def _lives(process: int) -> bool:

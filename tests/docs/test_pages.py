@@ -10,13 +10,23 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.docs.pages import NEEDS, PAGES, ROOT, Type, Write, name_of, sections
+from tests.docs.pages import (
+    NEEDS,
+    PAGES,
+    QUICKSTART,
+    ROOT,
+    TUTORIAL,
+    Type,
+    Write,
+    name_of,
+    sections,
+)
 from tests.docs.reader import Reader, ports
 from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
 
 PROGRAM = (ROOT / "funker", ROOT / "runtime" / "python")
-FIRST_PAGES = (ROOT / "README.md", ROOT / "docs" / "quickstart.md")
+FIRST_PAGES = (ROOT / "README.md", QUICKSTART, TUTORIAL)
 STREAMS = ROOT / "docs" / "guides" / "streams.md"
 TROUBLESHOOTING = ROOT / "docs" / "guides" / "troubleshooting.md"
 
@@ -63,6 +73,7 @@ def test_a_page_works_as_it_is_written(page: Path, machine: Machine, place: Path
     if page not in FIRST_PAGES:  # the other pages assume a running controller
         steps.insert(0, Type(0, "funker up --backend local"))
     numbers = {8080: int(machine.environ["FUNKER_HTTP"].rpartition(":")[2])}
+    numbers[8090] = numbers[8080]  # `funker dev` listens at FUNKER_HTTP, too
     numbers |= {port: free_port() for port in (5570, 8000, 8443)}
 
     def known(text: str) -> str:

@@ -16,11 +16,24 @@ DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 OF_THE_PAGE = {"me", "invite", "invite_to_app", "tools"}
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
-def test_links_lead_to_files_that_are_there(document: Path) -> None:
+def linked_files(document: Path) -> set[Path]:
     text = document.read_text(encoding="utf-8")
     targets = re.findall(r"\]\((?!https?:|mailto:|#)([^)#\s]+)", text)
-    assert [to for to in targets if not (document.parent / to).exists()] == []
+    return {(document.parent / to).resolve() for to in targets}
+
+
+@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
+def test_links_lead_to_files_that_are_there(document: Path) -> None:
+    assert [file for file in linked_files(document) if not file.exists()] == []
+
+
+def test_the_index_lists_every_page() -> None:
+    index = ROOT / "docs/README.md"
+    assert set(index.parent.rglob("*.md")) - linked_files(index) == {index}
+
+
+def test_the_readme_leads_to_the_tutorial_and_the_index() -> None:
+    assert {ROOT / "docs/tutorial.md", ROOT / "docs/README.md"} <= linked_files(ROOT / "README.md")
 
 
 def test_the_protocol_page_has_each_field_of_each_message() -> None:
