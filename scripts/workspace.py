@@ -97,8 +97,8 @@ def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     kept = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     if CERTIFICATES.exists():
         kept = dict.fromkeys(CERTIFICATE_VARIABLES, str(CERTIFICATES)) | kept
-    path = f"{BIN}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
-    return {**kept, "PATH": path, "VIRTUAL_ENV": str(VENV), **(extra or {})}
+    variables = {**kept, "VIRTUAL_ENV": str(VENV), **(extra or {})}
+    return variables | {"PATH": f"{BIN}{os.pathsep}{variables.get('PATH', os.defpath)}"}
 
 
 @contextmanager

@@ -209,6 +209,8 @@ class PreparedImage:
     platform: str = ""
     #: Options to suggest if the replicas fail to start, like `--user root`.
     startup_hints: tuple[str, ...] = ()
+    #: The port of a web server whose image got the runtime. It may be the image's exposed port.
+    port: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,13 +13,13 @@ from funker.backends.models import PreparedImage
 from funker.deploy import typed_schema
 from funker.images.errors import SourceError
 from funker.images.source import git
-from funker.images.source.build_options import BuildOptions
 from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
-from funker.spec.parse.build_options import DOCKERFILE_FIELDS, parse_build_arg, parse_build_secret
+from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions
 from funker.spec.settings_table import SETTINGS
+from funker.spec.web_defaults import with_server_defaults
 
 
 def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
@@ -36,7 +36,7 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
         handler=config.handler or None,
         runtime=config.runtime,
         command=config.command,
-        options=_build_options(config),
+        options=BuildOptions.from_fields(dict(config), os.environ, warn=report_warning),
     )
     if config.port is None:
         return source
@@ -46,22 +46,6 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
             hint="Name the command that starts the web server: `--command 'python3 app.py'`.",
         )
     return replace(source, port=config.port)
-
-
-def _build_options(config: FunctionConfig) -> BuildOptions:
-    args: dict[str, str] = {}
-    for name, value in map(parse_build_arg, config.build_args):
-        if value is None and name not in os.environ:
-            report_warning(f"--build-arg: the variable {name} isn't set and is left out")
-        else:
-            args[name] = os.environ[name] if value is None else value
-    return BuildOptions(
-        dockerfile=config.dockerfile or "",
-        args=args,
-        target=config.target or "",
-        secrets=tuple(map(parse_build_secret, config.build_secrets)),
-        pull=config.pull,
-    )
 
 
 def without_build_settings(config: FunctionConfig) -> FunctionConfig:
@@ -92,6 +76,11 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
     signature = signature_of(source, config)
     image = _prepare_image(config, source, backend)
+    if config.port is None and image.port is not None:
+        report_warning(f"no port is set, so this is a web app on its exposed port, {image.port}")
+        config = _as_web_app(config, image.port)
+        source = source and replace(source, port=image.port)
+        signature = signature_of(source, config)
     if source is not None and signature.is_typed and not config.parameters:
         schema = typed_schema.schema_of(source, image, backend, env=config.env)
         signature = signature._replace(schema=schema, types={} if schema else signature.types)
@@ -102,6 +91,12 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
     return config.changed(labels=config.labels | startup_hints.label(untried_hints)).with_image(
         image.image, name=name, image_name=image.image_name, platform=image.platform
     )
+
+
+def _as_web_app(config: FunctionConfig, port: int) -> FunctionConfig:
+    """Return the config that `--port` would have given. Raises `SpecError`."""
+    explicit = {name: value for name, value in config if name in config.model_fields_set}
+    return FunctionConfig(**with_server_defaults(explicit | {"port": port}))
 
 
 def _prepare_image(

@@ -7,7 +7,12 @@ dockerfiles       generated Dockerfiles, and the scripts that run in their image
 plan              an image's tag and labels, computed before the build (pure)
 builder           runs builds on the Docker engine
 build_log         parses the engine's build output (pure)
-errors            `SourceError`
+buildx            builds a user's Dockerfile with BuildKit
+buildx_log        parses the output of buildx (pure)
+custom_image      builds or finds the image of a source with its own Dockerfile
+base_images       identifies and pulls the images that a build starts from
+references        the parts of an image's name (pure)
+errors            `SourceError` and `BuildError`
 registry          pushes and pulls images
 runtime           the runtime files that every replica needs, and their version
 runtime_upgrade   upgrades the runtime in an image without its source

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 #: Number of output lines shown for a failed step. Package managers print the cause last.
@@ -25,8 +25,8 @@ _BUILDER_NOISE = re.compile(
     r" ?---> |Removing intermediate container |Successfully (?:built|tagged) "
 )
 NO_BUILDKIT_HINT = (
-    "Images are built without BuildKit. Take its extensions out of the Dockerfile, or build the "
-    "image with `docker build` and deploy that."
+    "Funker uses BuildKit if `docker buildx version` works on this machine, and FUNKER_BUILDER "
+    "isn't `classic`. Install Docker's buildx plugin."
 )
 
 
@@ -58,7 +58,7 @@ class BuildLog:
             self.step = match[1]
             self.command = match[2].strip()
             self._output.clear()
-            yield f"  step {self.step}: {_shorten(self.command)}"
+            yield describe_step(self.step, self.command)
 
     def tail(self) -> str:
         """Return the last lines of the current step's output."""
@@ -70,19 +70,31 @@ class BuildLog:
         output = self.tail()
         # The engine's error repeats the full command, so show only its exit code.
         reason = f"exit code {self.exit_code}" if self.exit_code is not None else self.error
-        head = f"step {self.step} of the build failed: {reason}" if self.step else reason
-        parts = [head, f"  {self.command}"] if self.command else [head]
-        return "\n".join([*parts, *(f"  | {line}" for line in output.splitlines())])
+        return describe_failure(self.step, self.command, reason, output.splitlines())
 
     def hint(self) -> str:
         """Return a hint for the error, or "" if there is none."""
         return NO_BUILDKIT_HINT if "BuildKit" in self.error else ""
 
     def _record_line(self, line: str) -> None:
-        # Progress bars overwrite their line with CR. Keep only the final state.
-        line = _COLOUR.sub("", line).rstrip().rpartition("\r")[2].rstrip()
+        line = visible_text(line)
         if line and not _BUILDER_NOISE.match(line):
             self._output.append(line)
+
+
+def describe_step(step: str, command: str) -> str:
+    return f"  step {step}: {_shorten(command)}"
+
+
+def describe_failure(step: str, command: str, reason: str, output: Iterable[str]) -> str:
+    head = f"step {step} of the build failed: {reason}" if step else reason
+    parts = [head, f"  {command}"] if command else [head]
+    return "\n".join([*parts, *(f"  | {line}" for line in output)])
+
+
+def visible_text(line: str) -> str:
+    """Return a line without colours. Of a progress bar, which uses CR, keep the final state."""
+    return _COLOUR.sub("", line).rstrip().rpartition("\r")[2].rstrip()
 
 
 def error_of(message: Mapping[str, Any]) -> str:

@@ -1,19 +1,21 @@
 """Builds a function's image on the Docker engine.
 
 `funker.images.dockerfiles` defines what an image contains. This module sends the build context to
-the engine and translates its errors. It uses the classic builder instead of BuildKit, because that
-works through the API of every engine and needs no local `docker` command.
+the engine and translates its errors. Generated Dockerfiles use the classic builder, which works
+through the API of every engine and needs no local `docker` command. A user's Dockerfile is built
+with BuildKit if the plan has a `buildx`.
 """
 
 from __future__ import annotations
 
 import io
 import os
+import secrets
 import tarfile
 import tempfile
 import threading
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, Any
@@ -23,34 +25,30 @@ from docker.errors import APIError, DockerException, ImageNotFound
 from requests.exceptions import RequestException
 
 from funker.images.build_log import NO_BUILDKIT_HINT, BuildLog
+from funker.images.buildx import Buildx
 from funker.images.dockerfiles import buildkit_features
 from funker.images.dockerfiles.custom_dockerfile import custom_image_problem, finish_dockerfile
 from funker.images.dockerfiles.function_dockerfile import base_language, context, plan_function
 from funker.images.dockerfiles.runtime_dockerfile import plan_runtime
+from funker.images.errors import BaseImageError, BuildError
+from funker.images.files.dockerignore import DOCKERIGNORE
 from funker.images.files.selection import SourceFile
 from funker.images.languages.language_versions import DEFAULT_BASE, has_newer_python
-from funker.images.plan import Plan
+from funker.images.plan import Plan, repository
 from funker.images.runtime import runtime_files
 from funker.images.source.reader import Source, check_syntax, read_source
 from funker.progress_log import report_progress, report_warning
-from funker.protocol.errors import FunkerError
+from funker.spec.parse.build_options import BASE_ARGUMENT
 
 #: Fixed modification time (1980-01-01) of all files in a build context, for reproducible layers. It
 #: isn't 0 because zip files can't store times before 1980.
 FIXED_MTIME = 315532800
 
+#: The name of a user's Dockerfile in the context of the classic builder.
+_HIDDEN_DOCKERFILE = ".funker.Dockerfile"
+
 #: Held while building a runtime image, so that parallel deploys don't build it twice.
 _RUNTIME_BUILD_LOCK = threading.Lock()
-
-
-class BuildError(FunkerError):
-    """Raised when an image can't be built."""
-
-    exit_code = 1
-
-
-class BaseImageError(BuildError):
-    """Raised when the base image is missing and can't be pulled."""
 
 
 @dataclass(frozen=True)
@@ -59,9 +57,8 @@ class Image:
     tag: str  # funker/NAME:HASH, or the caller's own tag
     name: str
     platform: str  # like linux/amd64
-    startup_hints: tuple[
-        str, ...
-    ] = ()  # startup hints: options to suggest if replicas fail to start
+    startup_hints: tuple[str, ...] = ()  # options to suggest if replicas fail to start
+    port: int | None = None  # of a web server whose image got the runtime
 
 
 @dataclass(frozen=True)
@@ -73,15 +70,23 @@ class BuildPlan:
     #: The plan of the runtime image, which all functions of this language share.
     runtime: Plan
     files: Mapping[str, bytes]
+    #: Builds a custom Dockerfile. None for the classic builder.
+    buildx: Buildx | None = None
+
+    def with_bases(self, identities: Sequence[str]) -> BuildPlan:
+        """Return the plan with a hash that covers the base images of a custom Dockerfile."""
+        return replace(self, plan=plan_function(self.source, self.runtime, identities))
 
 
-def plan_build(source: Source, *, docker: DockerClient, base: str | None = None) -> BuildPlan:
+def plan_build(
+    source: Source, *, docker: DockerClient, base: str | None = None, buildx: Buildx | None = None
+) -> BuildPlan:
     """Plan a source's image without building it.
 
     Raises `SourceError`, `BaseImageError` or `BuildError`.
     """
-    if source.has_custom_dockerfile:
-        _check_dockerfile(source)
+    if source.has_custom_dockerfile and buildx is None:
+        _check_for_classic_builder(source)
     base = base or DEFAULT_BASE
     with engine_errors(f"can't build {source.name}"):
         base_attrs = base_image(docker, base)
@@ -96,18 +101,22 @@ def plan_build(source: Source, *, docker: DockerClient, base: str | None = None)
             language=base_language(source),
         )
     plan = plan_function(source, runtime)
-    return BuildPlan(source, base, platform, plan, runtime, files)
+    return BuildPlan(source, base, platform, plan, runtime, files, buildx)
 
 
-def _check_dockerfile(source: Source) -> None:
+def _check_for_classic_builder(source: Source) -> None:
     """Raise `BuildError` if the classic builder can't build the Dockerfile as it is written."""
     text = source.dockerfile()
-    path = source.location / "Dockerfile"
+    path = source.dockerfile_path
     if feature := buildkit_features.unsupported_feature(text):
         hint = f"{feature.remedy} {NO_BUILDKIT_HINT}".lstrip()
         raise BuildError(f"{path}:{feature.line}: {feature.name} needs BuildKit", hint=hint)
+    if source.options.secrets:
+        raise BuildError("--build-secret needs BuildKit", hint=NO_BUILDKIT_HINT)
     for line, name, remedy in buildkit_features.empty_platform_arguments(text):
-        report_warning(f"{path}:{line}: {name} is empty, because only BuildKit sets it. {remedy}")
+        if name not in source.options.args:
+            problem = f"{name} is empty, because only BuildKit sets it"
+            report_warning(f"{path}:{line}: {problem}. {remedy}")
 
 
 def build(
@@ -139,7 +148,8 @@ def build_planned(planned: BuildPlan, *, docker: DockerClient) -> Image:
         if image is None:
             report_progress(f"building {plan.tag}")
             if source.has_custom_dockerfile:
-                image = _build_custom(planned, docker)
+                with built_dockerfile(planned, docker=docker) as attrs:
+                    image = finish_function(planned, attrs, docker=docker).id
             else:
                 ensure_runtime(docker, planned.runtime, planned.files, planned.base)
                 image = run(
@@ -202,25 +212,59 @@ def _build_args(source: Source) -> dict[str, str]:
     return {name: os.environ[name] for name in names if name in os.environ}
 
 
-def build_dockerfile(planned: BuildPlan, *, docker: DockerClient) -> str:
-    """Build the source's own Dockerfile, and return the image's ID. Raises `BuildError`."""
-    files = [(file.path, file) for file in planned.source.files]
-    with engine_errors(f"can't build {planned.source.name}"):
-        ensure_runtime(docker, planned.runtime, planned.files, planned.base)
-        return run(docker, files=files, buildargs={"FUNKER_BASE": planned.runtime.tag})
+def dockerfile_args(planned: BuildPlan) -> dict[str, str]:
+    """Return the build arguments of a custom Dockerfile."""
+    return {**planned.source.options.args, BASE_ARGUMENT: planned.runtime.tag}
 
 
-def _build_custom(planned: BuildPlan, docker: DockerClient) -> str:
+@contextmanager
+def built_dockerfile(planned: BuildPlan, *, docker: DockerClient) -> Iterator[Mapping[str, Any]]:
+    """Build the source's own Dockerfile, and yield the image's inspect result.
+
+    Afterwards the image may only remain as the parent of another. Raises `BuildError`.
+    """
+    source = planned.source
+    ensure_runtime(docker, planned.runtime, planned.files, planned.base)
+    if planned.buildx is None:
+        yield docker.images.get(_build_classic(planned, docker)).attrs
+        return
+    # Only a tag finds the image: with containerd's store, `--iidfile` has an ID that isn't listed.
+    tag = f"{repository(source.name)}/build:{secrets.token_hex(6)}"
+    try:
+        planned.buildx.build(source, args=dockerfile_args(planned), tag=tag)
+        yield docker.images.get(tag).attrs
+    finally:  # the image lacks the label by which unused images are found
+        with suppress(DockerException, RequestException):
+            docker.api.remove_image(tag)
+
+
+def _build_classic(planned: BuildPlan, docker: DockerClient) -> str:
+    source = planned.source
+    files = {file.path: file for file in source.context_files()}
+    # The engine removes the Dockerfile and .dockerignore from the context if that file lists them.
+    ignore_file = files.pop(DOCKERIGNORE, None)
+    patterns = ignore_file.read() if ignore_file else DOCKERIGNORE.encode()
+    return run(
+        docker,
+        extra={
+            _HIDDEN_DOCKERFILE: source.dockerfile_bytes(),
+            DOCKERIGNORE: patterns + f"\n{_HIDDEN_DOCKERFILE}\n".encode(),
+        },
+        files=files.items(),
+        buildargs=dockerfile_args(planned),
+        path=_HIDDEN_DOCKERFILE,
+        target=source.options.target or None,
+    )
+
+
+def finish_function(planned: BuildPlan, attrs: Mapping[str, Any], *, docker: DockerClient) -> Image:
+    """Build the function's image from the result of `built_dockerfile`. Raises `BuildError`."""
     source = planned.source
     plan = planned.plan
-    runtime = planned.runtime
-    image = build_dockerfile(planned, docker=docker)
-    attrs = inspect_image(docker, image)
-    assert attrs is not None
     config = attrs["Config"]
-    problem = custom_image_problem(config, runtime, source)
+    problem = custom_image_problem(config, planned.runtime, source)
     if problem is not None:
-        raise BuildError(f"{source.location / 'Dockerfile'}: {problem[0]}", hint=problem[1])
+        raise BuildError(f"{source.dockerfile_path}: {problem[0]}", hint=problem[1])
     if config.get("Volumes"):
         report_warning(f"VOLUME {' '.join(config['Volumes'])} creates a volume for every call")
     finish = finish_dockerfile(
@@ -230,7 +274,8 @@ def _build_custom(planned: BuildPlan, docker: DockerClient) -> str:
         port=source.port,
         runtime=source.runtime,
     )
-    return run(docker, dockerfile=plan.labelled(f"FROM {image}\n{finish}"), tag=plan.tag)
+    image = run(docker, dockerfile=plan.labelled(f"FROM {attrs['Id']}\n{finish}"), tag=plan.tag)
+    return Image(image, plan.tag, source.name, planned.platform)
 
 
 def run(
@@ -241,8 +286,10 @@ def run(
     files: Iterable[tuple[str, SourceFile]] = (),
     tag: str | None = None,
     buildargs: dict[str, str] | None = None,
+    path: str | None = None,
+    target: str | None = None,
 ) -> str:
-    """Build `dockerfile`, or the `Dockerfile` among `files`, and return the image's id."""
+    """Build `dockerfile`, or the one at `path` in the context, and return the image's id."""
     log = BuildLog()
     # Spool sources to disk, because they may not fit in memory. Builds without a source stay in
     # memory, because the reconciler runs them and has no writable disk.
@@ -258,6 +305,8 @@ def run(
             forcerm=True,
             tag=tag,
             buildargs=buildargs,
+            dockerfile=path,
+            target=target,
         )
         for message in messages:
             for line in log.feed(message):

@@ -84,11 +84,11 @@ def _upload(image: Image, target: str, version: str, docker: DockerClient) -> tu
 def find_pushed(name: str, registry: str, version: str, *, docker: DockerClient) -> str:
     """Return `REGISTRY/NAME@sha256:...` if the registry has this version, or ""."""
     target = _target(name, registry)
-    digest = _remote_digest(docker, f"{target}:{version}")
+    digest = remote_digest(docker, f"{target}:{version}")
     return f"{target}@{digest}" if digest else ""
 
 
-def pull(reference: str, *, docker: DockerClient, idle_timeout_s: float) -> None:
+def pull(reference: str, *, docker: DockerClient, idle_timeout_s: float = 60.0) -> None:
     """Pull an image. Raises `PullError` on failure, or after `idle_timeout_s` without progress."""
     messages: queue.SimpleQueue[Mapping[str, Any] | None] = queue.SimpleQueue()
 
@@ -144,11 +144,8 @@ def _target(function: str, registry: str) -> str:
     return f"{registry}/{repository(function).removeprefix('funker/')}"
 
 
-def _remote_digest(docker: DockerClient, reference: str) -> str:
-    """Return the digest of a tag in the registry, or "" if the tag is missing or the query fails.
-
-    The tag contains a content hash, so an image with the same tag is the same image.
-    """
+def remote_digest(docker: DockerClient, reference: str) -> str:
+    """Return the digest of a tag in the registry, or "" if it is missing or the query fails."""
     api: Any = docker.api  # the library's type stubs are incomplete
     try:
         return str(api.inspect_distribution(reference)["Descriptor"]["digest"])

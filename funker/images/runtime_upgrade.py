@@ -15,17 +15,10 @@ from docker.errors import DockerException
 from requests.exceptions import RequestException
 
 from funker.images import web_image
-from funker.images.builder import (
-    BaseImageError,
-    BuildError,
-    Image,
-    engine_errors,
-    ensure_planned,
-    inspect_image,
-    platform_of,
-)
+from funker.images.builder import Image, engine_errors, ensure_planned, inspect_image, platform_of
 from funker.images.dockerfiles.custom_dockerfile import finish_dockerfile
 from funker.images.dockerfiles.runtime_dockerfile import ENTRYPOINT, RELOCATABLE_DIR, plan_runtime
+from funker.images.errors import BaseImageError, BuildError
 from funker.images.plan import LABEL_BASE, LABEL_RUNTIME, TAG_DIGITS, Plan, repository
 from funker.images.runtime import runtime_files, runtime_version, version_in_image
 from funker.progress_log import report_progress

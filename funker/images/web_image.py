@@ -20,8 +20,8 @@ from typing import Any
 
 from docker import DockerClient
 
+from funker import __version__
 from funker.images.builder import (
-    BuildError,
     Image,
     base_image,
     engine_errors,
@@ -42,6 +42,7 @@ from funker.images.dockerfiles.runtime_dockerfile import (
     plan_runtime,
     unprivileged_user,
 )
+from funker.images.errors import BuildError
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.plan import (
     LABEL_BASE,
@@ -55,12 +56,19 @@ from funker.images.plan import (
 )
 from funker.images.runtime import VERSION_VARIABLE, runtime_files, runtime_version
 from funker.progress_log import report_warning
+from funker.protocol.messages import REPLICA_PORT
+from funker.spec.parse.values import is_port
 from funker.spec.web_defaults import is_root
 
 #: The executable that identifies an OpenFaaS image.
 WATCHDOG = "fwatchdog"
 #: The port on which the OpenFaaS watchdog listens.
 WATCHDOG_PORT = 8080
+
+#: The image labels with the server's port, and with its startup hints.
+_LABEL_PORT = "funker.server.port"
+_LABEL_HINTS = "funker.server.hints"
+_TCP_PORT = re.compile(r"(\d+)(?:/tcp)?")
 
 #: Modules that are copied into images and run there as scripts, by file name.
 _SCRIPTS = {
@@ -80,11 +88,31 @@ def server_lines(config: Mapping[str, Any], port: int | None) -> list[str]:
     return port_lines(port) or ([f"ENV FUNKER_SERVER_PORT={WATCHDOG_PORT}"] if is_watchdog else [])
 
 
+def exposed_ports(config: Mapping[str, Any]) -> list[int]:
+    """Return an image's exposed TCP ports, sorted."""
+    matches = map(_TCP_PORT.fullmatch, config.get("ExposedPorts") or {})
+    return sorted({int(match[1]) for match in matches if match and is_port(match[1])})
+
+
+def implied_port(config: Mapping[str, Any]) -> int | None:
+    """Return the only exposed TCP port of an image that can't serve calls without `--port`.
+
+    An image without our runtime may have one of its own. Then it names Funker in its command,
+    variables or labels, or exposes the port of replicas.
+    """
+    exposed = exposed_ports(config)
+    names = [variable.partition("=")[0] for variable in config.get("Env") or []]
+    words = [*command_of(config), *names, *(config.get("Labels") or {})]
+    may_have_runtime = REPLICA_PORT in exposed or any("funker" in word.lower() for word in words)
+    is_watchdog = bool(server_lines(config, None))
+    return None if may_have_runtime or is_watchdog or len(exposed) != 1 else exposed[0]
+
+
 def startup_options(config: Mapping[str, Any], port: int | None) -> tuple[str, ...]:
     """Return the options to suggest if the image's replicas fail to start."""
     if has_runtime(config):
         return ()
-    exposed = sorted(map(int, re.findall(r"(\d+)/tcp", " ".join(config.get("ExposedPorts") or {}))))
+    exposed = exposed_ports(config)
     if port is None:
         return tuple(f"--port {exposed_port}" for exposed_port in exposed) or ("--port PORT",)
     port_options = [] if port in exposed else [f"--port {exposed_port}" for exposed_port in exposed]
@@ -127,12 +155,14 @@ def build(
     docker: DockerClient,
     base: str | None = None,
     command: Sequence[str] = (),
+    source_hash: str = "",
 ) -> Image | None:
     """Build the image of function `name` from a web server's image, unless it already exists.
 
     `image` is the inspect result of the original image, and `command` replaces its CMD. `base`
-    provides the runtime's Python. Returns None if the original needs no runtime. Raises
-    `BaseImageError` or `BuildError`.
+    provides the runtime's Python. A `source_hash` names the image instead of the original's ID, and
+    must cover `recipe_hash`. Returns None if the original needs no runtime. Raises `BaseImageError`
+    or `BuildError`.
     """
     config = image["Config"] | ({"Cmd": [*command]} if command else {})
     if not (lines := server_lines(config, port)):
@@ -143,8 +173,33 @@ def build(
             hint="Its Dockerfile needs a CMD that starts the server.",
         )
     image = {**image, "Config": config}
-    built = _with_runtime(image, name, lines, docker=docker, base=base)
-    return replace(built, startup_hints=startup_options(config, port))
+    hints = startup_options(config, port)
+    if source_hash:  # for `describe`
+        lines.append(f'LABEL {_LABEL_PORT}={port} {_LABEL_HINTS}="{",".join(hints)}"')
+    built = _with_runtime(image, name, lines, docker=docker, base=base, source_hash=source_hash)
+    return replace(built, startup_hints=hints, port=port)
+
+
+def describe(image: Mapping[str, Any], name: str) -> Image:
+    """Return what `build` returned for a `source_hash`, given the image's inspect result."""
+    labels = image["Config"]["Labels"]
+    hints = tuple(filter(None, labels[_LABEL_HINTS].split(",")))
+    tag = tag_of(name, labels[LABEL_SOURCE])
+    return Image(image["Id"], tag, name, platform_of(image), hints, int(labels[_LABEL_PORT]))
+
+
+def tag_of(name: str, source_hash: str) -> str:
+    return f"{repository(name)}:{source_hash[:TAG_DIGITS]}"
+
+
+def recipe_hash() -> str:
+    """Return a hash of what `build` adds to an image, besides the runtime image."""
+    scripts = {name: content.decode() for name, content in _scripts().items()}
+    return digest([__version__, RELOCATABLE_ENTRYPOINT, scripts])
+
+
+def _scripts() -> dict[str, bytes]:
+    return {name: Path(str(module.__file__)).read_bytes() for name, module in _SCRIPTS.items()}
 
 
 def renew(image: Mapping[str, Any], name: str, *, docker: DockerClient) -> Image:
@@ -162,6 +217,7 @@ def _with_runtime(
     *,
     docker: DockerClient,
     base: str | None,
+    source_hash: str = "",
 ) -> Image:
     base = base or DEFAULT_BASE
     with engine_errors(f"can't add the runtime to the image of {name}"):
@@ -173,9 +229,7 @@ def _with_runtime(
                 hint="Give another --base.",
             )
         files = runtime_files()
-        scripts = {
-            name: Path(str(module.__file__)).read_bytes() for name, module in _SCRIPTS.items()
-        }
+        scripts = _scripts()
         runtime = plan_runtime(
             base_id=str(base_attrs["Id"]),
             platform=platform_of(base_attrs),
@@ -186,6 +240,9 @@ def _with_runtime(
         plan = plan_image(
             name, image, directory, [f"ENV {VERSION_VARIABLE}={runtime_version(files)}", *lines]
         )
+        if source_hash:
+            labels = {**plan.labels, LABEL_SOURCE: source_hash}
+            plan = replace(plan, tag=tag_of(name, source_hash), labels=labels)
         is_built = find_planned(docker, plan)
         if not is_built and has_health_check(image["Config"]):
             report_warning(
@@ -253,7 +310,7 @@ def plan_image(
     dockerfile = "\n".join(lines) + "\n"
     source = digest([dockerfile, directory.labels[LABEL_SOURCE]])
     return Plan(
-        tag=f"{repository(name)}:{source[:TAG_DIGITS]}",
+        tag=tag_of(name, source),
         dockerfile=dockerfile,
         labels={**directory.labels, LABEL_SOURCE: source},
     )

@@ -8,7 +8,9 @@ from typing import Any
 
 from funker.project.yaml_document import Document, Path_
 from funker.spec.parse.build_options import (
+    ARGS_FIELD,
     IN_SOURCE,
+    SECRETS_FIELD,
     BuildSecret,
     parse_build_arg,
     parse_build_secret,
@@ -33,7 +35,7 @@ def build_settings(
     converted: dict[str, Any] = {}
     if isinstance(dockerfile := settings.get("dockerfile"), str) and dockerfile:
         converted["dockerfile"] = IN_SOURCE + dockerfile  # as in Compose
-    for field, convert in (("build_args", _argument), ("build_secrets", _secret)):
+    for field, convert in ((ARGS_FIELD, _argument), (SECRETS_FIELD, _secret)):
         if settings.get(field) is None:
             continue
         converted[field] = []

@@ -7,6 +7,7 @@ from typing import Any
 
 from funker.project.merge import PAIR_PARSERS
 from funker.spec import FunctionConfig
+from funker.spec.parse.build_options import ARGS_FIELD, SECRETS_FIELD
 from funker.spec.settings_table import SETTINGS
 
 _SCALAR_MAPPING = {
@@ -36,8 +37,8 @@ _SECRET_ORIGINS = {
 _ALTERNATIVE_FORMS: Mapping[str, Any] = {
     **{field: {"anyOf": [_SCALAR_MAPPING, _PAIRS]} for field in PAIR_PARSERS},
     "env": {"anyOf": [_VARIABLES, _PAIRS]},
-    "build_args": {"anyOf": [_VARIABLES, _PAIRS]},
-    "build_secrets": {
+    ARGS_FIELD: {"anyOf": [_VARIABLES, _PAIRS]},
+    SECRETS_FIELD: {
         "anyOf": [_SECRET_ORIGINS, {"type": "array", "items": {"type": ["string", "object"]}}]
     },
     "env_file": {"anyOf": [{"type": "string"}, _LIST]},

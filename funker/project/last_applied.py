@@ -21,6 +21,7 @@ from funker.spec.labels import is_internal_label
 from funker.spec.parse.build_options import (
     IN_SOURCE,
     KEYED_LISTS,
+    SECRETS_FIELD,
     parse_build_secret,
     relative_to_source,
 )
@@ -54,8 +55,8 @@ def label(
         recorded["env"] = dict.fromkeys(sorted(recorded["env"]))
     if recorded.get("dockerfile"):
         recorded["dockerfile"] = _stored_path(recorded["dockerfile"], directory)
-    if secrets := recorded.get("build_secrets"):
-        recorded["build_secrets"] = [_stored_secret(secret, directory) for secret in secrets]
+    if secrets := recorded.get(SECRETS_FIELD):
+        recorded[SECRETS_FIELD] = [_stored_secret(secret, directory) for secret in secrets]
     text = json.dumps(recorded, sort_keys=True, separators=(",", ":"), default=str)
     return {LABEL: text} if recorded or has_labels else {}
 

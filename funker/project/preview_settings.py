@@ -9,6 +9,7 @@ from typing import Any
 from funker.project.merge import Fields
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS, covers, preview_grants
 from funker.spec.export import with_implied_defaults
+from funker.spec.parse.build_options import ARGS_FIELD
 from funker.spec.parse.values import is_whole_number, parse_patterns
 
 #: Default replica limit of a function in a preview. Many previews share production's nodes.
@@ -51,7 +52,7 @@ def risky_variables(production: Fields, preview: Fields) -> list[str]:
 
 
 def _arguments(fields: Fields) -> list[str]:
-    return [argument.partition("=")[0] for argument in fields.get("build_args") or ()]
+    return [argument.partition("=")[0] for argument in fields.get(ARGS_FIELD) or ()]
 
 
 def _section(fields: Fields, name: str) -> Mapping[str, Any]:

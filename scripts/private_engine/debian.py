@@ -87,6 +87,11 @@ class Release:
         return self.directory / "usr"
 
     @property
+    def plugins(self) -> Path:
+        """The directory with `docker-buildx`, which also runs outside the release."""
+        return self.programs / "libexec/docker/cli-plugins"
+
+    @property
     def has_containerd_store(self) -> bool:
         """Whether the release's engine stores images in containerd, as current engines do."""
         return self.name not in CLASSIC_STORE

@@ -88,6 +88,7 @@ def environment(lab: Lab) -> dict[str, str]:
         "FUNKER_LAB_DEBIAN": lab.release.name,
         "FUNKER_LAB_DIR": str(lab.directory),
         "FUNKER_LAB_NODES": " ".join(node.host for node in lab.nodes),
+        "PATH": os.pathsep.join(dict.fromkeys([str(lab.release.plugins), *os.get_exec_path()])),
     }
     return {**variables, "FUNKER_LAB_REGISTRY": lab.registry_address} if lab.registry else variables
 

@@ -13,11 +13,13 @@ import pytest
 from docker import DockerClient
 
 import funker
-from funker.images.builder import BaseImageError, BuildError, Image, build
+from funker.images.builder import Image, build
+from funker.images.errors import BaseImageError, BuildError
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import progress_handler
 
 ROOT = Path(__file__).resolve().parents[2]
+CLASSIC = {"FUNKER_BACKEND": "swarm", "FUNKER_BUILDER": "classic"}
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 #: Differs from all other handlers. The same code would give the same image, and its removal would
 #: break the other function.
@@ -287,7 +289,7 @@ def test_a_dockerfile_of_ones_own_becomes_a_function_too(
         (f"FROM {BASE}\nCMD python3\n", "does not contain the runtime", "FROM ${FUNKER_BASE}"),
         ("FROM funker-python\nENTRYPOINT python3 a.py\n", "hides the runtime's", "/usr/bin/tini"),
         ("FROM funker-python\nRUN echo why; exit 3\n", "exit code 3\n  RUN echo why", ""),
-        ("FROM funker-python\nRUN --mount=type=cache,target=/x true\n", "BuildKit", "docker build"),
+        ("FROM funker-python\nRUN --mount=type=cache,target=/x true\n", "BuildKit", "buildx"),
         ("FROM funker-python\nCOPY --exclude=.env . .\n", "Dockerfile:3: `COPY --ex", "ignore"),
         ("FROM funker-python\nADD --checksum=sha256:0 . .\n", "Dockerfile:3: `ADD --ch", "sha256"),
         ("FROM funker-python\nNONSENSE\n", "unknown instruction: NONSENSE", ""),
@@ -317,7 +319,7 @@ def test_secret_files_are_named_unless_the_dockerfiles_own_ignore_file_excludes_
     ignore_files = {"Dockerfile.dockerignore": ".env\n", ".dockerignore": "prod.env\n"}
     directory = function(files | ignore_files)
 
-    built = funker.ok("build", directory, env={"FUNKER_BACKEND": "swarm"})
+    built = funker.ok("build", directory, env=CLASSIC)
 
     assert "function: prod.env. " in built.stderr
     assert f"list them in {directory}/Dockerfile.dockerignore" in built.stderr
@@ -327,7 +329,7 @@ def test_secret_files_are_named_unless_the_dockerfiles_own_ignore_file_excludes_
 @pytest.mark.parametrize("options", [(), ("--port", "8000")])
 def test_functions_and_web_apps_refuse_an_ignored_flag(function, funker, options):
     directory = function({"Dockerfile": f"FROM {BASE}\nCOPY --exclude=.env . /app\n"})
-    built = funker("build", directory, *options, env={"FUNKER_BACKEND": "swarm"})
+    built = funker("build", directory, *options, env=CLASSIC)
     assert built.code == 1
     assert f"{directory}/Dockerfile:2: `COPY --exclude` needs BuildKit" in built.stderr
 

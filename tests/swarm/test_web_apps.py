@@ -187,7 +187,7 @@ def test_a_new_app_is_ready_to_deploy(
 def test_the_error_for_a_missing_or_wrong_port_names_the_port(
     funker: Funker, image: Callable[[str], str], names: Names, options: tuple[str, ...]
 ) -> None:
-    failed = funker("deploy", "--image", image(BUSYBOX), names("shop"), *options)
+    failed = funker("deploy", "--image", image(f"{BUSYBOX}EXPOSE 443\n"), names("shop"), *options)
     assert failed.code == 1, failed
-    assert "`--port 80`" in failed.stderr
+    assert "`--port 80` or `--port 443`" in failed.stderr
     assert ("still loading. funker: nothing responds on" in failed.stderr) == bool(options)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any
 
 import docker.errors
@@ -16,12 +18,17 @@ from funker.backends.models import PreparedImage
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.service_reader import Service, container_of
-from funker.images import builder, web_image
+from funker.images import base_images, builder, custom_image, web_image
 from funker.images.builder import Image
+from funker.images.buildx import find_buildx
+from funker.images.dockerfiles.stages import BaseImage
+from funker.images.languages.language_versions import DEFAULT_BASE
+from funker.images.references import familiar_name, repository_of
 from funker.images.registry import find_pushed, push
 from funker.images.runtime import version_in_image
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress
+from funker.spec.labels import IMAGE_LABEL, read_port
 
 #: Length of Docker's short image IDs. A shorter reference is treated as a name.
 _SHORT_ID_LENGTH = 12
@@ -50,31 +57,33 @@ def prepare(
 ) -> PreparedImage:
     """Build and push a source's image, unless the registry already has an image of this source."""
     docker = engine.client
-    planned = builder.plan_build(source, base=base, docker=docker)
-    version = planned.plan.tag.rpartition(":")[2]
-    if source.has_custom_dockerfile:  # the image's user can only be read from a local copy
-        version = ""
-    if registry and version and not tag:
-        pushed_image = find_pushed(source.name, registry, version, docker=docker)
+    if source.options.pull:
+        with engine.errors():
+            base_images.pull_newer([BaseImage(base or DEFAULT_BASE)], docker=docker)
+    custom = None
+    if source.has_custom_dockerfile:
+        buildx = find_buildx(engine.cli_environment(os.environ))
+        custom = custom_image.plan(source, docker=docker, base=base, buildx=buildx)
+    planned = custom.build if custom else builder.plan_build(source, base=base, docker=docker)
+    is_hashed = custom is None or custom.is_hashed
+    if registry and is_hashed and not tag:
+        pushed_image = find_pushed(source.name, registry, _version(planned.plan.tag), docker=docker)
         if pushed_image:
             return PreparedImage(
                 image=pushed_image, image_name=planned.plan.tag, platform=planned.platform
             )
-    image = None
-    if source.port is not None and source.has_custom_dockerfile:  # with any base
-        user_image = builder.build_dockerfile(planned, docker=docker)
-        image = web_image.build(
-            engine.api.inspect_image(user_image),
-            source.name,
-            source.port,
-            docker=docker,
-            base=base,
-            command=source.command,
-        )
-    image = image or builder.build_planned(planned, docker=docker)
+    if custom:
+        image = custom_image.build(custom, docker=docker, registry=registry)
+    else:
+        image = builder.build_planned(planned, docker=docker)
+    version = _version(image.tag) if is_hashed else ""
     if tag is not None:
         image = builder.tagged(image, tag, docker=docker)
     return _push_if_needed(engine, image, registry, version)
+
+
+def _version(tag: str) -> str:
+    return tag.rpartition(":")[2]
 
 
 def adopt(
@@ -89,7 +98,7 @@ def adopt(
     """Prepare an existing image for a deploy. A web server's image gets the runtime added.
 
     As with `docker service create`, a newer image with the same name in the registry takes
-    precedence over the local one.
+    precedence over the local one. Without `port`, a web server's only exposed port is used.
     """
     has_digest = "@sha256:" in reference
     cached = _find(engine, reference)
@@ -104,6 +113,9 @@ def adopt(
     if cached and by_digest and not has_digest and _has_newer(engine, cached.tag, details):
         local = _pull(engine, cached.tag)
         details, by_digest = _inspect(engine, reference, local)
+    implied_port = None if port else web_image.implied_port(details["Config"])
+    if implied_port and not _runs_without_port(engine, function, local.tag):
+        port = implied_port
     server = web_image.build(details, function, port, docker=engine.client, base=base)
     if server is not None:
         return _push_if_needed(engine, server, registry)
@@ -112,6 +124,24 @@ def adopt(
     if has_digest or (by_digest and not registry):
         return _prepared(replace(image, tag=reference), reference if has_digest else by_digest)
     return _push_if_needed(engine, image, registry)
+
+
+def _runs_without_port(engine: Engine, function: str, reference: str) -> bool:
+    """Whether the function runs an image of this repository, which has a runtime of its own."""
+    with engine.errors():
+        try:
+            labels = engine.api.inspect_service(function)["Spec"].get("Labels") or {}
+        except docker.errors.NotFound:
+            return False
+        except docker.errors.APIError as error:
+            if error.status_code == HTTPStatus.SERVICE_UNAVAILABLE:  # only builds, without a swarm
+                return False
+            raise
+    deployed, new = (
+        repository_of(familiar_name(name).partition("@")[0])
+        for name in (labels.get(IMAGE_LABEL, ""), reference)
+    )
+    return deployed == new and read_port(labels) is None
 
 
 def _inspect(engine: Engine, reference: str, local: Image) -> tuple[Mapping[str, Any], str]:
@@ -178,18 +208,6 @@ def push_existing(engine: Engine, reference: str, registry: str) -> str:
             hint="Build it with `funker build PATH`, or give the path.",
         )
     return push(local, registry, docker=engine.client)
-
-
-def familiar_name(reference: str) -> str:
-    """Return Docker's familiar form of an image name, without `docker.io/library/`."""
-    name = reference.removeprefix("index.docker.io/").removeprefix("docker.io/")
-    return name.removeprefix("library/")
-
-
-def repository_of(reference: str) -> str:
-    """Return the name without its tag. A colon before a slash belongs to a port."""
-    head, colon, tag = reference.rpartition(":")
-    return head if colon and "/" not in tag else reference
 
 
 def _find(engine: Engine, reference: str) -> Image | None:
@@ -302,4 +320,5 @@ def _prepared(image: Image, reference: str) -> PreparedImage:
         image_name=image.tag,
         platform=image.platform,
         startup_hints=image.startup_hints,
+        port=image.port,
     )

@@ -48,7 +48,6 @@ class Feature(NamedTuple):
 
 def unsupported_feature(dockerfile: str) -> Feature | None:
     """Return a feature that the classic builder would ignore or reject, or None."""
-    # Look for these first, because their bodies would be parsed as instructions.
     if match := _HERE_DOCUMENT.search(dockerfile):
         return Feature(dockerfile.count("\n", 0, match.start()) + 1, "a here-document")
     instructions = _executed(parse_instructions(dockerfile))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -73,10 +73,11 @@ def base_language(source: Source) -> str:
     return "node" if is_node else "python"
 
 
-def plan_function(source: Source, runtime: Plan) -> Plan:
+def plan_function(source: Source, runtime: Plan, bases: Sequence[str] = ()) -> Plan:
     """Plan a function's image on top of the runtime image.
 
-    For a source with a custom Dockerfile, the planned Dockerfile has no `FROM` line yet.
+    For a source with a custom Dockerfile, the planned Dockerfile has no `FROM` line yet, and
+    `bases` identifies the images that the custom one names.
     """
     if source.has_custom_dockerfile:
         dockerfile = finish_dockerfile(
@@ -85,7 +86,10 @@ def plan_function(source: Source, runtime: Plan) -> Plan:
     else:
         dockerfile = _dockerfile(source, runtime.tag)
     files = sorted([file.path, file.kind, file.executable, file.digest] for file in source.files)
-    version = digest([dockerfile, runtime.labels[LABEL_RUNTIME], source.handler, files])
+    inputs = [dockerfile, runtime.labels[LABEL_RUNTIME], source.handler, files]
+    if source.has_custom_dockerfile:
+        inputs += [source.dockerfile(), *source.options.hashed(), [*bases]]
+    version = digest(inputs)
     return Plan(
         tag=f"{repository(source.name)}:{version[:TAG_DIGITS]}",
         dockerfile=dockerfile,

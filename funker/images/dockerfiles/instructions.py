@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 #: Matches the parser directives at the top of a file, through to the one that sets the escape
@@ -15,6 +15,8 @@ _ESCAPE_DIRECTIVE = re.compile(
 )
 #: Matches a flag and its value, which may be quoted.
 _FLAG = re.compile(r"""--([\w-]+)(?:=((?:"[^"]*"|'[^']*'|\S)*))?\s*""")
+#: Matches the start of a here-document, and captures its delimiter.
+_HERE_DOCUMENT = re.compile(r"""(?<!<)<<-?\s*["']?([^\s"'<>;&|()]+)""")
 
 
 class Instruction(NamedTuple):
@@ -50,22 +52,36 @@ class Instruction(NamedTuple):
 
 
 def parse_instructions(dockerfile: str) -> list[Instruction]:
-    """Return the instructions. Continued lines are joined, and comments are dropped."""
+    """Return the instructions. Continued lines are joined.
+
+    Comments and the bodies of here-documents are dropped.
+    """
     directive = _ESCAPE_DIRECTIVE.match(dockerfile)
     escape = directive[1] if directive else "\\"
     instructions: list[Instruction] = []
     first_line = 0
     text = ""
-    for number, raw_line in enumerate(dockerfile.split("\n"), start=1):
-        line = raw_line.rstrip()
-        if not line or line.lstrip().startswith("#"):
+    lines = [line.rstrip() for line in dockerfile.split("\n")]
+    last_body_line = 0
+    for number, line in enumerate(lines, start=1):
+        if number <= last_body_line or not line or line.lstrip().startswith("#"):
             continue
         first_line = first_line or number
         text += line.removesuffix(escape)
         if not line.endswith(escape):
             instructions.append(Instruction.parse(first_line, text))
+            last_body_line = _end_of_here_documents(instructions[-1], lines, number)
             first_line = 0
             text = ""
     if text.strip():  # the last line ends with the escape character
         instructions.append(Instruction.parse(first_line, text))
     return instructions
+
+
+def _end_of_here_documents(instruction: Instruction, lines: Sequence[str], end: int) -> int:
+    """Return the last line of the here-documents of an instruction that ends at line `end`."""
+    if instruction.name in ("RUN", "COPY", "ADD", "ONBUILD"):
+        for delimiter in _HERE_DOCUMENT.findall(instruction.rest):
+            closing = (at for at in range(end, len(lines)) if lines[at].lstrip("\t") == delimiter)
+            end = next(closing, end - 1) + 1  # without a closing line, `<<` is the shell's operator
+    return end

@@ -22,6 +22,15 @@ def ignore_file_of(context: Path, dockerfile: Path | None = None) -> Path:
     return own if own.is_file() and dockerfile.is_file() else context / DOCKERIGNORE
 
 
+def is_excluded(name: str, user_patterns: Sequence[str]) -> bool:
+    """Return whether the patterns exclude a file at the top of the context."""
+    from docker.utils.build import Pattern  # slow to import
+
+    patterns = (Pattern(text) for text in user_patterns)
+    matching = [pattern for pattern in patterns if pattern.dirs and pattern.match(name)]
+    return bool(matching) and not matching[-1].exclusion
+
+
 def included_paths(
     root: Path, builtin: Sequence[str], user_patterns: Sequence[str]
 ) -> Iterator[str]:

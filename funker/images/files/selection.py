@@ -115,6 +115,14 @@ def select_files(
     return tuple(sorted(files, key=lambda file: file.path))
 
 
+def without_ignored(files: Iterable[SourceFile], ignore_file: Path) -> list[SourceFile]:
+    """Remove the Dockerfile and the ignore file from a selection, if the ignore file lists them."""
+    patterns = _ignore_patterns(ignore_file)
+    names = ("Dockerfile", ignore_file.name)
+    ignored = {name for name in names if dockerignore.is_excluded(name, patterns)}
+    return [file for file in files if file.path not in ignored]
+
+
 def describe(location: Path, path: str) -> SourceFile | None:
     """Return the `SourceFile` for `location`, or None for a socket or device."""
     mode = location.lstat().st_mode

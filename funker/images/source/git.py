@@ -22,7 +22,6 @@ from pathlib import Path
 
 from funker.images.errors import SourceError
 from funker.images.source.address import Git, parse_source_address
-from funker.images.source.build_options import NO_OPTIONS, BuildOptions
 from funker.images.source.git_cache import COMMIT, Checkout, RepositoryCache
 from funker.images.source.git_command import (
     FETCH_TIMEOUT_S,
@@ -33,6 +32,7 @@ from funker.images.source.git_command import (
 )
 from funker.images.source.reader import Source, name_of, read_source
 from funker.progress_log import report_progress, report_warning
+from funker.spec.parse.build_options import NO_OPTIONS, BuildOptions
 
 
 class NoSuchRef(SourceError):

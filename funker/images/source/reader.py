@@ -15,12 +15,17 @@ from pathlib import Path
 from funker.images.errors import SourceError
 from funker.images.files.copy_warnings import copy_warnings
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
-from funker.images.files.selection import SourceFile, bytes_of, describe, generated, select_files
+from funker.images.files.selection import (
+    SourceFile,
+    bytes_of,
+    describe,
+    generated,
+    select_files,
+    without_ignored,
+)
 from funker.images.languages import javascript_packages, programs, python_packages
 from funker.images.languages.build_step import Step, Tree, join
-from funker.images.source.build_options import (
-    NO_OPTIONS,
-    BuildOptions,
+from funker.images.source.build_inputs import (
     located,
     path_of,
     without_secrets,
@@ -38,7 +43,7 @@ from funker.images.source.entrypoint import (
 )
 from funker.images.source.typed_usage import uses_typed
 from funker.images.source.workspaces import find_external_files
-from funker.spec.parse.build_options import IN_SOURCE
+from funker.spec.parse.build_options import IN_SOURCE, NO_OPTIONS, BuildOptions
 from funker.spec.parse.text_files import decoded_leniently
 from funker.spec.parse.values import check_name
 
@@ -79,8 +84,15 @@ class Source:
 
     def dockerfile(self) -> str:
         """Return the text of the custom Dockerfile. Docker accepts any encoding in comments."""
+        return decoded_leniently(self.dockerfile_bytes())
+
+    def dockerfile_bytes(self) -> bytes:
         assert self.dockerfile_path is not None
-        return decoded_leniently(bytes_of(self.dockerfile_path))
+        return bytes_of(self.dockerfile_path)
+
+    def context_files(self) -> list[SourceFile]:
+        """Return the files that a custom Dockerfile can copy."""
+        return without_ignored(self.files, ignore_file_of(self.location, self.dockerfile_path))
 
     def subscriptions(self) -> list[str]:
         """Return the event patterns that the handler's module subscribes to with decorators."""

@@ -1,4 +1,4 @@
-"""Parsers for the settings of a Dockerfile's build: arguments, secrets and paths. Pure."""
+"""The options of a Dockerfile's build, and parsers for its arguments and secrets. Pure."""
 
 from __future__ import annotations
 
@@ -7,16 +7,22 @@ import io
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from funker.spec.parse.values import SpecError, as_texts, parse_entries
 
+#: The two settings that are lists of named items.
+ARGS_FIELD = "build_args"
+SECRETS_FIELD = "build_secrets"
 #: The fields that only apply to the build of a Dockerfile.
-DOCKERFILE_FIELDS = ("dockerfile", "build_args", "target", "build_secrets")
+DOCKERFILE_FIELDS = ("dockerfile", ARGS_FIELD, "target", SECRETS_FIELD)
 #: Starts a path that is relative to the function's source, not to the current directory.
 IN_SOURCE = "source://"
 #: The build argument that names the runtime image.
 BASE_ARGUMENT = "FUNKER_BASE"
+#: Matches the predefined build arguments that only say how to reach the network.
+PROXY_ARGUMENT = re.compile(r"(https?|ftp|no|all)_proxy", re.IGNORECASE)
 
 _SYNTAX_HINT = "Write it like `id=token,src=./token` or `id=token,env=TOKEN`."
 _is_secret_id = re.compile(r"[\w.][\w.-]*", re.ASCII).fullmatch
@@ -44,6 +50,57 @@ class BuildSecret(NamedTuple):
         entries = [f"{key}={value}" for key, value in self._asdict().items() if value]
         csv.writer(text).writerow(entries)
         return text.getvalue().removesuffix("\r\n")
+
+
+@dataclass(frozen=True)
+class BuildOptions:
+    """The options of `docker build` that a function may have."""
+
+    #: As the setting names it. A `Source` has its `dockerfile_path` instead.
+    dockerfile: str = ""
+    args: Mapping[str, str] = field(default_factory=dict)
+    target: str = ""
+    secrets: tuple[BuildSecret, ...] = ()
+    #: Whether to pull the base images, even if the engine has them.
+    pull: bool = False
+
+    @classmethod
+    def from_fields(
+        cls, fields: Mapping[str, Any], environ: Mapping[str, str], *, warn: Callable[[str], object]
+    ) -> BuildOptions:
+        """Return the options of a `FunctionConfig`. Bare arguments get values from `environ`."""
+        args: dict[str, str] = {}
+        for name, value in map(parse_build_arg, fields[ARGS_FIELD]):
+            if value is None and name not in environ:
+                warn(f"--build-arg: the variable {name} isn't set and is left out")
+            else:
+                args[name] = environ[name] if value is None else value
+        return cls(
+            dockerfile=fields["dockerfile"] or "",
+            args=args,
+            target=fields["target"] or "",
+            secrets=tuple(map(parse_build_secret, fields[SECRETS_FIELD])),
+            pull=fields["pull"],
+        )
+
+    def flags(self) -> list[str]:
+        """Return the flags of the options that are set."""
+        values = {
+            "--dockerfile": self.dockerfile,
+            "--build-arg": self.args,
+            "--target": self.target,
+            "--build-secret": self.secrets,
+            "--pull": self.pull,
+        }
+        return [flag for flag, value in values.items() if value]
+
+    def hashed(self) -> list[Any]:
+        """Return what an image's hash covers. Like Docker's cache, it omits proxies and secrets."""
+        args = sorted(pair for pair in self.args.items() if not PROXY_ARGUMENT.fullmatch(pair[0]))
+        return [args, self.target.lower(), sorted(secret.id for secret in self.secrets)]
+
+
+NO_OPTIONS = BuildOptions()
 
 
 def parse_build_secret(text: str) -> BuildSecret:
@@ -88,8 +145,8 @@ def parse_build_arg(text: str) -> tuple[str, str | None]:
 #: The list settings in which an item replaces an earlier one with the same key, each with the
 #: function that returns an item's key.
 KEYED_LISTS: Mapping[str, Callable[[str], str]] = {
-    "build_args": lambda text: parse_build_arg(text)[0],
-    "build_secrets": lambda text: parse_build_secret(text).id,
+    ARGS_FIELD: lambda text: parse_build_arg(text)[0],
+    SECRETS_FIELD: lambda text: parse_build_secret(text).id,
 }
 
 
@@ -99,11 +156,11 @@ def last_of_each_key(field: str, items: Iterable[str]) -> list[str]:
 
 
 def parse_build_args(value: Any) -> list[str]:
-    return last_of_each_key("build_args", as_texts(value, field="build-arg"))
+    return last_of_each_key(ARGS_FIELD, as_texts(value, field="build-arg"))
 
 
 def parse_build_secrets(value: Any) -> list[str]:
-    return last_of_each_key("build_secrets", as_texts(value, field="build-secret"))
+    return last_of_each_key(SECRETS_FIELD, as_texts(value, field="build-secret"))
 
 
 def check_target(stage: str | None) -> str | None:

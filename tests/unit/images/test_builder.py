@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 
 import funker
 from funker.images.build_log import TAIL_LINES, BuildLog
-from funker.images.builder import BuildError, build, write_context
+from funker.images.builder import build, write_context
+from funker.images.errors import BuildError
 from funker.images.files.selection import SourceFile, select_files
 from funker.images.runtime import runtime_files
 
@@ -170,7 +171,7 @@ def test_a_dockerfile_that_needs_buildkit_gets_a_hint() -> None:
     log = BuildLog()
     feed(log, {"error": "the --mount option requires BuildKit. Refer to the docs"})
 
-    assert "docker build" in log.hint()
+    assert "Install Docker's buildx plugin" in log.hint()
 
 
 @given(st.lists(st.sampled_from(["Step 1/2 : RUN a\n", "out\n", "x" * 50, "\n", "Step 2/2 : b\n"])))

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from funker.images.builder import BuildError
+from funker.images.errors import BuildError
 from funker.images.runtime_upgrade import plan_renewed
 
 FILES = {"funker/__init__.py": b""}

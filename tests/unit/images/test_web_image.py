@@ -15,7 +15,13 @@ from funker.images.dockerfiles.runtime_dockerfile import (
     plan_runtime,
 )
 from funker.images.plan import LABEL_RUNTIME
-from funker.images.web_image import plan_directory, plan_image, server_lines, startup_options
+from funker.images.web_image import (
+    implied_port,
+    plan_directory,
+    plan_image,
+    server_lines,
+    startup_options,
+)
 
 CONFIG = {"Entrypoint": None, "Cmd": ["fwatchdog"], "User": "app", "Labels": None}
 OURS = {"Labels": {LABEL_RUNTIME: "1"}}
@@ -141,3 +147,22 @@ def test_the_user_has_a_name_in_every_image(tmp_path: Path, before: str | None, 
 def test_the_image_s_name_depends_on_all_its_parts() -> None:
     plans = [planned(), planned("script"), planned(image="sha256:2"), planned(Cmd=["x"])]
     assert len({plan.tag for plan, _ in plans}) == len(plans)
+
+
+@pytest.mark.parametrize(
+    ("ports", "config", "expected"),
+    [
+        ("80/tcp", {}, 80),
+        ("80 53/udp", {}, 80),
+        ("", {}, None),
+        ("80/tcp 443/tcp", {}, None),
+        ("80/tcp", OURS, None),
+        ("8000/tcp", {"Cmd": ["fwatchdog"]}, None),
+        ("5570/tcp", {}, None),
+        ("9000/tcp", {"Cmd": ["python3", "-m", "funker_runtime"]}, None),
+        ("9000/tcp", {"Env": ["FUNKER_HANDLER=a:b"]}, None),
+    ],
+)
+def test_the_exposed_port_is_only_used_if_the_image_needs_a_port(ports, config, expected):
+    exposed = {port: {} for port in ports.split()}
+    assert implied_port({"Cmd": ["serve"], "ExposedPorts": exposed, **config}) == expected

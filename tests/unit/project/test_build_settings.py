@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from funker.deploy.pipeline import open_source, without_build_settings
-from funker.images.source.build_options import read_secret
+from funker.images.source.build_inputs import read_secret
 from funker.progress_log import progress_handler
 from funker.project import last_applied
 from funker.project.reader import read_project

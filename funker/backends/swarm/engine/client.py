@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -12,7 +12,7 @@ import docker.errors
 
 from funker.backends.errors import BackendError, EngineUnavailable, NotAManager, NotASwarm
 from funker.backends.swarm.engine.connection_pool import share_connections
-from funker.backends.swarm.engine.docker_context import Endpoint, endpoint
+from funker.backends.swarm.engine.docker_context import DEFAULT, Endpoint, endpoint
 from funker.backends.swarm.engine.ssh import Tunnel
 from funker.backends.swarm.engine.tls import EngineTLS
 
@@ -57,6 +57,20 @@ class Engine:
     def api(self) -> Any:
         """Untyped, because Docker's type stubs are incomplete."""
         return self.client.api
+
+    def cli_environment(self, environ: Mapping[str, str]) -> dict[str, str]:
+        """Return `environ`, changed so that the Docker CLI uses this engine."""
+        context = self._endpoint.context
+        host = self._endpoint.host if context == DEFAULT else None
+        if self._tunnel is not None:
+            context, host = DEFAULT, self._tunnel.address
+        unset = {"DOCKER_HOST"}
+        if context != DEFAULT or self._tunnel or not self._endpoint.tls:
+            unset |= {"DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
+        elif not self._endpoint.tls.verify:  # for the CLI, DOCKER_CERT_PATH alone isn't enough
+            environ = {**environ, "DOCKER_TLS": "1"}
+        inherited = {name: value for name, value in environ.items() if name not in unset}
+        return inherited | {"DOCKER_CONTEXT": context} | ({"DOCKER_HOST": host} if host else {})
 
     def require_manager(self) -> dict[str, Any]:
         """Return the engine's `info`. Raises `NotASwarm` or `NotAManager`."""

@@ -29,6 +29,8 @@ class Endpoint:
 
     host: str | None = None
     tls: TLSConfig | None = None
+    #: The name of the context that has these settings.
+    context: str = DEFAULT
 
 
 def endpoint(context: str | None, environ: Mapping[str, str] = os.environ) -> Endpoint:
@@ -71,7 +73,7 @@ def _from_file(directory: Path, name: str) -> Endpoint:
         case {"Endpoints": {"docker": {"Host": str(host), **rest}}} if host:
             skip_verify = bool(rest.get("SkipTLSVerify"))
             tls_directory = directory / "contexts" / "tls" / digest / "docker"
-            return Endpoint(host, _tls(tls_directory, skip_verify=skip_verify))
+            return Endpoint(host, _tls(tls_directory, skip_verify=skip_verify), name)
         case _:
             raise UnknownContext(
                 f'docker context "{name}" has no docker endpoint',

@@ -10,7 +10,6 @@ from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Deployment
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.images import repository_of
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
 from funker.backends.swarm.services import log_rotation
@@ -23,6 +22,7 @@ from funker.backends.swarm.services.service_reader import (
     variables_of,
 )
 from funker.backends.swarm.services.store import SwarmStore
+from funker.images.references import repository_of
 from funker.images.registry import push
 from funker.images.runtime_upgrade import renew
 from funker.spec import FunctionSpec

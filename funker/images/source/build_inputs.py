@@ -1,10 +1,9 @@
-"""The options for the build of a source, and the values of its build secrets."""
+"""Finds the files that build options name, and reads the values of build secrets."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable
 from pathlib import Path
 
 from funker.images.errors import SourceError
@@ -12,33 +11,6 @@ from funker.images.files.selection import SourceFile
 from funker.spec.parse.build_options import IN_SOURCE, BuildSecret
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, TextError, read_bytes, read_text
-
-
-@dataclass(frozen=True)
-class BuildOptions:
-    """The options of `docker build` that a function may have."""
-
-    #: As the setting names it (see `path_of`). A `Source` has its `dockerfile_path` instead.
-    dockerfile: str = ""
-    args: Mapping[str, str] = field(default_factory=dict)
-    target: str = ""
-    secrets: tuple[BuildSecret, ...] = ()
-    #: Whether to pull the base images, even if the engine has them.
-    pull: bool = False
-
-    def flags(self) -> list[str]:
-        """Return the flags of the options that are set."""
-        values = {
-            "--dockerfile": self.dockerfile,
-            "--build-arg": self.args,
-            "--target": self.target,
-            "--build-secret": self.secrets,
-            "--pull": self.pull,
-        }
-        return [flag for flag, value in values.items() if value]
-
-
-NO_OPTIONS = BuildOptions()
 
 
 def path_of(text: str, source: Path) -> Path:

@@ -1,0 +1,161 @@
+"""Builds the image of a source that has its own Dockerfile, and finds earlier builds of it.
+
+    Dockerfile ── has the runtime? ──► a function: finish the image (`custom_dockerfile`)
+                       └─ no ────────► a web server: add the runtime (`web_image`)
+
+Either image is tagged with a hash of the build's inputs, including its base images. The hash is the
+same on every engine, so that one without a cache finds the image in the registry.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from docker import DockerClient
+
+from funker.images import base_images, builder, web_image
+from funker.images.builder import BuildPlan, Image, engine_errors
+from funker.images.buildx import Buildx
+from funker.images.dockerfiles import stages
+from funker.images.dockerfiles.stages import BaseImage
+from funker.images.errors import BuildError, SourceError
+from funker.images.plan import LABEL_SOURCE, digest, has_runtime
+from funker.images.references import familiar_name
+from funker.images.registry import PullError, find_pushed, pull
+from funker.images.source.reader import Source
+from funker.progress_log import report_progress, report_warning
+from funker.spec.parse.build_options import PROXY_ARGUMENT
+
+#: Matches the names of the runtime images. Their hash is already part of the plan.
+_RUNTIME_IMAGE = re.compile(r"funker[-/](python|node)(:.*)?")
+#: Matches the build arguments that need no `ARG` line.
+_PREDEFINED_ARGUMENT = re.compile(r"BUILDKIT_\w+|SOURCE_DATE_EPOCH|(BUILD|TARGET)[A-Z]+")
+
+
+@dataclass(frozen=True)
+class CustomPlan:
+    build: BuildPlan
+    #: The base images that the engine or a registry has.
+    bases: tuple[BaseImage, ...]
+    #: Whether the hash covers all inputs. If not, only a build shows whether the image has changed.
+    is_hashed: bool
+
+    @property
+    def server_hash(self) -> str:
+        """The hash of the image if it turns out to be a web server's."""
+        return digest([self.build.plan.labels[LABEL_SOURCE], web_image.recipe_hash()])
+
+
+def plan(
+    source: Source, *, docker: DockerClient, base: str | None, buildx: Buildx | None
+) -> CustomPlan:
+    """Plan the image. With the option `pull`, the base images are updated first.
+
+    Raises `SourceError`, `BaseImageError` or `BuildError`.
+    """
+    _check_options(source)
+    planned = builder.plan_build(source, docker=docker, base=base, buildx=buildx)
+    inputs = stages.inputs_of(
+        source.dockerfile(),
+        target=source.options.target,
+        args=builder.dockerfile_args(planned),
+        platform=planned.platform,
+    )
+    images = [
+        image
+        for image in inputs.images
+        if not _RUNTIME_IMAGE.fullmatch(familiar_name(image.reference))
+    ]
+    with engine_errors(f"can't build {source.name}"):
+        if source.options.pull:
+            others = (image for image in images if image.reference != planned.base)
+            base_images.pull_newer(others, docker=docker)
+        identities = {image: base_images.identity_of(image, docker=docker) for image in images}
+    return CustomPlan(
+        planned.with_bases([*identities.values()]),
+        bases=tuple(image for image, identity in identities.items() if identity),
+        is_hashed=inputs.is_complete and all(identities.values()),
+    )
+
+
+def _check_options(source: Source) -> None:
+    """Raise `SourceError` for an unknown stage, and warn of unused arguments and secrets."""
+    text = source.dockerfile()
+    path = source.dockerfile_path
+    options = source.options
+    if options.target and options.target.lower() not in (names := stages.stage_names(text)):
+        hint = f"Its stages are {', '.join(names)}." if names else "Name one: `FROM IMAGE AS NAME`."
+        raise SourceError(f"--target: {path} has no stage {options.target}", hint=hint)
+    for name in sorted(options.args.keys() - stages.argument_names(text)):
+        if not (_PREDEFINED_ARGUMENT.fullmatch(name) or PROXY_ARGUMENT.fullmatch(name)):
+            report_warning(f"--build-arg: {path} has no `ARG {name}`")
+    for secret in options.secrets:
+        if "type=secret" not in text or secret.id not in text:
+            mount = f"--mount=type=secret,id={secret.id}"
+            report_warning(f"--build-secret: {path} has no `RUN {mount}`")
+
+
+def build(planned: CustomPlan, *, docker: DockerClient, registry: str | None = None) -> Image:
+    """Build the image, unless the engine has it, or the registry has it as a web server's.
+
+    Raises `SourceError`, `BaseImageError` or `BuildError`.
+    """
+    source = planned.build.source
+    with engine_errors(f"can't build {source.name}"):
+        if builder.find_planned(docker, planned.build.plan):
+            return builder.build_planned(planned.build, docker=docker)
+        if planned.is_hashed and (server := _find_server(planned, docker, registry)):
+            return server
+        report_progress(f"building {source.dockerfile_path}")
+        base_images.pull_missing(planned.bases, docker=docker)
+        with builder.built_dockerfile(planned.build, docker=docker) as attrs:
+            if has_runtime(attrs["Config"]):
+                return builder.finish_function(planned.build, attrs, docker=docker)
+            server = web_image.build(
+                attrs,
+                source.name,
+                source.port or _only_port(source, web_image.exposed_ports(attrs["Config"])),
+                docker=docker,
+                base=planned.build.base,
+                command=source.command,
+                source_hash=planned.server_hash if planned.is_hashed else "",
+            )
+    assert server is not None
+    return server
+
+
+def _find_server(planned: CustomPlan, docker: DockerClient, registry: str | None) -> Image | None:
+    name = planned.build.source.name
+    tag = web_image.tag_of(name, planned.server_hash)
+    attrs = builder.inspect_image(docker, tag)
+    version = tag.rpartition(":")[2]
+    if not attrs and registry and (pushed := find_pushed(name, registry, version, docker=docker)):
+        # Its port and startup hints are in its configuration, which the engine reads only locally.
+        report_progress(f"pulling {pushed}")
+        try:
+            pull(pushed, docker=docker)
+        except PullError as error:
+            report_warning(f"{error.message}. Building it again")
+        attrs = builder.inspect_image(docker, pushed)
+    if not attrs or (attrs["Config"].get("Labels") or {}).get(LABEL_SOURCE) != planned.server_hash:
+        return None
+    image = web_image.describe(attrs, name)
+    return builder.tagged(image, tag, docker=docker)
+
+
+def _only_port(source: Source, exposed: list[int]) -> int:
+    """Return the port of a web server that has no `--port`. Raises `BuildError`."""
+    if len(exposed) == 1:
+        return exposed[0]
+    problem = f"{source.dockerfile_path}: the Dockerfile's image does not contain the runtime"
+    if exposed:
+        raise BuildError(
+            f"{problem}, and exposes the ports {', '.join(map(str, exposed))}",
+            hint=f"Choose the port of its web server: `--port {exposed[0]}`.",
+        )
+    raise BuildError(
+        f"{problem}, and exposes no TCP port",
+        hint="For a web server, add `--port 8000` or `EXPOSE 8000`. For a function, begin its "
+        "last stage with `ARG FUNKER_BASE` and `FROM ${FUNKER_BASE}`.",
+    )
