@@ -272,6 +272,9 @@ def _with_startup_hints(spec: FunctionSpec, *, is_update: bool) -> Iterator[None
             elif spec.port and any(mount.type != "tmpfs" for mount in spec.mounts):
                 hint = f"{hint} {_STOP_FIRST_HINT}"  # some servers wait for their lock in silence
         error.hint = f"{hint} {error.hint}".strip()
+        # A replica whose handler doesn't load also prints the reason. Don't show it twice.
+        if all(line.strip() in error.message for line in error.output_tail.splitlines()):
+            error.output_tail = ""
         raise
 
 

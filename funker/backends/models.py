@@ -211,6 +211,8 @@ class PreparedImage:
     startup_hints: tuple[str, ...] = ()
     #: The port of a web server whose image got the runtime. It may be the image's exposed port.
     port: int | None = None
+    #: The image's own user. Empty if it is root or unknown, and replicas get the default user.
+    user: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import shlex
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -26,7 +27,7 @@ from funker.deploy.smoke_tests import validate_checks
 from funker.deploy.source_warnings import warnings_of
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
-from funker.progress_log import progress_prefix, report_progress
+from funker.progress_log import progress_prefix, report_progress, report_warning
 from funker.project import last_applied
 from funker.project.contents import ContentCache, with_contents
 from funker.project.reader import DesiredFunction, Project
@@ -413,6 +414,8 @@ class Deployer:
         """
         if function.config.name not in self.before and function.config.name in self._adopted_names:
             raise NameOfAdoptedService(function.config.name)
+        if source is not None and function.config.name not in self.before:
+            _warn_of_generic_name(function.config, source)
         directory = function.config.directory
         labels = function.config.labels | last_applied.label(function.settings, directory=directory)
         if function.project:
@@ -454,6 +457,15 @@ def with_error_location(function: DesiredFunction) -> Iterator[None]:
         raise function.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:
         raise function.locate(error) from None
+
+
+def _warn_of_generic_name(config: FunctionConfig, source: Source) -> None:
+    """Warn if a new function is named after `handler.py`, which most functions have."""
+    if config.name == source.location.stem == "handler" and source.location.is_file():
+        report_warning(
+            "the function is named after its file. To choose a name, add it: "
+            f"`funker deploy {shlex.quote(str(config.source))} NAME`"
+        )
 
 
 def about_of(source: Source | None, about: DeployInfo) -> DeployInfo:

@@ -88,6 +88,8 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
     untried_hints = [
         hint for hint in image.startup_hints if not (config.user and hint.startswith("--user"))
     ]
+    # The deployed function has this user, too. Otherwise each deploy would seem to change it.
+    config = config.changed(user=config.user or image.user)
     return config.changed(labels=config.labels | startup_hints.label(untried_hints)).with_image(
         image.image, name=name, image_name=image.image_name, platform=image.platform
     )

@@ -174,4 +174,6 @@ class KeyDeployer:
                 "registry", "the swarm needs a registry to get the image from", hint=hint
             )
         spec = build_spec(config, source, self._open_builder())
-        return config_from_image(spec).changed(checks=config.checks), spec.image_name
+        # Only operators set the user. The controller reads the image's own from the image.
+        deployed = config_from_image(spec).changed(checks=config.checks, user=config.user)
+        return deployed, spec.image_name

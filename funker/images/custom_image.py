@@ -20,7 +20,7 @@ from funker.images.buildx import Buildx
 from funker.images.dockerfiles import stages
 from funker.images.dockerfiles.stages import BaseImage
 from funker.images.errors import BuildError, SourceError
-from funker.images.plan import LABEL_SOURCE, digest, has_runtime
+from funker.images.plan import LABEL_SOURCE, digest, has_runtime, tag_of
 from funker.images.references import familiar_name
 from funker.images.registry import PullError, find_pushed, pull
 from funker.images.source.reader import Source
@@ -97,16 +97,14 @@ def _check_options(source: Source) -> None:
 
 
 def build(planned: CustomPlan, *, docker: DockerClient, registry: str | None = None) -> Image:
-    """Build the image, unless the engine has it, or the registry has it as a web server's.
+    """Build the image, unless the engine or the registry has it.
 
     Raises `SourceError`, `BaseImageError` or `BuildError`.
     """
     source = planned.build.source
     with engine_errors(f"can't build {source.name}"):
-        if builder.find_planned(docker, planned.build.plan):
-            return builder.build_planned(planned.build, docker=docker)
-        if planned.is_hashed and (server := _find_server(planned, docker, registry)):
-            return server
+        if image := _find(planned, docker, registry):
+            return image
         report_progress(f"building {source.dockerfile_path}")
         base_images.pull_missing(planned.bases, docker=docker)
         with builder.built_dockerfile(planned.build, docker=docker) as attrs:
@@ -125,23 +123,38 @@ def build(planned: CustomPlan, *, docker: DockerClient, registry: str | None = N
     return server
 
 
-def _find_server(planned: CustomPlan, docker: DockerClient, registry: str | None) -> Image | None:
+def _find(planned: CustomPlan, docker: DockerClient, registry: str | None) -> Image | None:
+    """Return an earlier build from the engine, or else from the registry."""
     name = planned.build.source.name
-    tag = web_image.tag_of(name, planned.server_hash)
-    attrs = builder.inspect_image(docker, tag)
-    version = tag.rpartition(":")[2]
-    if not attrs and registry and (pushed := find_pushed(name, registry, version, docker=docker)):
-        # Its port and startup hints are in its configuration, which the engine reads only locally.
-        report_progress(f"pulling {pushed}")
+    # A function's image is reused even if the Dockerfile downloads files.
+    hashes = [planned.build.plan.labels[LABEL_SOURCE]]
+    if planned.is_hashed:
+        hashes.append(planned.server_hash)
+    for remote in (None, registry) if registry and planned.is_hashed else (None,):
+        for source_hash in hashes:
+            tag = tag_of(name, source_hash)
+            reference = _pull_pushed(name, remote, tag, docker) if remote else tag
+            attrs = builder.inspect_image(docker, reference) if reference else None
+            if attrs and (attrs["Config"].get("Labels") or {}).get(LABEL_SOURCE) == source_hash:
+                image = Image(attrs["Id"], tag, name, planned.build.platform)
+                if source_hash == planned.server_hash:
+                    image = web_image.with_server_labels(image, attrs)
+                return builder.tagged(image, tag, docker=docker)
+    return None
+
+
+def _pull_pushed(name: str, registry: str, tag: str, docker: DockerClient) -> str:
+    """Pull the registry's copy of an image, and return its reference, or "" if there is none.
+
+    A deploy needs the image's user and port, and the engine only reads those from a local copy.
+    """
+    if reference := find_pushed(name, registry, tag.rpartition(":")[2], docker=docker):
+        report_progress(f"pulling {reference}")
         try:
-            pull(pushed, docker=docker)
+            pull(reference, docker=docker)
         except PullError as error:
             report_warning(f"{error.message}. Building it again")
-        attrs = builder.inspect_image(docker, pushed)
-    if not attrs or (attrs["Config"].get("Labels") or {}).get(LABEL_SOURCE) != planned.server_hash:
-        return None
-    image = web_image.describe(attrs, name)
-    return builder.tagged(image, tag, docker=docker)
+    return reference
 
 
 def _only_port(source: Source, exposed: list[int]) -> int:

@@ -50,6 +50,11 @@ def repository(name: str) -> str:
     return f"funker/{re.sub('[-_]{2,}', '-', name)}"
 
 
+def tag_of(name: str, content_hash: str) -> str:
+    """Return the tag of a function's image."""
+    return f"{repository(name)}:{content_hash[:TAG_DIGITS]}"
+
+
 def digest(parts: Iterable[Any]) -> str:
     # JSON preserves boundaries, so ["ab"] and ["a", "b"] hash differently.
     return hashlib.sha256(json.dumps(list(parts)).encode()).hexdigest()

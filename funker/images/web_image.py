@@ -52,7 +52,7 @@ from funker.images.plan import (
     Plan,
     digest,
     has_runtime,
-    repository,
+    tag_of,
 )
 from funker.images.runtime import VERSION_VARIABLE, runtime_files, runtime_version
 from funker.progress_log import report_warning
@@ -174,22 +174,19 @@ def build(
         )
     image = {**image, "Config": config}
     hints = startup_options(config, port)
-    if source_hash:  # for `describe`
+    if source_hash:  # for `with_server_labels`
         lines.append(f'LABEL {_LABEL_PORT}={port} {_LABEL_HINTS}="{",".join(hints)}"')
     built = _with_runtime(image, name, lines, docker=docker, base=base, source_hash=source_hash)
     return replace(built, startup_hints=hints, port=port)
 
 
-def describe(image: Mapping[str, Any], name: str) -> Image:
-    """Return what `build` returned for a `source_hash`, given the image's inspect result."""
-    labels = image["Config"]["Labels"]
+def with_server_labels(image: Image, attrs: Mapping[str, Any]) -> Image:
+    """Add the port and the hints that `build` has stored in an image with a `source_hash`."""
+    labels = attrs["Config"]["Labels"]
     hints = tuple(filter(None, labels[_LABEL_HINTS].split(",")))
-    tag = tag_of(name, labels[LABEL_SOURCE])
-    return Image(image["Id"], tag, name, platform_of(image), hints, int(labels[_LABEL_PORT]))
-
-
-def tag_of(name: str, source_hash: str) -> str:
-    return f"{repository(name)}:{source_hash[:TAG_DIGITS]}"
+    return replace(
+        image, platform=platform_of(attrs), startup_hints=hints, port=int(labels[_LABEL_PORT])
+    )
 
 
 def recipe_hash() -> str:

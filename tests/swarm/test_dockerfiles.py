@@ -42,7 +42,7 @@ RUN --mount=type=cache,id=CACHE_ID,target=/cache \\
 set -e
 cat /run/secrets/token /run/secrets/key
 echo build >> /cache/builds
-echo $GREETING $TARGETOS $(cat /lock.txt) $(cat /run/secrets/* | wc -c) \\
+echo $GREETING $TARGETOS $(cat /lock.txt /page.txt) $(cat /run/secrets/* | wc -c) \\
     $(wc -l < /cache/builds) > built.txt
 EOF
 COPY <<EOF /srv/note.py
@@ -129,7 +129,7 @@ def test_an_app_with_buildkit_s_features_is_deployed_once_and_keeps_no_secret(
         "shop/.dockerignore": "page.txt\n",
         "shop/Dockerfile": "not used",
         "shop/README.md": "",
-        "shop/lock.txt": "locked",
+        "shop/lock.txt": "locked\n",
         "shop/page.txt": "first",
         "shop/start": "#!/bin/sh\nls -A > /tmp/files; ln -s /srv /tmp/srv\n"
         "exec python3 -m http.server -d /tmp $PORT\n",
@@ -145,28 +145,27 @@ def test_an_app_with_buildkit_s_features_is_deployed_once_and_keeps_no_secret(
 
     first = deploy("shop", name, *options.split())
     assert "a web app on its exposed port, 8000" in first.stderr
-    assert get(f"{url}/srv/built.txt") == "hi linux locked 32 1\n"
+    assert get(f"{url}/srv/built.txt") == "hi linux locked first 32 1\n"
     copied = {".dockerignore", "lock.txt", "page.txt", "start"}
     assert {*get(f"{url}/files").split()} == copied | {"built.txt", "note.py"}
     service = engine.api.inspect_service(name)["Spec"]
     container = service["TaskTemplate"]["ContainerSpec"]
     assert (service["Labels"]["funker.isolation"], container.get("ReadOnly")) == ("none", None)
 
-    for again in (
-        deploy("shop", name, *options.split()),
-        deploy(".", name, "--keep", "--json", cwd=tmp_path / "shop"),
-    ):
-        assert outcome(again) == "unchanged", again
+    for source, words, cwd in (("shop", options, ""), (".", "--keep --json", "shop")):
+        again = deploy(source, name, *words.split(), cwd=tmp_path / cwd)
+        assert engine.api.inspect_service(name)["Spec"]["Labels"] == service["Labels"]
+        assert outcome(again) == "unchanged"
         assert not any(word in again.stderr for word in ("building", "loses"))
-    assert engine.api.inspect_service(name)["Spec"]["Labels"] == service["Labels"]
 
     page = tmp_path / "shop/page.txt"
     times = page.stat()
     page.write_text("later")  # the same size and time
     os.utime(page, ns=(times.st_atime_ns, times.st_mtime_ns))
     edited = deploy("shop", name, *options.split())
-    assert get(f"{url}/srv/page.txt") == "later"
-    assert get(f"{url}/srv/built.txt") == "hi linux locked 32 2\n"  # the cache mount was kept
+    # The old replica may still serve. The 2 shows that the cache mount was kept.
+    until(lambda: get(f"{url}/srv/built.txt") == "hi linux locked later 32 2\n")
+    until(lambda: get(f"{url}/srv/page.txt") == "later")
 
     layers = added_layers(engine, edited.json["image"])
     assert b"hi linux locked" in layers
@@ -217,7 +216,7 @@ def test_both_builders_make_a_function_of_a_repository(
 
 def test_an_image_s_only_exposed_port_is_used(engine, funker, names, control_plane):
     name, image = names("web"), f"test/{names('image')}:1"
-    builder.run(engine, dockerfile=f"FROM {BASE}\nEXPOSE 8000\n{SERVE}\n", tag=image)
+    builder.run(engine, dockerfile=f"FROM {BASE}\nUSER 7\nEXPOSE 8000\n{SERVE}\n", tag=image)
     deploy = ["deploy", "--image", image, name, "--public", "--read-only", "--json"]
     assert "a web app on its exposed port, 8000" in funker.ok(*deploy).stderr
     assert "Directory listing" in get(f"{control_plane}/function/{name}/")

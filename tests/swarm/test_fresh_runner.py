@@ -19,6 +19,7 @@ APP = """\
 FROM {base}
 ARG COLOUR
 RUN head -c 8 /dev/urandom > /unique
+USER 1001
 EXPOSE 8000
 CMD ["python3", "-m", "http.server", "8000"]
 """
@@ -50,11 +51,10 @@ def test_a_fresh_engine_finds_the_image_until_an_input_changes(cluster, name, tm
     app = FunctionConfig(source=str(tmp_path), name=name, registry=cluster.registry)
 
     image, is_built = prepared(cluster, first, app)
-    assert (image.port, image.startup_hints, is_built) == (8000, ("--user root",), True)
+    assert (image.port, image.user, is_built) == (8000, "1001", True)
     assert prepared(cluster, fresh, app) == (image, False)
-    other, is_built = prepared(cluster, first, app.changed(build_args=["COLOUR=red"]))
-    assert is_built
-    assert other.image_name != image.image_name
+    red = app.changed(build_args=["COLOUR=red"])
+    assert prepared(cluster, first, red)[0].image_name != image.image_name
 
 
 @pytest.mark.release
@@ -96,3 +96,6 @@ def test_a_deploy_with_a_key_from_a_fresh_runner_changes_nothing(two_nodes, funk
     ]
     assert [run.json[0]["outcome"] for run in runs] == ["created", "unchanged"]
     assert "building" not in runs[1].stderr
+    with closing(DockerClient(two_nodes.hosts[0])) as manager:
+        template = manager.api.inspect_service("app")["Spec"]["TaskTemplate"]
+    assert template["ContainerSpec"]["User"] == "1001"

@@ -21,6 +21,7 @@ from funker.backends.swarm.services.service_reader import Service, container_of
 from funker.images import base_images, builder, custom_image, web_image
 from funker.images.builder import Image
 from funker.images.buildx import find_buildx
+from funker.images.dockerfiles.runtime_dockerfile import unprivileged_user
 from funker.images.dockerfiles.stages import BaseImage
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.images.references import familiar_name, repository_of
@@ -60,26 +61,41 @@ def prepare(
     if source.options.pull:
         with engine.errors():
             base_images.pull_newer([BaseImage(base or DEFAULT_BASE)], docker=docker)
-    custom = None
     if source.has_custom_dockerfile:
-        buildx = find_buildx(engine.cli_environment(os.environ))
-        custom = custom_image.plan(source, docker=docker, base=base, buildx=buildx)
-    planned = custom.build if custom else builder.plan_build(source, base=base, docker=docker)
-    is_hashed = custom is None or custom.is_hashed
-    if registry and is_hashed and not tag:
-        pushed_image = find_pushed(source.name, registry, _version(planned.plan.tag), docker=docker)
+        return _prepare_custom(engine, source, base=base, registry=registry, tag=tag)
+    planned = builder.plan_build(source, base=base, docker=docker)
+    version = _version(planned.plan.tag)
+    if registry and not tag:
+        pushed_image = find_pushed(source.name, registry, version, docker=docker)
         if pushed_image:
             return PreparedImage(
                 image=pushed_image, image_name=planned.plan.tag, platform=planned.platform
             )
-    if custom:
-        image = custom_image.build(custom, docker=docker, registry=registry)
-    else:
-        image = builder.build_planned(planned, docker=docker)
-    version = _version(image.tag) if is_hashed else ""
+    image = builder.build_planned(planned, docker=docker)
     if tag is not None:
         image = builder.tagged(image, tag, docker=docker)
     return _push_if_needed(engine, image, registry, version)
+
+
+def _prepare_custom(
+    engine: Engine, source: Source, *, base: str | None, registry: str | None, tag: str | None
+) -> PreparedImage:
+    docker = engine.client
+    buildx = find_buildx(engine.cli_environment(os.environ))
+    planned = custom_image.plan(source, docker=docker, base=base, buildx=buildx)
+    image = custom_image.build(planned, docker=docker, registry=registry)
+    version = _version(image.tag) if planned.is_hashed else ""
+    if tag is not None:
+        image = builder.tagged(image, tag, docker=docker)
+    with engine.errors():
+        user = _own_user(engine.api.inspect_image(image.id))
+    return replace(_push_if_needed(engine, image, registry, version), user=user)
+
+
+def _own_user(image: Mapping[str, Any]) -> str:
+    """Return the `USER` of an image's inspect result, unless replicas get the default user."""
+    user = unprivileged_user(image["Config"].get("User") or "")
+    return "" if user == unprivileged_user("") else user
 
 
 def _version(tag: str) -> str:
@@ -118,12 +134,14 @@ def adopt(
         port = implied_port
     server = web_image.build(details, function, port, docker=engine.client, base=base)
     if server is not None:
-        return _push_if_needed(engine, server, registry)
+        return replace(_push_if_needed(engine, server, registry), user=_own_user(details))
     options = web_image.startup_options(details["Config"], port)
     image = replace(local, name=function or local.name, startup_hints=options)
     if has_digest or (by_digest and not registry):
-        return _prepared(replace(image, tag=reference), reference if has_digest else by_digest)
-    return _push_if_needed(engine, image, registry)
+        prepared = _prepared(replace(image, tag=reference), reference if has_digest else by_digest)
+    else:
+        prepared = _push_if_needed(engine, image, registry)
+    return replace(prepared, user=_own_user(details))
 
 
 def _runs_without_port(engine: Engine, function: str, reference: str) -> bool:

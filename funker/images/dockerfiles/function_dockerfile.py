@@ -28,11 +28,10 @@ from funker.images.plan import (
     LABEL_HANDLER,
     LABEL_RUNTIME,
     LABEL_SOURCE,
-    TAG_DIGITS,
     Plan,
     digest,
     join_lines,
-    repository,
+    tag_of,
 )
 from funker.images.source.entrypoint import Runtime
 from funker.images.source.reader import Source
@@ -91,7 +90,7 @@ def plan_function(source: Source, runtime: Plan, bases: Sequence[str] = ()) -> P
         inputs += [source.dockerfile(), *source.options.hashed(), [*bases]]
     version = digest(inputs)
     return Plan(
-        tag=f"{repository(source.name)}:{version[:TAG_DIGITS]}",
+        tag=tag_of(source.name, version),
         dockerfile=dockerfile,
         labels={**runtime.labels, LABEL_SOURCE: version, LABEL_HANDLER: source.handler},
     )

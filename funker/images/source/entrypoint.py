@@ -54,6 +54,12 @@ _HANDLERS: Mapping[Runtime, re.Pattern[str]] = {
 _SERVERS = re.compile(r"\b(FastAPI|Flask|Starlette|createServer|express|fastify)\(")
 
 
+_LAMBDA_HINT = (
+    "A handler from AWS Lambda, with (event, context), also needs an adapter: "
+    "`funker.from_lambda` in Python, `{fromLambda: handler}` in JavaScript."
+)
+
+
 @dataclass(frozen=True)
 class Entry:
     """What a replica runs. Without a `file`, the image provides the handler or the program."""
@@ -166,10 +172,20 @@ def _candidates(handler: str, chosen_runtime: Runtime | None) -> Iterator[tuple[
                     (language, f"{prefix}{module}{suffix}") for suffix in SUFFIXES[language]
                 )
     if not is_valid:
-        raise SourceError(
-            f'handler: "{handler}" names no callable',
-            hint="Write MODULE:CALLABLE, like `handler:handle` or `app.images:thumbnail`.",
-        )
+        raise SourceError(f'handler: "{handler}" names no callable', hint=_handler_hint(handler))
+
+
+def _handler_hint(handler: str) -> str:
+    """Return how to write a handler that isn't of the form `MODULE:CALLABLE`."""
+    module, _, name = handler.rpartition(".")
+    is_file = any(f".{name}" in suffixes for suffixes in SUFFIXES.values())
+    corrected = f"{module}:{'handle' if is_file else name}"
+    if not _HANDLERS["node"].fullmatch(corrected):  # also matches Python's modules
+        return "Write MODULE:CALLABLE, like `handler:handle` or `app.images:thumbnail`."
+    hint = f"Write `--handler {corrected}`"
+    if "/" in module:
+        hint += f", or in Python `--handler {corrected.replace('/', '.')}`"
+    return f"{hint}." if is_file else f"{hint}. {_LAMBDA_HINT}"
 
 
 def _no_handler(
@@ -191,7 +207,12 @@ def _no_handler(
     )
     close = [script for script in scripts if script.lower() == expected.lower()]
     close = close or difflib.get_close_matches(expected, scripts, n=1)
-    if close:
+    if "lambda_function.py" in scripts and expected == f"{PROGRAM}.py":
+        hint = (
+            "Add a handler.py with `import funker, lambda_function` and "
+            "`handle = funker.from_lambda(lambda_function.lambda_handler)`."
+        )
+    elif close:
         stem = close[0].rpartition(".")[0]
         hint = f"Did you mean {close[0]}? Rename it, or name the handler: {stem}:handle."
     elif server := next((script for script in scripts if _is_server(location / script)), None):

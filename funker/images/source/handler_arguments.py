@@ -121,8 +121,14 @@ def _handler(source: Source) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
     name = source.handler.partition(":")[2]
     for node in _module(source).body:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name == name:
-            return node
+            # The parameters of a Lambda handler, an event and a context, aren't the call's.
+            return None if any(map(_is_lambda_adapter, node.decorator_list)) else node
     return None
+
+
+def _is_lambda_adapter(decorator: ast.expr) -> bool:
+    function = decorator.func if isinstance(decorator, ast.Call) else decorator
+    return ast.unparse(function).rpartition(".")[2] == "from_lambda"
 
 
 def _module(source: Source) -> ast.Module:

@@ -85,3 +85,13 @@ def test_exclude_is_refused_or_with_a_command_gets_a_warning(command):
     warned = command.run("run", source, "--command", "true", "--call", "{}")
     assert warned.code == 0
     assert "Dockerfile:2: the local backend ignores `--exclude`" in warned.stderr
+
+
+def test_a_command_runs_without_the_build_settings_and_their_secret(command):
+    source = command.write("FROM node:22\nRUN false\n", file="web.Dockerfile")
+    (source / "token").write_text("s3cr3t")
+    options = ["--dockerfile", source / "web.Dockerfile", "--target", "web", "--command", "ls"]
+    options += ["--build-secret", f"id=a,src={source}/token", "--build-secret", "id=b,env=UNSET"]
+    ran = command.run("run", source, *options, "--call", "{}")
+    assert (ran.code, ran.stdout.split()) == (0, ["web.Dockerfile"]), ran
+    assert "so this is ignored: --dockerfile, --target, --build-secret" in ran.stderr

@@ -133,3 +133,12 @@ def test_a_line_break_after_a_secret_of_one_line_is_stored_with_a_warning(
     (tmp_path / "token").write_bytes(value)
     _, _, err = typed("secret", "create", "token", str(tmp_path / "token"))
     assert (stored, "ends with a line break" in err) == ([value], is_reported)
+
+
+@pytest.mark.usefixtures("memory")
+def test_a_new_function_that_is_named_after_handler_py_gets_a_warning(typed, tmp_path):
+    file = tmp_path / "handler.py"
+    file.write_text("def handle(): ...")
+    runs = [typed("deploy", str(file), *name) for name in ([], [], ["extra"])]
+    assert [out for _, out, _ in runs] == ["handler\n", "handler\n", "extra\n"]
+    assert [f"`funker deploy {file} NAME`" in err for *_, err in runs] == [True, False, False]

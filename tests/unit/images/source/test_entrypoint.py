@@ -199,3 +199,19 @@ def test_subscriptions_in_a_handler_s_file_are_found(tmp_path):
     assert read_source(tmp_path, name="f").subscriptions() == ["orders.*", "users.created"]
     (tmp_path / "handler.py").write_text("def (")
     assert read_source(tmp_path, name="f").subscriptions() == []
+
+
+@pytest.mark.parametrize(
+    ("files", "handler", "hint"),
+    [
+        ("handler.py", "handler.handler", "Write `--handler handler:handler`. A handler from AWS"),
+        ("src/app.py", "src/app.run", "`--handler src/app:run`, or in Python `--handler src.app:"),
+        ("app.py", "app.py", "Write `--handler app:handle`."),
+        ("app.py", "app", "Write MODULE:CALLABLE"),
+        ("lambda_function.py", "", "funker.from_lambda(lambda_function.lambda_handler)"),
+    ],
+)
+def test_a_handler_in_another_platform_s_form_gets_a_hint(files, handler, hint):
+    with pytest.raises(SourceError) as caught:
+        find(files, handler=handler)
+    assert hint in caught.value.hint

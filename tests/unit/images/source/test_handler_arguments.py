@@ -34,3 +34,9 @@ def test_a_call_without_a_body_lacks_required_arguments(
 def test_parameters_in_other_languages_are_unknown(tmp_path: Path) -> None:
     (tmp_path / "handler.js").write_text("exports.handle = ({ customer }) => customer")
     assert missing_without_a_body(read_source(tmp_path, name="f")) == []
+
+
+@pytest.mark.parametrize("decorator", ["funker.from_lambda", "from_lambda(payload='1.0')"])
+def test_the_event_and_context_of_a_lambda_handler_are_not_arguments(tmp_path, decorator):
+    (tmp_path / "handler.py").write_text(f"@{decorator}\ndef handle(event, context): ...")
+    assert missing_without_a_body(read_source(tmp_path, name="orders")) == []
