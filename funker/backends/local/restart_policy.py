@@ -75,7 +75,7 @@ class Pool:
 
     target: str = ""
     desired: int = 0
-    #: The revision that was rolled back.
+    #: The revision that was rolled back. Never the target.
     rolled_back: str = ""
     #: Whether replicas of two revisions must never run at the same time.
     stops_first: bool = False
@@ -92,8 +92,9 @@ class Pool:
     _outdated: set[str] = field(default_factory=set)
 
     def set_target(self, revision: str, replicas: int, rolled_back: str = "") -> None:
-        self.rolled_back = rolled_back
-        if self.last_good == rolled_back:
+        # A rollback that changes only labels keeps the revision, and so its replicas.
+        self.rolled_back = "" if rolled_back == revision else rolled_back
+        if self.last_good == self.rolled_back:
             self.last_good = ""
         if revision != self.target:
             if not replicas:  # a preflight has verified it, so a later start needs no fallback
@@ -129,7 +130,7 @@ class Pool:
             is_stale = replica.state == "failed" and is_replaceable
             if replica.state == "stopping":
                 continue
-            if replica.revision == self.rolled_back != self.target:
+            if replica.revision == self.rolled_back:
                 plan.append(Stop(replica.id, "its version was rolled back"))
             elif replica.slot > self.desired:
                 plan.append(Stop(replica.id, f"scaled down to {self.desired}"))

@@ -191,7 +191,9 @@ class LocalRollout:
                 self._after = before
             else:
                 old = before or Record(spec=spec, created=now, updated=now)
-                rolled_back_revision = old.revision if self._immediate else ""
+                # Released agents start replicas without limit if the target counts as rolled back.
+                is_replaced = self._immediate and replace(old, spec=spec).revision != old.revision
+                rolled_back_revision = old.revision if is_replaced else ""
                 access = access_after_write(spec.name, (current or old).access, Access.of(spec))
                 self._after = replace(
                     old, spec=spec, updated=now, pinned=False, given_up=rolled_back_revision

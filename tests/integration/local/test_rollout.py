@@ -150,3 +150,15 @@ def loading(machine: Any) -> list[Any]:
     functions = machine.status()["functions"]
     replicas = functions["heavy"]["replicas"] if "heavy" in functions else []
     return [replica for replica in replicas if replica["state"] == "starting"]
+
+
+def test_a_rollback_that_changes_only_labels_keeps_the_replica(up) -> None:
+    def replicas():
+        return [task["pid"] for task in up.backend.inspect("add")["tasks"]]
+
+    for public in (True, False):
+        up.deploy("def handle(): return 1", isolation="none", public=public)
+    before = replicas()
+    up.funker.ok("rollback", "add")
+    assert (up.call(), up.backend.deployed()["add"].public) == (1, True)
+    assert replicas() == before

@@ -230,3 +230,13 @@ def test_replicas_with_outdated_variables_are_replaced(machine: Machine) -> None
     machine.ready()
     assert machine.alive() == {1: "a"}
     assert machine.pool.replicas["2"].state == "ready"
+
+
+@pytest.mark.parametrize("stops_first", [False, True])
+def test_a_rollback_to_the_same_revision_keeps_the_replicas(stops_first) -> None:
+    machine = Machine()
+    machine.pool.stops_first = stops_first
+    machine.up("one", 2)
+    machine.pool.set_target("one", 2, rolled_back="one")
+    assert machine.pool.plan(machine.now) == []
+    assert machine.pool.last_good == "one"
