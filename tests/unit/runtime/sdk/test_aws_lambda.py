@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -67,3 +69,16 @@ def test_a_handler_for_a_rest_api_is_told_about_the_payload_format():
 def test_invalid_options_are_refused(options, message):
     with pytest.raises(ValueError, match=message):
         funker.from_lambda(halve, **options)
+
+
+def test_a_logger_needs_only_a_level_as_on_lambda():
+    script = """if True:
+        import logging, funker
+        from funker_runtime.sdk.wrapping import prepare_handler
+        logger = logging.getLogger("orders")
+        logger.setLevel(logging.INFO)
+        prepare_handler(funker.from_lambda(lambda event, context: None))
+        logger.info("paid")
+    """
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True)
+    assert done.stderr == b"[INFO] paid\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import logging
 import os
 import sys
 import threading
@@ -100,6 +101,8 @@ class LambdaHandler(RawHandler):
         self._function = function
         self._adapter = adapter
         self.is_async = is_async(function)
+        # Lambda gives the root logger a handler, so its functions only set levels.
+        logging.basicConfig(format="[%(levelname)s] %(message)s")
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         if not self.is_async:
