@@ -56,6 +56,16 @@ TEMPLATES = {
     ),
     "typescript": Template("node", ("handler.ts", "String(text)", "'Edited'"), NPM_TEST),
 }
+#: The Debian packages of the libraries that don't come from PyPI or npm. The language's script in
+#: `debian_libraries` makes a template use them instead of a download.
+DEBIAN_LIBRARIES = {
+    "go": "golang-github-yuin-goldmark-dev",
+    "java": "junit4 libgoogle-gson-java libsurefire-java libmaven-compiler-plugin-java "
+    "libmaven-jar-plugin-java libmaven-resources-plugin-java libmaven-shade-plugin-java",
+    "php": "php-parsedown",
+    "ruby": "ruby-kramdown ruby-minitest",
+    "rust": "librust-pulldown-cmark-dev",
+}
 #: Settings in which a temporary function differs by design.
 TEMPORARY = ("labels", "watch", "scale")
 #: The cases of every run. `scripts/test release` has the others.
@@ -80,6 +90,9 @@ def test_from_a_template_to_a_second_deploy(machine, language, layout):
     machine.environ["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     if not shutil.which(template.program, path=machine.environ["PATH"]) and "CI" not in os.environ:
         pytest.skip(f"there is no {template.program} on PATH")
+    packages = DEBIAN_LIBRARIES.get(language, "").split()
+    if not all(Path("/usr/share/doc", package).exists() for package in packages):
+        pytest.skip(f"needs the Debian packages {' '.join(packages)}")
     root = machine.sources / "work"
     root.mkdir()
     source = root / "demo"
@@ -94,7 +107,12 @@ def test_from_a_template_to_a_second_deploy(machine, language, layout):
         details = listed[0] if isinstance(listed, list) else listed
         return {name: value for name, value in details["settings"].items() if name not in TEMPORARY}
 
+    def shell(script, directory):
+        subprocess.run(["sh", "-ec", script], cwd=directory, env=machine.environ, check=True)
+
     funker("new", "--lang", language, "demo", cwd=root)
+    if packages:
+        shell((Path(__file__).parent / "debian_libraries" / f"{language}.sh").read_text(), source)
     with (source / "funker.yaml").open("a") as file:
         file.write("timeout: 45s\n")
     configured = json.loads(funker("config", "--json", cwd=source).stdout)["functions"]["demo"]
@@ -103,8 +121,7 @@ def test_from_a_template_to_a_second_deploy(machine, language, layout):
     assert after_init == {"demo": configured | {"source": after_init["demo"]["source"]}}
 
     # The tests install packages, so they get a copy.
-    copy = shutil.copytree(source, machine.sources / "copy")
-    subprocess.run(template.test_command, shell=True, cwd=copy, env=machine.environ, check=True)
+    shell(template.test_command, shutil.copytree(source, machine.sources / "copy"))
 
     headers = {"Content-Type": "application/json" if template.body == NAME else "text/plain"}
     with dev_processes(machine.environ, machine.sources) as dev:
