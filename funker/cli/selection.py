@@ -122,6 +122,8 @@ def _from_other_project(request: Request, warn: Callable[[str], object]) -> Sele
     from funker.project import discovery, reader
 
     (source,) = request.arguments
+    if os.path.isfile(source):  # noqa: PTH113  # never raises
+        _warn_of_unused_settings(Path(source), warn)
     if not os.path.isdir(source) or (file := reader.find(Path(source))) is None:  # noqa: PTH112
         return None
     is_root = file.parent.samefile(source)
@@ -139,6 +141,22 @@ def _from_other_project(request: Request, warn: Callable[[str], object]) -> Sele
             f"{file.parent}, or add `--file {file}`"
         )
     return None
+
+
+def _warn_of_unused_settings(file: Path, warn: Callable[[str], object]) -> None:
+    """Warn if a source that is a single file lies in a directory for which there are settings."""
+    from funker.project import reader
+
+    directory = os.path.abspath(file.parent)  # noqa: PTH100
+    with contextlib.suppress(FunkerError):  # the source doesn't depend on those files
+        project_file = reader.find(file.parent)
+        if reader.function_settings_file(directory) or (
+            project_file and reader.read_project(project_file, os.environ).names_of([directory])
+        ):
+            warn(
+                f"{file} runs alone, without the settings of funker.yaml. To use them, name the "
+                f"directory: {file.parent}"
+            )
 
 
 def _renamed(selection: Selection, name: str | None, warn: Callable[[str], object]) -> Selection:

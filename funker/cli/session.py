@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
 from funker.cli.exit_codes import UsageError
+from funker.protocol.errors import FunkerError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -43,6 +44,8 @@ class ForegroundBackend(NamedTuple):
     backend: Backend
     #: Environment variables that another terminal needs to reach the backend.
     variables: Mapping[str, str]
+    #: The id that marks the command's functions. On this machine, they end with the command.
+    owner: str
     #: Whether functions are processes of this machine, rather than services beside production's.
     is_on_this_machine: bool = True
     #: Whether the backend was started for this command alone.
@@ -126,26 +129,36 @@ class Session:
         Unless the swarm was selected, this starts a private local controller, where names can't
         collide. With `join`, a running local controller is reused instead. Raises `BackendError`.
         """
+        owner = os.urandom(8).hex()
         if self.is_swarm_selected:
             variables = {"FUNKER_BACKEND": str(BackendName.SWARM)}
             if self._context:
                 variables["FUNKER_CONTEXT"] = self._context
-            yield ForegroundBackend(self.backend(), variables, is_on_this_machine=False)
+            yield ForegroundBackend(self.backend(), variables, owner, is_on_this_machine=False)
         elif (
             join
             and self.backend_name() is BackendName.LOCAL
             and _is_local_controller_running(self.environ)
         ):
-            yield ForegroundBackend(self.backend(), {})
+            from funker.backends.local.state import StateDirectory
+            from funker.backends.local.temporary_owners import owning
+
+            with owning(StateDirectory.of(self.environ), owner):
+                yield ForegroundBackend(self.backend(), {}, owner)
         else:
             from funker.backends.local.temporary import temporary_controller
+            from funker.backends.local.temporary_owners import owning
 
-            with temporary_controller(
-                self.environ, http=http.address, is_http_required=http.is_required
-            ) as controller:
+            with (
+                temporary_controller(
+                    self.environ, http=http.address, is_http_required=http.is_required
+                ) as controller,
+                owning(controller.state, owner),
+            ):
                 yield ForegroundBackend(
                     controller.backend,
                     controller.variables,
+                    owner,
                     private=True,
                     kill=controller.skip_drain,
                     provide_secret=controller.provide_secret,
@@ -154,16 +167,9 @@ class Session:
     def engine(self) -> Engine:
         """Return the swarm's engine. Raises `BackendError`."""
         if self._engine is None:
-            from funker.backends.errors import EngineUnavailable
-            from funker.backends.local import temporary_state_directories
             from funker.backends.swarm.engine.client import connect
 
-            try:
-                self._engine = connect(self._context)
-            except EngineUnavailable as error:
-                for root in temporary_state_directories():
-                    error.hint += f" To reach a running `funker dev`, set FUNKER_STATE_DIR={root}."
-                raise
+            self._engine = connect(self._context)
         return self._engine
 
     def build_backend(self) -> Backend:
@@ -214,6 +220,16 @@ def renew_runtime(session: Session, name: str, *, registry: str | None) -> Deplo
     from funker.backends.swarm.rollout import runtime_upgrade
 
     return runtime_upgrade.upgrade_runtime(session.engine(), name, registry=registry)
+
+
+def suggest_temporary_controller(error: FunkerError) -> None:
+    """If the error is that no backend responds, add how to reach a running `funker dev`."""
+    from funker.backends.errors import EngineUnavailable, NoController, NotASwarm
+    from funker.backends.local import temporary_state_directories
+
+    if isinstance(error, EngineUnavailable | NoController | NotASwarm):
+        for root in temporary_state_directories()[-1:]:
+            error.hint += f" To reach the running `funker dev`, set FUNKER_STATE_DIR={root}."
 
 
 def _is_local_controller_running(environ: Mapping[str, str]) -> bool:

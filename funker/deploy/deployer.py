@@ -40,7 +40,7 @@ from funker.spec.environments import LABEL as OWN_NAMES
 from funker.spec.environments import PROJECT_LABEL, is_preview
 from funker.spec.export import Difference, differences, export_settings
 from funker.spec.function import FunctionSettings
-from funker.spec.labels import is_internal_label
+from funker.spec.labels import is_internal_label, temporary_owner
 from funker.spec.reserved_names import check_function_name
 from funker.spec.rollout import canary_id
 from funker.spec.signature import LABEL as SIGNATURE
@@ -215,8 +215,9 @@ class Deployer:
         self, spec: FunctionSpec, checks: Sequence[str] = (), about: DeployInfo | None = None
     ) -> Deployment:
         """Deploy a spec. Raises like `deploy`."""
-        expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
         warnings = self._require_names(spec, checks)
+        self._remove_temporary(spec)
+        expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
         deployment = self._unchanged(spec, expected.spec) if expected.spec else None
         if deployment is None:
             self._require_not_rolled_back(spec, expected)
@@ -224,6 +225,17 @@ class Deployer:
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
         return replace(deployment, warnings=(*warnings, *deployment.warnings))
+
+    def _remove_temporary(self, spec: FunctionSpec) -> None:
+        """Remove the function that `funker dev` runs under the name of a permanent one.
+
+        Its versions must not become the targets of a rollback: they may be public, for example.
+        """
+        before = self.before.get(spec.name)
+        if before and temporary_owner(before.labels) and not temporary_owner(spec.labels):
+            with contextlib.suppress(FunctionNotFound):
+                self.backend.remove(spec.name)
+            del self.before[spec.name]
 
     def _roll_out(
         self, spec: FunctionSpec, expected: ExpectedState, checks: Sequence[str], about: DeployInfo

@@ -739,7 +739,8 @@ def _warnings(
 
 
 def _missing(path: Path, name: str) -> str:
-    return f"{path}: the variable {name} isn't set and counts as empty"
+    hint = ". For the port of a web app, write $$PORT" if name == "PORT" else ""
+    return f"{path}: the variable {name} isn't set and counts as empty{hint}"
 
 
 def _file_in(directory: Path) -> Path | None:

@@ -20,6 +20,7 @@ from funker.spec import FunctionSpec
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL
 from funker.spec.export import export_settings
+from funker.spec.labels import temporary_owner
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import similar_name
 
@@ -39,9 +40,10 @@ def scaffold_project(
 ) -> dict[str, Any]:
     """Return the file's content: the functions by name, with the settings of the deployed ones.
 
-    Functions of other projects and canaries are left out. `warn` is called for each directory that
-    can't be included.
+    Functions of other projects, canaries and temporary functions are left out. `warn` is called for
+    each directory that can't be included.
     """
+    running = {name: spec for name, spec in running.items() if not temporary_owner(spec.labels)}
     sources = _sources(directory, warn)
     functions: dict[str, Any] = {}
     unowned = {

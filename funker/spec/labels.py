@@ -31,6 +31,9 @@ from funker.spec.policies.triggers import Triggers
 from funker.spec.route import parse_origins, parse_public_paths, split_list
 from funker.spec.settings_table import SETTINGS
 
+#: Holds the id of the command, such as `funker dev`, that runs a temporary function. Outside the
+#: reserved `funker.` prefix, so earlier releases preserve it as a user label.
+TEMPORARY_LABEL = "io.funker.temporary"
 #: The version of the label format that this release understands.
 FORMAT = "1"
 #: The version of a service's label format. If missing, `FORMAT` is assumed.
@@ -97,6 +100,12 @@ class Policies:
 def has_function_label(labels: Mapping[str, str]) -> bool:
     """Whether `funker.function` is set to any value but false, 0 and no."""
     return labels.get(FUNCTION_LABEL, "false").lower() not in ("false", "0", "no")
+
+
+def temporary_owner(labels: Mapping[str, str]) -> str:
+    """Return the id of the command that runs a temporary function, or "" for any other function."""
+    owner = labels.get(TEMPORARY_LABEL, "")
+    return owner if owner.isalnum() else ""
 
 
 def is_internal_label(label: str) -> bool:

@@ -28,10 +28,16 @@ RESERVED_SECRETS = frozenset(
         "funker-store",
     }
 )
-#: Labels that assign a function to a project or environment, mark it as a canary, or keep its
-#: access during a rollout.
+#: Labels that assign a function to a project or environment, mark it as a canary or as temporary,
+#: or keep its access during a rollout.
 RESERVED_LABELS = frozenset(
-    {"io.funker.access", "io.funker.canary", "io.funker.environment", "io.funker.project"}
+    {
+        "io.funker.access",
+        "io.funker.canary",
+        "io.funker.environment",
+        "io.funker.project",
+        "io.funker.temporary",
+    }
 )
 
 

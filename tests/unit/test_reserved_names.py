@@ -9,6 +9,7 @@ from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.control_plane import secrets
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.spec import access, canary, environments, reserved_names
+from funker.spec.labels import TEMPORARY_LABEL
 from funker.telemetry.latency_regression import QUEUE_KEY, CallTotals
 from funker.telemetry.rollups import Rollup
 
@@ -21,6 +22,7 @@ def test_the_controller_s_secrets_and_labels_are_the_reserved_ones() -> None:
         canary.LABEL,
         environments.LABEL,
         environments.PROJECT_LABEL,
+        TEMPORARY_LABEL,
     } == reserved_names.RESERVED_LABELS
 
 

@@ -14,6 +14,7 @@ forked_module       runs a controller process as a fork of the agent
 caddy               runs Caddy, for HTTPS
 controller_keys     key files of the controller and of functions
 temporary           a temporary controller for a single command
+temporary_owners    removes the temporary functions of commands that were killed
 state, paths        the state directory: functions' desired state, and everything else on disk
 store               versions, keys, and projects' secrets and configs in that directory
 function_secrets    user-created secrets

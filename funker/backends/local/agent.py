@@ -24,7 +24,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from funker.backends.local import orphans
+from funker.backends.local import orphans, temporary_owners
 from funker.backends.local.agent_api import Request, Server, Status
 from funker.backends.local.control_plane.caddy_process import CaddyProcess
 from funker.backends.local.control_plane.controller_process import (
@@ -46,6 +46,8 @@ log = logging.getLogger("funker.backends.local.agent")  # this module runs as `_
 
 #: How often to check on the processes that a previous agent left behind.
 ORPHAN_POLL_INTERVAL_S = 0.2
+#: How often to look for temporary functions whose command has ended.
+ABANDONED_POLL_INTERVAL_S = 2.0
 
 
 class Agent:
@@ -57,6 +59,7 @@ class Agent:
         self._program = program_version()  # read now, before an upgrade can change the files
         self._shutdown_requests = 0  # number of shutdown requests so far
         self._child_exited = False
+        self._next_abandoned_check = 0.0
         self._selector = selectors.DefaultSelector()
         self._signals = _signal_descriptor()
         self._selector.register(self._signals, selectors.EVENT_READ, self._on_signals)
@@ -105,6 +108,7 @@ class Agent:
         while not (self._shutdown_requests and not self._supervisor and not self._orphans):
             if rotates_log:  # needs no timer: the reconciler's requests wake this loop
                 controller_log.rotate_if_due(time.monotonic())
+            self._remove_abandoned_functions()
             self._supervisor.scan()
             self._start_controller()
             self._supervisor.reconcile(self._orphans.functions)
@@ -117,6 +121,14 @@ class Agent:
             process.stop()
         self._server.close()
         self._supervisor.close()
+
+    def _remove_abandoned_functions(self) -> None:
+        if time.monotonic() < self._next_abandoned_check:
+            return
+        self._next_abandoned_check = time.monotonic() + ABANDONED_POLL_INTERVAL_S
+        with contextlib.suppress(FunkerError):  # the supervisor reports an unusable state directory
+            for name in temporary_owners.remove_abandoned(self._state):
+                log.info("removed %s: the command that ran it has ended", name)
 
     def _start_controller(self) -> None:
         for process in self._controller:
@@ -137,7 +149,7 @@ class Agent:
         self._orphans.check()
 
     def _wakeup(self) -> float:
-        deadlines = [self._supervisor.wakeup(), self._server.wakeup()]
+        deadlines = [self._supervisor.wakeup(), self._server.wakeup(), self._next_abandoned_check]
         deadlines += [process.next_start_at for process in self._controller]
         if self._orphans:
             deadlines.append(time.monotonic() + ORPHAN_POLL_INTERVAL_S)

@@ -176,6 +176,7 @@ class StateDirectory:
         self.certificates = root / "certificates"
         self.notifications = root / "notifications"
         self.scheduled_backups = root / "scheduled-backups"
+        self.temporary_owners = root / "temporary"
         self.lock = root / "lock"
         self.controller = root / "controller.json"
         self.options = root / "options.json"

@@ -34,7 +34,7 @@ class TemporaryController:
         self.variables = {"FUNKER_STATE_DIR": str(state.root)}
         # The user's own key belongs to another router.
         self.backend = Local({**environ, **self.variables, "FUNKER_KEY_FILE": ""})
-        self._state = state
+        self.state = state
         self._user_state = StateDirectory.of(environ)
         self._secrets_lock = threading.Lock()
         self._kill_calls = False
@@ -45,14 +45,14 @@ class TemporaryController:
         Raises `MissingResource`. Thread-safe.
         """
         with self._secrets_lock:
-            if name in function_secrets.list_names(self._state):
+            if name in function_secrets.list_names(self.state):
                 return
             if (value := function_secrets.read(self._user_state, name)) is None:
                 raise MissingResource(
                     f"there is no secret {name} on this machine",
                     hint=f"Create it: `funker --backend local secret create {name} FILE`.",
                 )
-            function_secrets.put(self._state, name, value, replace=False)
+            function_secrets.put(self.state, name, value, replace=False)
 
     def skip_drain(self) -> None:
         """Make `stop` kill in-flight calls instead of waiting for them."""

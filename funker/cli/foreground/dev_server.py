@@ -6,6 +6,7 @@ keeps serving.
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -27,12 +28,14 @@ from funker.deploy.pipeline import open_source
 from funker.images.source.reader import Source
 from funker.project.contents import Content
 from funker.project.reader import FILES, DesiredFunction
-from funker.protocol.errors import FunkerError
+from funker.protocol.errors import FunkerError, RouterUnavailable
 from funker.spec import FunctionConfig
 from funker.spec.parse.text_files import recorded_reads
 
-#: Seconds between checks whether a deploy has replaced one of the functions.
-_TAKEOVER_POLL_INTERVAL_S = 1.0
+#: Seconds between checks whether another command has removed or replaced a function.
+_BACKEND_POLL_INTERVAL_S = 1.0
+#: Matches the swap, lock and backup files of Vim and Emacs.
+_EDITOR_FILES = re.compile(r"\..+\.sw[a-p]|\.#.+|#.+#|.+~")
 
 Warn = Callable[[str], object]
 ShowLog = Callable[[LogLine], None]
@@ -58,6 +61,8 @@ class DevServer:
         self._read_functions = read_functions
         self._watcher = Watcher()
         self._shown_warnings: set[str] = set()
+        self._has_started = False
+        self._has_controller = True
         #: The settings files that were read, or that would be if they existed.
         self._settings_files: set[Path] = set()
         #: The error in the settings files that was last shown. Empty while they are valid.
@@ -66,6 +71,8 @@ class DevServer:
         self._suffix = ""
         #: By function, the inputs of the last attempt to deploy it, or why they can't be read.
         self._attempts: dict[str, _Inputs | str] = {}
+        #: The names of functions that another command has removed, perhaps to deploy its own.
+        self._vacated: set[str] = set()
         self._functions: Sequence[DesiredFunction] = ()
         self._functions = self._read_settings(())
         for function in self._functions:
@@ -75,16 +82,33 @@ class DevServer:
     def serve(self, group: FunctionGroup, usage: Usage) -> NoReturn:
         """Run until interrupted. Raises errors that no edit can fix."""
         self._update(group, usage, ())
+        self._has_started = True
         usage.show_dashboard()
-        next_takeover_check = 0.0
+        next_backend_check = 0.0
         for changed in self._watcher.changes():
             if changed:
                 self._reload(group, usage, changed)
-            elif not group.target.private and time.monotonic() > next_takeover_check:
-                next_takeover_check = time.monotonic() + _TAKEOVER_POLL_INTERVAL_S
-                if _can_run_beside(group) and group.others().keys() & group.functions.keys():
-                    self._update(group, usage, ())
+            elif time.monotonic() > next_backend_check:
+                next_backend_check = time.monotonic() + _BACKEND_POLL_INTERVAL_S
+                self._follow_other_commands(group, usage)
         raise AssertionError("the watcher never ends")
+
+    def _follow_other_commands(self, group: FunctionGroup, usage: Usage) -> None:
+        """React to `funker down`, `rm`, and a deploy under the name of one of the functions."""
+        had_controller = self._has_controller
+        self._has_controller = group.target.backend.has_controller()
+        if had_controller and not self._has_controller:
+            if group.target.private:
+                raise NoController("the controller has exited", hint="Start `funker dev` again.")
+            output.warn("no controller is up, so calls fail. `funker up` starts one")
+        deployed = group.target.backend.deployed()
+        for name, function in [*group.functions.items()]:
+            if function.is_serving and name not in deployed:
+                output.note(f"another command has removed {name}; it starts again after a change")
+                group.remove([name])
+                self._vacated.add(name)
+        if _can_run_beside(group) and group.others().keys() & {*group.functions, *self._vacated}:
+            self._update(group, usage, ())
 
     def _reload(self, group: FunctionGroup, usage: Usage, changed: Collection[Path]) -> None:
         was_broken = bool(self._settings_error)
@@ -133,6 +157,9 @@ class DevServer:
     def _update(self, group: FunctionGroup, usage: Usage, changed: Collection[Path]) -> bool:
         """Deploy and remove functions as needed. Return whether there was anything to do."""
         functions = self._placed(group)
+        for name in self._vacated:
+            self._attempts.pop(name, None)
+        self._vacated.clear()
         touched = {
             placed.name
             for function, placed in zip(self._functions, functions, strict=True)
@@ -155,7 +182,9 @@ class DevServer:
             self._attempts.pop(name, None)
             if name not in others:
                 output.note(f"{name} is removed")
-        for name in _deploy_all(group, usage, due, self._show_log):
+        for name in _deploy_all(
+            group, usage, due, self._show_log, is_first_start=not self._has_started
+        ):
             del self._attempts[name]  # the watcher is about to report the newer change
         return bool(due) or self._attempts != before
 
@@ -220,9 +249,13 @@ def _read_inputs(function: DesiredFunction, source: Source | None = None) -> _In
     if source is None:
         with with_error_location(function):
             source = open_source(function.config)
-        files = tuple(file for file in source.files if not is_own_output(file.location))
+        files = tuple(file for file in source.files if not _is_transient(file.location))
         source = replace(source, files=files)
     return _Inputs(function.config, source, [content.read() for content in _contents_of(function)])
+
+
+def _is_transient(path: Path) -> bool:
+    return _EDITOR_FILES.fullmatch(path.name) is not None or is_own_output(path)
 
 
 def _deploy_all(
@@ -230,12 +263,13 @@ def _deploy_all(
     usage: Usage,
     due: Sequence[tuple[DesiredFunction, Source]],
     show_log: ShowLog,
+    *,
+    is_first_start: bool,
 ) -> list[str]:
     """Deploy the functions in parallel, and report each result. Raises what no edit can fix.
 
     Returns the names of those whose source has changed again while it was copied.
     """
-    is_first_start = not group.functions
     was_up = {name for name, function in group.functions.items() if function.is_serving}
     for desired, _ in due:
         if desired.name not in group.functions:
@@ -289,11 +323,15 @@ def _show_calls(function: Foreground) -> None:
     """Print finished calls from a background thread, since deploys block the main thread."""
 
     def show() -> None:
-        try:
-            for record in function.calls():
-                show_call(record)
-        except FunkerError as error:
-            if not function.is_stopping:
-                output.warn(f"calls aren't shown: {error.message}")
+        while not function.is_stopping:
+            try:
+                for record in function.calls():
+                    show_call(record)
+            except (NoController, RouterUnavailable):  # the main loop reports it
+                time.sleep(_BACKEND_POLL_INTERVAL_S)
+            except FunkerError as error:
+                if not function.is_stopping:
+                    output.warn(f"calls aren't shown: {error.message}")
+                return
 
     threading.Thread(target=show, name="calls", daemon=True).start()

@@ -33,20 +33,19 @@ _DRAIN_TIMEOUT_S = 10.0
 _LOG_FLUSH_TIMEOUT_S = 2.0
 #: Seconds that a removal may take before the command reports that replicas are still draining.
 _DRAIN_NOTICE_DELAY_S = 1.0
-_DRAIN_NOTICE = "{name}: waiting for its replicas to finish. Press Ctrl-C again to kill them"
+_DRAIN_NOTICE = "{name}: waiting for its replicas to finish. Press Ctrl-C again to {action}"
 
 
 class Foreground:
     """A function that is removed when the command exits. Call `deploy` after each change.
 
-    It only ever replaces or removes a version that carries the id `owner`.
+    It only ever replaces or removes a version that this command has deployed.
     """
 
-    def __init__(self, target: ForegroundBackend, name: str, *, owner: str) -> None:
+    def __init__(self, target: ForegroundBackend, name: str) -> None:
         self.name = name
         self.backend = target.backend
         self._target = target
-        self._owner = owner
         self._earlier_call_ids = self._recorded_call_ids()
         self._log_follower: _LogFollower | None = None
         self._shown_warnings: set[str] = set()
@@ -91,7 +90,7 @@ class Foreground:
 
         desired = as_temporary(
             desired,
-            owner=self._owner,
+            owner=self._target.owner,
             is_local=self._target.is_on_this_machine,
             warn=self._warn_once,
         )
@@ -120,9 +119,9 @@ class Foreground:
             yield
 
     def _owns(self, spec: FunctionSpec) -> bool:
-        from funker.cli.foreground.settings import OWNER_LABEL
+        from funker.spec.labels import temporary_owner
 
-        return spec.labels.get(OWNER_LABEL) == self._owner
+        return temporary_owner(spec.labels) == self._target.owner
 
     def _warn_once(self, warning: str) -> None:
         if warning not in self._shown_warnings:
@@ -197,9 +196,9 @@ class Foreground:
         """Remove the function after its in-flight calls, unless a deploy has replaced it."""
         with self._deploying:
             self.is_stopping = True
-        notice_timer = threading.Timer(
-            _DRAIN_NOTICE_DELAY_S, output.note, [_DRAIN_NOTICE.format(name=self.name)]
-        )
+        action = "kill them" if self._target.kill else "stop waiting"
+        notice = _DRAIN_NOTICE.format(name=self.name, action=action)
+        notice_timer = threading.Timer(_DRAIN_NOTICE_DELAY_S, output.note, [notice])
         notice_timer.daemon = True
         notice_timer.start()
         try:

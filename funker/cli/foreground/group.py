@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import secrets
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -22,22 +21,21 @@ class FunctionGroup:
     def __init__(self, target: ForegroundBackend) -> None:
         self.target = target
         self.functions: dict[str, Foreground] = {}
-        self._owner = secrets.token_hex(8)
 
     def others(self) -> dict[str, FunctionSpec]:
         """Return the deployed functions that aren't this command's."""
-        from funker.cli.foreground.settings import OWNER_LABEL
+        from funker.spec.labels import temporary_owner
 
         return {
             name: spec
             for name, spec in self.target.backend.deployed().items()
-            if spec.labels.get(OWNER_LABEL) != self._owner
+            if temporary_owner(spec.labels) != self.target.owner
         }
 
     def add(self, name: str) -> Foreground:
         """Return the function with this name, which needn't be deployed yet."""
         if name not in self.functions:
-            self.functions[name] = Foreground(self.target, name, owner=self._owner)
+            self.functions[name] = Foreground(self.target, name)
         return self.functions[name]
 
     def remove(self, names: Sequence[str]) -> None:

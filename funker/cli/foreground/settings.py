@@ -8,11 +8,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from funker.project.reader import DesiredFunction
 from funker.spec import FunctionConfig, FunctionSpec, environments, previews
 from funker.spec.environments import EnvironmentLabel
+from funker.spec.labels import TEMPORARY_LABEL
 from funker.spec.settings_table import SETTINGS
 
-#: Holds the id of the command that has deployed a temporary function. A deploy that replaces the
-#: function drops the label, and the command then leaves the function alone.
-OWNER_LABEL = "io.funker.temporary"
 #: The environment of functions that run beside deployed ones, and the suffix of their names.
 _ENVIRONMENT = "dev"
 #: Maximum length of a function name (Docker's limit for service names).
@@ -37,7 +35,7 @@ def as_temporary(
         config = config.changed(replicas=1)
     if is_local:
         config = _without_swarm_settings(config, function.settings, warn)
-    config = config.changed(watch=0, checks=(), labels=config.labels | {OWNER_LABEL: owner})
+    config = config.changed(watch=0, checks=(), labels=config.labels | {TEMPORARY_LABEL: owner})
     return function._replace(config=config, settings={}, project="")
 
 

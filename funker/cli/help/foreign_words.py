@@ -211,6 +211,11 @@ OPTIONS = (
     # HTTP
     Equivalent("-p --port", "--http", "up"),
     Equivalent(
+        "-p --host --bind",
+        "`--http 8090` sets the address of the URLs, and `--port 8000` that of your own server.",
+        "dev,run",
+    ),
+    Equivalent(
         "-p --publish --expose --internal-port",
         "Give only the port on which the server listens: `--port 8000`. The gateway publishes it.",
     ),

@@ -7,8 +7,10 @@ import sys
 
 import pytest
 
+from tests.engine_guard import NO_ENGINE
 from tests.integration.local.dev_process import dev_processes, request
 from tests.ports import free_port
+from tests.waiting import until
 
 GREET = "import os\ndef handle(): return os.environ.get('GREETING', 'unset')\n"
 CART = "import funker\ndef handle(): return 'cart: ' + funker.call('greet')\n"
@@ -55,6 +57,7 @@ def test_a_web_app_keeps_its_url_and_stays_private(shop, dev):
         shop({"index.html": "two"})
     assert server.call("shop") == "two"
 
+    shop({".index.html.swp": "an editor's", ".#index.html": "files"})
     server.wait_for("Dashboard: ")
     dashboard, code = re.search(r"Dashboard: (\S+)/#/sign-in/(\S+)", server.output).groups()
     assert request(dashboard, headers={"Accept": "text/html"})[0] == 200
@@ -163,15 +166,39 @@ def test_a_deploy_during_dev_is_neither_overwritten_nor_removed(machine, shop, d
 
     assert [*machine.backend.deployed()] == ["shop"]
     assert machine.call("shop") == "deployed"
+    assert [version.spec.env for version in machine.backend.versions("shop")] == [
+        {"GREETING": "deployed"}
+    ]
+
+
+@pytest.mark.parametrize("is_controller_up", [True, False])
+def test_the_controller_removes_the_functions_of_a_killed_dev(machine, shop, dev, is_controller_up):
+    machine.up()
+    shop({"greet/handler.py": GREET})
+    server = dev("greet", "--public", cwd=shop.root)
+    server.wait_for("greet is up")
+    machine.funker.ok("init", cwd=shop.root)
+    assert "public" not in (shop.root / "funker.yaml").read_text()
+
+    if not is_controller_up:
+        machine.down()
+    server.process.kill()
+    server.process.wait()
+    machine.up()
+
+    until(lambda: not machine.backend.deployed())
 
 
 def test_a_port_that_is_in_use_is_an_error_only_if_the_option_names_it(machine, shop, dev):
     shop({"handler.py": GREET})
+    temporary = {"TMPDIR": str(machine.sources)}
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])
         refused = machine.funker("dev", shop.root, "--http", port)
-        server = dev(".", cwd=shop.root, FUNKER_HTTP=port)
+        server = dev(".", cwd=shop.root, FUNKER_HTTP=port, **temporary)
         assert server.call("shop") == "unset"
+        elsewhere = machine.funker("call", "shop", env=temporary | {"DOCKER_HOST": NO_ENGINE})
+    assert "To reach the running `funker dev`, set FUNKER_STATE_DIR=" in elsewhere.stderr
     assert refused.code == 125
     assert f"can't listen at 127.0.0.1:{port}: Address already in use" in refused.stderr
 

@@ -220,3 +220,8 @@ def test_a_misread_schedule_gets_a_warning_wherever_it_is_set(
 def test_a_command_for_an_image_isn_t_ignored_silently(typed, memory, tree):
     Path("funker.yaml").write_text("functions: {web: {image: 'add:1', command: serve}}")
     assert "warning: web: `command` has no effect with an image" in typed("deploy")[2]
+
+
+@pytest.mark.parametrize("file", ["alone/handler.py", "shop/fn/a/handler.py"])
+def test_a_single_file_doesn_t_lose_its_directory_s_settings_silently(typed, memory, tree, file):
+    assert "runs alone, without the settings of funker.yaml" in typed("build", file)[2]
