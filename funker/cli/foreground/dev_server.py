@@ -26,6 +26,7 @@ from funker.cli.parallel import parallel_map
 from funker.deploy.deployer import with_error_location
 from funker.deploy.pipeline import open_source
 from funker.images.source.reader import Source
+from funker.progress_log import progress_handler, progress_prefix
 from funker.project.contents import Content
 from funker.project.reader import FILES, DesiredFunction
 from funker.protocol.errors import FunkerError, RouterUnavailable
@@ -48,7 +49,7 @@ class _Inputs(NamedTuple):
 
     config: FunctionConfig
     source: Source
-    #: The contents of the secrets and configs that the project defines.
+    #: The contents of the secrets and configs that the project defines, and of the Dockerfile.
     contents: list[bytes]
 
 
@@ -76,7 +77,7 @@ class DevServer:
         self._functions: Sequence[DesiredFunction] = ()
         self._functions = self._read_settings(())
         for function in self._functions:
-            _read_inputs(function)
+            _read_inputs(function, self._warn_once)
         self._track()
 
     def serve(self, group: FunctionGroup, usage: Usage) -> NoReturn:
@@ -150,6 +151,7 @@ class DevServer:
         inputs = self._attempts.get(with_suffix(function.name, self._suffix))
         if isinstance(inputs, _Inputs):
             files |= {file.location for file in inputs.source.files}
+            files.add(inputs.source.dockerfile_path)
         root = _root_of(function)
         paths = (file.absolute() for file in files if file is not None)
         return {path for path in paths if not path.is_relative_to(root)}
@@ -207,15 +209,13 @@ class DevServer:
         if isinstance(last, _Inputs) and last.config == function.config and not is_touched:
             source = last.source
         try:
-            inputs = _read_inputs(function, source)
+            inputs = _read_inputs(function, self._warn_once, source)
         except FunkerError as error:
             if error.message != last:
                 output.fail(error)
             self._attempts[function.name] = error.message
             return None
         self._attempts[function.name] = inputs
-        for warning in inputs.source.warnings:
-            self._warn_once(f"{function.name}: {warning}")
         return None if inputs == last else inputs
 
     def _warn_once(self, warning: str) -> None:
@@ -244,14 +244,21 @@ def _contents_of(function: DesiredFunction) -> list[Content]:
     return [function.contents[key] for key in keys if key in function.contents]
 
 
-def _read_inputs(function: DesiredFunction, source: Source | None = None) -> _Inputs:
+def _read_inputs(function: DesiredFunction, warn: Warn, source: Source | None = None) -> _Inputs:
     """Read a function's inputs. `source` is reused if it is given. Raises `FunkerError`."""
     if source is None:
-        with with_error_location(function):
+        with (
+            with_error_location(function),
+            progress_prefix(function.name),
+            progress_handler(output.note, warn=warn),
+        ):
             source = open_source(function.config)
         files = tuple(file for file in source.files if not _is_transient(file.location))
         source = replace(source, files=files)
-    return _Inputs(function.config, source, [content.read() for content in _contents_of(function)])
+    contents = [content.read() for content in _contents_of(function)]
+    if source.has_custom_dockerfile:
+        contents.append(source.dockerfile_bytes())
+    return _Inputs(function.config, source, contents)
 
 
 def _is_transient(path: Path) -> bool:
