@@ -47,7 +47,7 @@ def progress_prefix(function: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def progress_handler(
-    show: Callable[[str], None], *, warn: Callable[[str], None] | None = None
+    show: Callable[[str], None], *, warn: Callable[[str], object] | None = None
 ) -> Iterator[None]:
     """Pass the progress messages of all threads to `show`, but warnings to `warn` if it is set."""
     handler = _Handler(show, warn)
@@ -60,7 +60,7 @@ def progress_handler(
 
 
 class _Handler(logging.Handler):
-    def __init__(self, show: Callable[[str], None], warn: Callable[[str], None] | None) -> None:
+    def __init__(self, show: Callable[[str], None], warn: Callable[[str], object] | None) -> None:
         super().__init__()
         self._show = show
         self._warn = warn

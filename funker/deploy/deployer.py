@@ -25,6 +25,8 @@ from funker.deploy.ownership import command_by_name, owner_of, require_replaceab
 from funker.deploy.pipeline import build_spec, open_source
 from funker.deploy.smoke_tests import validate_checks
 from funker.deploy.source_warnings import warnings_of
+from funker.images.errors import SourceError
+from funker.images.source.build_inputs import located, without_secrets
 from funker.images.source.reader import Source
 from funker.names.canaries import canary_of, function_of_canary
 from funker.progress_log import progress_prefix, report_progress, report_warning
@@ -41,6 +43,7 @@ from funker.spec.environments import PROJECT_LABEL, is_preview
 from funker.spec.export import Difference, differences, export_settings
 from funker.spec.function import FunctionSettings
 from funker.spec.labels import is_internal_label, temporary_owner
+from funker.spec.parse.build_options import SECRETS_FIELD, parse_build_secret
 from funker.spec.reserved_names import check_function_name
 from funker.spec.rollout import canary_id
 from funker.spec.signature import LABEL as SIGNATURE
@@ -142,7 +145,7 @@ class Deployer:
 
         Raises `TakenBack`, or the errors of `Backend.deploy`.
         """
-        with self._open(function.config, opened) as source:
+        with self._open(function, opened) as source:
             spec = self.spec_for(function, source)
             about = about_of(source, self.about)
             deployment = self.deploy_spec(spec, function.config.checks, about)
@@ -154,7 +157,7 @@ class Deployer:
 
         Raises `FunkerError`.
         """
-        with self._open(function.config) as source:
+        with self._open(function) as source:
             spec, new_contents = self._spec(function, source, create=False)
             about = about_of(source, self.about)
             warnings = warnings_of(function.config, source, spec)
@@ -315,7 +318,7 @@ class Deployer:
 
         Raises like `deploy`.
         """
-        with self._open(function.config, opened) as source:
+        with self._open(function, opened) as source:
             config = function.config.changed(registry="")
             spec, new_contents = self._spec(function._replace(config=config), source, create=False)
         name = spec.name
@@ -341,7 +344,7 @@ class Deployer:
 
     def with_image(self, function: DesiredFunction) -> FunctionConfig:
         """Return the function with an image instead of a source, for stack files."""
-        with self._open(function.config) as source:
+        with self._open(function) as source:
             return config_from_image(self.spec_for(function, source))
 
     def orphans(self, project: Project) -> list[str]:
@@ -428,6 +431,8 @@ class Deployer:
             raise NameOfAdoptedService(function.config.name)
         if source is not None and function.config.name not in self.before:
             _warn_of_generic_name(function.config, source)
+        if source is not None and (before := self.before.get(function.name)):
+            _require_no_former_secret(source, before)
         directory = function.config.directory
         labels = function.config.labels | last_applied.label(function.settings, directory=directory)
         if function.project:
@@ -448,14 +453,17 @@ class Deployer:
 
     @contextlib.contextmanager
     def _open(
-        self, config: FunctionConfig, opened: Source | None = None
+        self, function: DesiredFunction, opened: Source | None = None
     ) -> Iterator[Source | None]:
         """Yield the source, or None for an image. Progress messages get the function's name."""
+        config = function.config
         with progress_prefix(config.name):
             if opened or config.source is None:
                 yield opened
             else:
-                yield open_source(config, update=self.update)
+                yield open_source(
+                    config, update=self.update, other_secrets=function.project_secrets
+                )
 
 
 @contextlib.contextmanager
@@ -469,6 +477,18 @@ def with_error_location(function: DesiredFunction) -> Iterator[None]:
         raise function.locate(SpecError(option, problem, hint=error.hint)) from None
     except SpecError as error:
         raise function.locate(error) from None
+
+
+def _require_no_former_secret(source: Source, before: FunctionSpec) -> None:
+    """Raise `SourceError` if the image would get a file that the last deploy used as a secret."""
+    texts = last_applied.read(before.labels, before.env).get(SECRETS_FIELD, ())
+    secrets = [located(parse_build_secret(text), source.location) for text in texts]
+    if copied := {*source.files} - {*without_secrets(source.files, secrets)}:
+        path = min(file.location for file in copied)
+        raise SourceError(
+            f"{path} was a build secret of the last deploy, and would now be in the image",
+            hint="Repeat its `--build-secret`, add the file to .dockerignore, or rename it.",
+        )
 
 
 def _warn_of_generic_name(config: FunctionConfig, source: Source) -> None:

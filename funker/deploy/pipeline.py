@@ -6,6 +6,7 @@ FunctionConfig -> Source -> image -> FunctionSpec
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from dataclasses import replace
 
 from funker.backends.base import Backend
@@ -17,18 +18,21 @@ from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
-from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions
+from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions, parse_build_secret
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults
 
 
-def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
+def open_source(
+    config: FunctionConfig, *, update: bool = False, other_secrets: Iterable[str] = ()
+) -> Source:
     """Return the function's source. Its files aren't copied.
 
     `update` fetches the newest commit of a repository. Raises `SourceError`, or another
-    `FunkerError` if fetching fails.
+    `FunkerError` if fetching fails. The files of the build secrets `other_secrets` are left out.
     """
     assert config.source is not None
+    options = BuildOptions.from_fields(dict(config), os.environ, warn=report_warning)
     source = git.open_source(
         config.source,
         update=update,
@@ -36,7 +40,7 @@ def open_source(config: FunctionConfig, *, update: bool = False) -> Source:
         handler=config.handler or None,
         runtime=config.runtime,
         command=config.command,
-        options=BuildOptions.from_fields(dict(config), os.environ, warn=report_warning),
+        options=replace(options, other_secrets=tuple(map(parse_build_secret, other_secrets))),
     )
     if config.port is None:
         return source

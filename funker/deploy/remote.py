@@ -85,7 +85,9 @@ class KeyDeployer:
             raise SpecError(kind, f"the content of {name} can't be deployed with a key", hint=hint)
         with progress_prefix(function.name):
             source = (
-                open_source(function.config, update=self._update)
+                open_source(
+                    function.config, update=self._update, other_secrets=function.project_secrets
+                )
                 if function.config.source
                 else None
             )

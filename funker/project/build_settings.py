@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from funker.project.yaml_document import Document, Path_
+from funker.project.yaml_document import Document, FileError, Path_
 from funker.spec.parse.build_options import (
     ARGS_FIELD,
     IN_SOURCE,
@@ -15,6 +16,8 @@ from funker.spec.parse.build_options import (
     parse_build_arg,
     parse_build_secret,
 )
+from funker.spec.parse.dotenv import parse_dotenv
+from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
 from funker.spec.parse.values import SpecError
 
 #: The hint for Compose's key `build`.
@@ -47,6 +50,25 @@ def build_settings(
                 error_path = (*path, field, *position)
                 raise document.error_at(error_path, error.problem, hint=hint) from None
     return converted
+
+
+def all_build_secrets(document: Document, environ: Mapping[str, str]) -> list[str]:
+    """Return the build secrets of all functions and environments in a project's file."""
+    found: list[str] = []
+    for scope in (document.content, *_sections(document.content.get("environments"))):
+        for section in (
+            *_sections({"": scope.get("defaults")}),
+            *_sections(scope.get("functions")),
+        ):
+            with contextlib.suppress(FileError):  # reported once its environment is selected
+                secrets = {SECRETS_FIELD: section.get(SECRETS_FIELD)}
+                found += build_settings(secrets, document, (), environ).get(SECRETS_FIELD, ())
+    return found
+
+
+def _sections(by_name: Any) -> list[Mapping[str, Any]]:
+    values = by_name.values() if isinstance(by_name, Mapping) else ()
+    return [value for value in values if isinstance(value, Mapping)]
 
 
 def _items(setting: Any) -> Iterator[tuple[Path_, Any, Any]]:
@@ -94,8 +116,13 @@ def _secret(name: Any, origin: Any, document: Document, environ: Mapping[str, st
     directory = document.path.parent
     if secret.src and not secret.src.startswith("~"):
         secret = secret._replace(src=os.path.normpath(directory / secret.src))
-    if _is_from_dotenv(secret.env, environ):
-        secret = secret._replace(dotenv=str(directory / ".env"))
+    dotenv = directory / ".env"
+    if secret.env and dotenv.is_file():
+        text = read_text(dotenv, limit=MAX_SETTINGS_BYTES)
+        if secret.env in parse_dotenv(
+            text, environ, where=dotenv
+        ):  # even if the shell overrides it
+            secret = secret._replace(dotenv=str(dotenv))
     return str(parse_build_secret(str(secret)))
 
 

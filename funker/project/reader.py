@@ -31,7 +31,7 @@ from pydantic import BeforeValidator, Field
 
 from funker.images.source.address import is_git
 from funker.project import preview_settings
-from funker.project.build_settings import COMPOSE_HINT, build_settings
+from funker.project.build_settings import COMPOSE_HINT, all_build_secrets, build_settings
 from funker.project.contents import Content, contents_of
 from funker.project.last_applied import merge_with_previous
 from funker.project.merge import Fields, merged, parse_item
@@ -50,6 +50,7 @@ from funker.spec import (
 from funker.spec.attachments import Config, Mount, Network, Secret, Value, suggest_setting
 from funker.spec.environments import EnvironmentLabel, is_in_environment
 from funker.spec.export import with_implied_defaults
+from funker.spec.parse.build_options import SECRETS_FIELD
 from funker.spec.parse.dotenv import parse_dotenv
 from funker.spec.parse.interpolation import interpolate_variables
 from funker.spec.parse.text_files import MAX_SETTINGS_BYTES, read_text
@@ -126,6 +127,8 @@ class DesiredFunction(NamedTuple):
     contents: Mapping[tuple[str, str], Content] = {}
     #: Adds a setting's position in the project file to an error about that setting.
     locate: Callable[[SpecError], FunkerError] = lambda error: error
+    #: The build secrets of the whole project, whose files no function's source may include.
+    project_secrets: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -367,6 +370,9 @@ def read_project(
                 key, config, fields, owner_label, contents, partial(_located, layers, flags)
             )
         )
+    secrets = all_build_secrets(document, variables)
+    secrets += [text for function in functions for text in getattr(function.config, SECRETS_FIELD)]
+    functions = [function._replace(project_secrets=(*secrets,)) for function in functions]
     return Project(
         path,
         file.name,

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from funker.backends.models import PreparedImage
     from funker.images.source.reader import Source
     from funker.project.reader import DesiredFunction
-    from funker.spec import FunctionConfig
 
 
 def build(
@@ -94,7 +93,7 @@ def _build(
         with output.progress():
             config = without_build_settings(config)
             return backend_of(ctx).adopt(image, config.name, port=config.port, base=config.base)
-    source = fetch_source(config, update=update)
+    source = fetch_source(function, update=update)
     with output.progress():
         return backend_of(ctx).prepare(source, base=config.base, tag=tag)
 
@@ -134,10 +133,10 @@ def push(
     output.data(render_one({"image": pushed}, output_format, key="image"))
 
 
-def fetch_source(config: FunctionConfig, *, update: bool = False) -> Source:
+def fetch_source(function: DesiredFunction, *, update: bool = False) -> Source:
     """Open a function's source, printing progress while it is fetched."""
     from funker.deploy.pipeline import open_source
     from funker.progress_log import progress_handler
 
     with progress_handler(output.note, warn=output.warn):
-        return open_source(config, update=update)
+        return open_source(function.config, update=update, other_secrets=function.project_secrets)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
@@ -199,8 +200,10 @@ def deploy(
             _print_project_summary(project, _endpoints(backend, functions))
         raise typer.Exit(code)
     desired = selection.only()
+    if keep:
+        _require_kept_variables(desired, request.flags)
     source_path = desired.config.source
-    source = build.fetch_source(desired.config, update=update) if source_path else None
+    source = build.fetch_source(desired, update=update) if source_path else None
     backend = session.backend(subnet=subnet)
     metadata = deploy_metadata(message, Path(source_path) if source_path else None)
     deployer = _deployer(backend, metadata, weight, is_guarded=False)
@@ -312,6 +315,18 @@ def _last_settings(backend: Backend, name: str) -> dict[str, Any]:
     access = state.current if state.is_pending else state.own
     spec = with_access_limit(spec, limited_by_canary(access, deployed.get(canary_of(name))))
     return last_applied.read(spec.labels, spec.env)
+
+
+def _require_kept_variables(desired: DesiredFunction, flags: Mapping[str, Any]) -> None:
+    """Raise `UsageError` if a kept build argument takes its value from an unset variable."""
+    from funker.spec.parse.build_options import ARGS_FIELD
+
+    for text in desired.settings.get(ARGS_FIELD, ()):
+        if "=" not in text and text not in os.environ and text not in flags.get(ARGS_FIELD, ()):
+            raise UsageError(
+                f"--keep: the build argument {text} comes from a variable that isn't set",
+                hint=f"Export {text}, or add `--build-arg {text}=VALUE`.",
+            )
 
 
 def _warn_of_lost_options(deployer: Deployer, desired: DesiredFunction, *, keep: bool) -> None:

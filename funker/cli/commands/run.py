@@ -97,7 +97,7 @@ def run(
     )
     desired = select_functions(request).only()
     config = desired.config
-    source = build.fetch_source(config, update=update) if config.source else None
+    source = build.fetch_source(desired, update=update) if config.source else None
     address = http_address(ctx, http)
     is_for_http = address.is_required or config.port or config.public or Access.of(config).paths
     if request_body is not None or not is_for_http:

@@ -252,7 +252,7 @@ def _read_inputs(function: DesiredFunction, warn: Warn, source: Source | None = 
             progress_prefix(function.name),
             progress_handler(output.note, warn=warn),
         ):
-            source = open_source(function.config)
+            source = open_source(function.config, other_secrets=function.project_secrets)
         files = tuple(file for file in source.files if not _is_transient(file.location))
         source = replace(source, files=files)
     contents = [content.read() for content in _contents_of(function)]

@@ -5,6 +5,7 @@ The files are still copied, because deployed functions may use them.
 
 from __future__ import annotations
 
+import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
@@ -48,6 +49,35 @@ def copy_warnings(files: Sequence[SourceFile]) -> Iterator[str]:
             "Replace them with a variable like ${NPM_TOKEN}, and set that when you deploy"
         )
     yield from _warnings("virtual environments", environments)
+
+
+def context_warnings(root: Path, files: Sequence[SourceFile]) -> Iterator[str]:
+    """Yield warnings where a Dockerfile's context differs from Docker's. Raises `OSError`."""
+    root_mode = root.stat().st_mode  # only modes that differ from the root's are deliberate
+    linked, writable, private = [], [], []
+    for file in files:
+        if file.kind != "link" and (root / file.path).is_symlink():
+            linked.append(file.path)
+        elif file.kind == "directory" and file.location.stat().st_mode & ~root_mode & stat.S_IWOTH:
+            writable.append(file.path)
+        elif file.kind == "file" and root_mode & ~file.location.stat().st_mode & stat.S_IROTH:
+            private.append(file.path)
+    if linked:
+        yield (
+            f"{root}: links that lead out of the source are copied with their contents, unlike in "
+            f"`docker build`: {', '.join(linked[:_MAX_NAMED])}. Exclude those that the image "
+            "shouldn't have"
+        )
+    if writable:
+        yield (
+            f"{root}: directories get the mode 755, so other users can't write to "
+            f"{', '.join(writable[:_MAX_NAMED])}. Use `COPY --chown` or `RUN chmod`"
+        )
+    if private:
+        yield (
+            f"{root}: every user in the image can read {', '.join(private[:_MAX_NAMED])}, because "
+            "files get the mode 644 or 755. Use `COPY --chmod` or `RUN chmod`"
+        )
 
 
 def _is_secret(file: SourceFile) -> bool:

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from funker.images.errors import SourceError
-from funker.images.files.copy_warnings import copy_warnings
+from funker.images.files.copy_warnings import context_warnings, copy_warnings
 from funker.images.files.dockerignore import DOCKERIGNORE, ignore_file_of
 from funker.images.files.selection import (
     SourceFile,
@@ -124,6 +124,7 @@ def read_source(
     """
     location = Path(path)
     secrets = tuple(located(secret, location) for secret in options.secrets)
+    hidden = (*secrets, *(located(secret, location) for secret in options.other_secrets))
     if location.is_file():
         if options.dockerfile:
             raise SourceError(
@@ -139,7 +140,7 @@ def read_source(
 
     def read_directory(dockerfile: Path | None, ignore_file: Path) -> Source:
         with _read_errors():
-            files = without_secrets(select_files(location, ignore_file=ignore_file), secrets)
+            files = without_secrets(select_files(location, ignore_file=ignore_file), hidden)
             paths = {file.path: file.executable for file in files if file.kind != "directory"}
             if dockerfile is not None:
                 paths["Dockerfile"] = False  # the image may provide the entry point
@@ -148,14 +149,15 @@ def read_source(
             entry = find_entry(location, paths, handler=handler, runtime=runtime, command=command)
             if dockerfile is not None:
                 source = _source(location, name, entry, Tree({file.path: file for file in files}))
-                return replace(source, dockerfile_path=dockerfile, build=None)
+                notices = (*source.warnings, *context_warnings(location, files))
+                return replace(source, dockerfile_path=dockerfile, build=None, warnings=notices)
             # Only a build of a custom Dockerfile needs .dockerignore itself.
             files = tuple(file for file in files if file.path != DOCKERIGNORE)
             if entry.runtime == "python":
                 files = _with_inline_requirements(files, entry.file)
             external = find_external_files(location, within=within)
             source = _source(location, name, entry, external.tree(files), external.packages)
-            return replace(source, files=without_secrets(source.files, secrets))
+            return replace(source, files=without_secrets(source.files, hidden))
 
     with _read_errors():
         dockerfile = _named_dockerfile(options.dockerfile, location, within)
@@ -163,7 +165,7 @@ def read_source(
     source = read_directory(dockerfile, ignore_file)
     if dockerfile is not None:
         source = replace(source, without_dockerfile=partial(read_directory, None, ignore_file))
-    return _with_options(source, replace(options, secrets=secrets))
+    return _with_options(source, replace(options, secrets=secrets, other_secrets=()))
 
 
 @contextmanager

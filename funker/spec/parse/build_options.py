@@ -41,7 +41,7 @@ class BuildSecret(NamedTuple):
     id: str
     src: str = ""
     env: str = ""
-    #: The `.env` file that defines `env`, if the shell doesn't.
+    #: The `.env` file that defines `env`. The shell takes precedence.
     dotenv: str = ""
 
     def __str__(self) -> str:
@@ -63,6 +63,8 @@ class BuildOptions:
     secrets: tuple[BuildSecret, ...] = ()
     #: Whether to pull the base images, even if the engine has them.
     pull: bool = False
+    #: Secrets of other builds. Their files stay out of this context, too.
+    other_secrets: tuple[BuildSecret, ...] = ()
 
     @classmethod
     def from_fields(

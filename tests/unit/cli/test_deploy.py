@@ -142,3 +142,28 @@ def test_a_new_function_that_is_named_after_handler_py_gets_a_warning(typed, tmp
     runs = [typed("deploy", str(file), *name) for name in ([], [], ["extra"])]
     assert [out for _, out, _ in runs] == ["handler\n", "handler\n", "extra\n"]
     assert [f"`funker deploy {file} NAME`" in err for *_, err in runs] == [True, False, False]
+
+
+@pytest.fixture
+def with_dockerfile(write_function, monkeypatch):
+    monkeypatch.chdir(write_function("", files={"Dockerfile": "FROM scratch", "tok.txt": "s3cret"}))
+
+
+def test_a_forgotten_build_secret_doesn_t_put_its_file_into_the_image(
+    typed, memory, with_dockerfile
+):
+    assert typed("deploy", ".", "--build-secret", "id=tok,src=tok.txt")[0] == 0
+    before = memory.deployed()
+    code, _, err = typed("deploy", ".")
+    assert (code, "tok.txt was a build secret of the last deploy" in err) == (2, True)
+    assert memory.deployed() == before
+    assert typed("deploy", ".", "--keep")[0] == 0
+
+
+def test_keep_refuses_to_build_without_a_kept_argument(typed, memory, with_dockerfile, monkeypatch):
+    monkeypatch.setenv("MOTTO", "Ship it")
+    assert typed("deploy", ".", "--build-arg", "MOTTO")[0] == 0
+    monkeypatch.delenv("MOTTO")
+    code, _, err = typed("deploy", ".", "--keep")
+    assert (code, "MOTTO comes from a variable that isn't set" in err) == (2, True)
+    assert typed("deploy", ".", "--keep", "--build-arg", "MOTTO=other")[0] == 0

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from funker.cli.commands.build import fetch_source
 from funker.deploy.pipeline import open_source, without_build_settings
 from funker.images.source.build_inputs import read_secret
 from funker.progress_log import progress_handler
@@ -197,3 +198,41 @@ def test_the_stored_options_do_not_depend_on_the_current_directory():
         "--dockerfile ../docker/D",
         "--build-arg B",
     ]
+
+
+@pytest.mark.parametrize("environment", ["", "qa"])
+@pytest.mark.parametrize("shell", [{}, {"FROM_DOTENV": "overridden"}])
+def test_no_function_of_a_project_gets_the_file_of_any_build_secret(
+    monkeypatch, environment, shell
+):
+    for name, value in shell.items():
+        monkeypatch.setenv(name, value)
+    for name in ("a.txt", "b.txt", "c.txt"):
+        Path("shop", name).write_text(name)
+    Path("shop/funker.yaml").write_text("""
+functions:
+  a: {source: ., dockerfile: docker/api.Dockerfile, build_secrets: {t: {file: a.txt}}}
+  b: {source: ., dockerfile: docker/api.Dockerfile}
+environments:
+  qa:
+    suffix: -qa
+    defaults: {build_secrets: {e: {environment: FROM_DOTENV}}}
+    functions: {a: {build_secrets: {t: {file: b.txt}}}}
+""")
+    project = read_project(Path("shop/funker.yaml"), os.environ, environment=environment)
+    for desired in project.functions:
+        paths = {file.path for file in fetch_source(desired).files}
+        assert paths & {"a.txt", "b.txt", "c.txt", ".env"} == {"c.txt"}
+
+
+def test_a_context_that_differs_from_docker_s_gets_warnings():
+    Path("shop/api/outside").symlink_to("../docker")
+    Path("shop/api/inside").symlink_to("app.py")
+    Path("shop/api/uploads").mkdir()
+    Path("shop/api/uploads").chmod(0o777)
+    Path("shop/api").chmod(0o755)
+    Path("shop/api/token").chmod(0o600)
+    linked, writable, private = open_source(function("").config).warnings
+    assert "`docker build`: outside. " in linked
+    assert "can't write to uploads. " in writable
+    assert "can read token, because" in private
