@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import io
 import os
+import re
 import stat
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
@@ -53,6 +54,8 @@ _SYSTEM_DIRS = (
     "usr",
     "var",
 )
+_ESCAPED_BRACKET = re.compile(r"\\([][])")
+_BRACKETS = {"[": r"[\[]", "]": "[]]"}
 
 
 class Origin(NamedTuple):
@@ -181,4 +184,6 @@ def _resolve_external_link(file: SourceFile, root: Path) -> Iterator[SourceFile]
 
 def _ignore_patterns(file: Path) -> list[str]:
     lines = text_of(file).splitlines() if file.is_file() else []
-    return [line.strip() for line in lines if line.strip() and not line.startswith("#")]
+    patterns = [line.strip() for line in lines if line.strip() and not line.startswith("#")]
+    # docker-py has no escapes, which directories like Next.js's `[id]` need. Use character classes.
+    return [_ESCAPED_BRACKET.sub(lambda match: _BRACKETS[match[1]], text) for text in patterns]

@@ -236,3 +236,11 @@ def test_a_context_that_differs_from_docker_s_gets_warnings():
     assert "`docker build`: outside. " in linked
     assert "can't write to uploads. " in writable
     assert "can read token, because" in private
+
+
+def test_an_ignore_file_may_escape_brackets():
+    for name in ("x[1]", "x1"):
+        Path("shop/api", name).touch()
+    Path("shop/docker/api.Dockerfile.dockerignore").write_text("x\\[1\\]\n")
+    paths = {file.path for file in open_source(function("").config).files}
+    assert paths & {"x[1]", "x1"} == {"x1"}
