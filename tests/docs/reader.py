@@ -180,7 +180,8 @@ class Reader:
         notes = self._notes / f"running-{self._typed + 1}"
         for end in ("out", "err"):
             Path(f"{notes}.{end}").touch()
-        self._say(f"{command} >>'{notes}.out' 2>>'{notes}.err' &")
+        # After `&`, a shell without job control would make the command ignore SIGINT.
+        self._say(f"env --default-signal=INT {command} >>'{notes}.out' 2>>'{notes}.err' &")
         return _Terminal(command, int(self._say("echo $!").stdout), notes)
 
     def _watch(self, where: str, command: str, output: str) -> None:
