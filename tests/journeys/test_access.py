@@ -424,4 +424,4 @@ def test_a_project_deploy_that_skips_a_private_version_says_that_the_app_is_open
 @pytest.mark.release(on="swarm")
 def test_a_deploy_names_the_public_paths(new_app):
     done = new_app("path").deploy(1, "wide")
-    assert "for anyone at /hook, /other, and with a token elsewhere" in done.stderr
+    assert "public at /hook, /other, private elsewhere" in done.stderr
