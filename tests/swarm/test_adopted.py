@@ -377,6 +377,7 @@ def check_sleep_cycles(web, db):
         with container_events(web.swarm, web.name.removesuffix("_web")) as events:
             with web.load(0.2):
                 add_page(web, number)
+                until(lambda: web.tasks, "the swarm to list the task that has responded")
                 (web_task,), (db_task,) = web.tasks.values(), db.tasks.values()
             db_running_at = datetime.fromisoformat(db_task["Status"]["Timestamp"])
             assert db_running_at < datetime.fromisoformat(web_task["CreatedAt"])
