@@ -8,6 +8,8 @@ retries             decides after each call whether a job is done, retried, dead
 steps               durable workflows: steps, sleeps, and waits for signals
 step_rows           the SQL queries for steps
 journal             the order in which a workflow saw its steps finish, for replays
+parents             resumes suspended jobs, such as a parent whose child job has finished
+cancellation        the SQL queries that cancel jobs
 concurrency_keys    limits how many jobs with the same concurrency key run at a time
 anonymous_keys      idempotency keys of unauthenticated requests
 owners              finds the jobs of a key, and transfers them to another

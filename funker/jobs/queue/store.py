@@ -25,7 +25,6 @@ from funker.jobs.db.schema import (
     ANY_DUE_TIME,
     ANY_END_TIME,
     AWAITS_SIGNAL,
-    HAS_CHILD,
     HAS_CONCURRENCY_KEY,
     HAS_IDEMPOTENCY_KEY,
     IS_DEAD,
@@ -40,7 +39,7 @@ from funker.jobs.db.schema import (
     runners,
     steps,
 )
-from funker.jobs.queue import concurrency_keys
+from funker.jobs.queue import cancellation, concurrency_keys, parents
 from funker.protocol.errors import Unauthorized
 from funker.protocol.messages import JSON
 from funker.protocol.retry_policy import BACKOFF_MAX_S
@@ -212,9 +211,6 @@ _select_unwanted = Prepared(
     sa.select(_c.unwanted).where(_c.id == sa.bindparam("id")).with_for_update()
 )
 _update_job = Prepared(jobs.update().where(_c.id == sa.bindparam("of_id")))
-_update_paused = Prepared(
-    jobs.update().where(_c.id == sa.bindparam("of_id"), IS_SCHEDULED, _c.is_paused)
-)
 _newly_due = (
     sa.select(_c.id)
     .where(IS_SCHEDULED, _c.due_at <= sa.bindparam("now"))
@@ -249,13 +245,6 @@ _mark_running = Prepared(
     .values(state=State.RUNNING, is_due=False)
     .returning(*_job_columns)
 )
-_awaits_child = (
-    HAS_CHILD,
-    steps.c.child == sa.bindparam("of_child"),
-    steps.c.state == State.WAITING,
-)
-_select_parents = Prepared(sa.select(steps.c.job).where(*_awaits_child))
-_make_child_step_due = Prepared(steps.update().where(*_awaits_child))
 
 
 class Store(Database):
@@ -434,26 +423,12 @@ class Store(Database):
             if ended.state in FINAL:
                 self.notify(f"ended {job.id}")
                 if job.parent:  # only a handler can submit a child job
-                    self._wake_parent(job.id, now)
+                    parents.wake_parent(self, job.id, now)
             return True
 
     def cancel(self, id: str, now: float) -> bool:
-        """Cancel a waiting job, or request the cancellation of a running job.
-
-        Returns whether the job was waiting.
-        """
-        update = jobs.update().where(_c.id == id)
-        cancelled = {"state": State.CANCELLED, "ended_at": now, "is_due": False, "is_held": False}
-        with self.transaction() as connection:
-            cancel_waiting = update.where(_c.state == State.WAITING).values(**cancelled)
-            if row := connection.execute(cancel_waiting.returning(_c.function, _c.share)).first():
-                concurrency_keys.admit(self, row.function, row.share, now)
-                self.notify(f"ended {id}")
-                self._wake_parent(id, now)
-                return True
-            if connection.execute(update.where(IS_RUNNING).values(unwanted=True)).rowcount:
-                self.notify(f"unwanted {id}")
-            return False
+        """See `cancellation.cancel`."""
+        return cancellation.cancel(self, id, now)
 
     def is_cancel_requested(self, id: str) -> bool:
         """Whether cancellation of a running job was requested. Locks the job's row."""
@@ -464,15 +439,7 @@ class Store(Database):
         return next((Job(*row) for row in self.execute(_locked, id=id)), None)
 
     def wake_paused(self, id: str, now: float) -> None:
-        self.execute(_update_paused, of_id=id, due_at=now, awaits="")
-
-    def _wake_parent(self, child: str, now: float) -> None:
-        """Make the step due that waits for a finished job. Its next call copies the outcome."""
-        with self.transaction():
-            for (parent,) in self.execute(_select_parents, of_child=child):
-                self.locked(parent)  # otherwise the parent could be suspended without seeing this
-                self.execute(_make_child_step_due, of_child=child, until=now)
-                self.wake_paused(parent, now)
+        parents.wake_paused(self, id, now)
 
     def record_progress(self, id: str, progress: str) -> None:
         self.execute(_update_job, of_id=id, progress=progress)
