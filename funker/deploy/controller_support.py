@@ -14,7 +14,7 @@ def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec |
     """Raise `SpecError` if the controller would ignore a setting that `spec` adds to `before`."""
     starts_hiding = Access.of(spec).hides_errors and not (before and Access.of(before).hides_errors)
     has_aws_schedule = has_aws_syntax(spec.triggers.schedule)
-    if not (starts_hiding or has_aws_schedule):
+    if not (starts_hiding or has_aws_schedule or spec.calls.workflow):
         return
     try:
         status = router_status(backend)
@@ -24,6 +24,8 @@ def require_support(backend: Backend, spec: FunctionSpec, before: FunctionSpec |
         raise _outdated("hide-errors", "would show errors to everyone")
     if has_aws_schedule and not status.can_read_aws_schedules:
         raise _outdated("schedule", f'would never run "{spec.triggers.schedule}"')
+    if spec.calls.workflow and not status.can_resume_workflows:
+        raise _outdated("workflow", "wouldn't resume a job that crashes before its first step")
 
 
 def _outdated(field: str, consequence: str) -> SpecError:

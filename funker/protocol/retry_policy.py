@@ -27,7 +27,7 @@ RETRYABLE_IF_UNSTARTED = frozenset({"init_failed"}) | TRANSIENT_ERRORS
 #: Total attempts of an idempotent call whose replicas are lost, unless the policy allows more.
 REPLICA_LOST_MAX_ATTEMPTS = 3
 #: Policy fields that are left out of the JSON when zero or false. Only canaries have a `share`.
-_OMITTED_IF_UNSET = ("share", "record")
+_OMITTED_IF_UNSET = ("share", "record", "workflow")
 #: Upper bound of the delay between two attempts.
 BACKOFF_MAX_S = 60.0
 
@@ -43,6 +43,8 @@ class CallPolicy(NamedTuple):
     share: float = 0.0
     #: Whether to store samples of inputs and results (`funker.telemetry.payload_samples`).
     record: bool = False
+    #: Whether a job that crashes before its first step resumes. Only the job service reads this.
+    workflow: bool = False
 
     def retry_delay(
         self, error: Error, *, id: str, attempt: int, idempotent: bool = False
@@ -82,6 +84,7 @@ class CallPolicy(NamedTuple):
             and (type(policy.max_body) is int and policy.max_body >= 1)
             and (type(policy.share) in (int, float) and 0 <= policy.share <= 1)
             and type(policy.record) is bool
+            and type(policy.workflow) is bool
         )
         if not is_valid:
             raise ValueError(f"calls: {fields!r}")

@@ -312,6 +312,8 @@ class RouterStatus:
     can_hide_errors: bool = False
     #: Whether the controller reads the schedules `cron(…)`, `rate(…)` and `at(…)`.
     can_read_aws_schedules: bool = False
+    #: Whether the controller knows `--workflow`.
+    can_resume_workflows: bool = False
     #: The adopted services that a Traefik routes to the gateway, as far as this router has seen.
     #: Each has the time since that Traefik last reached a gateway.
     provided: Mapping[str, float] = field(default_factory=dict)

@@ -531,6 +531,7 @@ class RouterServer:
             refused=self._core.access.refused + (auth.refused if auth is not None else 0),
             can_hide_errors=True,
             can_read_aws_schedules=True,
+            can_resume_workflows=True,
             provided=self._core.providers.provided(now),
             functions=functions,
         )

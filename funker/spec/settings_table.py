@@ -181,6 +181,11 @@ _ROWS = (
         "Calls are safe to run twice: retry them even if they may have run.",
         group="Timeouts, retries and calls", field="calls.idempotent", label="funker.idempotent",
         deployers="set"),
+    Setting("workflow", "switch",
+        "The handler has all its effects in steps: resume a job that crashes before its first "
+        "step, as after a crash between steps. Steps aren't repeated.",
+        group="Timeouts, retries and calls", field="calls.workflow", label="funker.workflow",
+        deployers="set", foreign_names="durable"),
     Setting("max_inflight", "count",
         "Limit concurrent calls across all replicas to N. Further calls queue.",
         group="Timeouts, retries and calls", minimum=1, field="calls.max_inflight",

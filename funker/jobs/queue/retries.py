@@ -15,8 +15,12 @@ from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS, CallPolicy, 
 INITIAL_BACKOFF_S = 1.0
 #: Transient errors. They don't use up a retry if the handler is known not to have started.
 TRANSIENT_ERRORS = frozenset({"router_unavailable", "queue_full", "deadline_exceeded"})
-#: Errors after which a job with durable steps resumes automatically, even without `retries`.
+#: Errors after which a workflow resumes automatically, even without `retries`.
 CRASH_ERRORS = frozenset({"replica_lost", "function_crashed"})
+_WORKFLOW_ADVICE = (
+    "No step had begun. If the function has all its effects in steps, deploy it with `--workflow`, "
+    "and such a job resumes by itself."
+)
 
 
 class Progress(NamedTuple):
@@ -26,7 +30,8 @@ class Progress(NamedTuple):
     paused_until: float | None = None
     awaits: str = ""
     open_children: int = 0
-    has_steps: bool = False
+    #: Whether the job has steps, or its function is declared a workflow.
+    is_workflow: bool = False
     #: Whether a step finished during this call.
     has_advanced: bool = False
     #: The name of a step that started but has no result, or empty.
@@ -102,7 +107,7 @@ def after_call(
         retry_delay_s = CallPolicy(retries=job.retries or 0, backoff=INITIAL_BACKOFF_S).retry_delay(
             outcome, id=job.id, attempt=failures, idempotent=may_run_twice(job)
         )
-        is_interrupted = (progress.has_steps and outcome.code in CRASH_ERRORS) or (
+        is_interrupted = (progress.is_workflow and outcome.code in CRASH_ERRORS) or (
             progress.open_step and outcome.code == "function_timeout"
         )
         if retry_delay_s is None and is_interrupted and failures < REPLICA_LOST_MAX_ATTEMPTS:
@@ -114,6 +119,8 @@ def after_call(
     ):
         return Transition(State.WAITING, due_at=now + retry_delay_s, failures=failures, error=error)
     is_lost = outcome.code == "replica_lost" and not outcome.retry_safe
+    if is_lost and not progress.is_workflow:
+        error["message"] = f"{outcome.message}\n{_WORKFLOW_ADVICE}"
     return Transition(State.LOST if is_lost else State.DEAD, failures=failures, error=error)
 
 

@@ -260,7 +260,7 @@ def after_call(
         if running:
             job = job._replace(idempotent=not unsafe)
         progress = Progress(
-            has_steps=bool(job_steps),
+            is_workflow=bool(job_steps or (policy and policy.workflow)),
             has_advanced=any(
                 step.attempt == job.attempt and step.state in FINAL_STEP_STATES
                 for step in job_steps

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Annotated
+from typing import Annotated, Any
 
-from pydantic import BeforeValidator, Field
+from pydantic import BeforeValidator, Field, SerializerFunctionWrapHandler, model_serializer
 
 from funker.spec.attachments import Value
 from funker.spec.parse.values import parse_positive_duration
@@ -27,6 +27,17 @@ class CallPolicy(Value):
     max_inflight: int | None = Field(default=None, ge=1)
     #: Whether to record payload samples. If None, they are recorded only on the local backend.
     record: bool | None = None
+    #: Whether the handler has all its effects in steps, so that a job can resume before its first.
+    workflow: bool = False
+
+    @model_serializer(mode="wrap")
+    def _without_optional_defaults(
+        self, serialize: SerializerFunctionWrapHandler
+    ) -> dict[str, Any]:
+        fields: dict[str, Any] = serialize(self)
+        if not self.workflow:
+            fields.pop("workflow", None)  # earlier releases reject stored specs that contain it
+        return fields
 
     def __str__(self) -> str:
         kind = "idempotent" if self.idempotent else "not idempotent"

@@ -31,6 +31,8 @@ def backend_with(status):
         ({}, HIDING, None, True),
         ({}, HIDING, PLAIN, True),
         ({}, PLAIN, None, False),
+        ({}, PLAIN.changed(calls={"workflow": True}), None, True),
+        ({"can_resume_workflows": True}, PLAIN.changed(calls={"workflow": True}), None, False),
         ({"can_hide_errors": True}, HIDING, None, False),
         (None, HIDING, None, False),
         ({"can_hide_errors": True}, AT_NOON, None, True),

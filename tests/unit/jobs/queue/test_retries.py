@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from funker.jobs.queue import retries
+from funker.jobs.queue import retries, steps
 from funker.jobs.queue.store import Job, NewJob, State, Store
 from funker.protocol.messages import Error, Result
+from funker.protocol.retry_policy import CallPolicy
 
 NOW = 1_000_000.0
 
@@ -78,3 +79,32 @@ def test_each_retry_has_its_own_call_until_none_is_left(
         ids.add(retries.call_id(job))
     assert retries.after_call(job, error, NOW).state == State.DEAD
     assert len(ids) == 3
+
+
+@pytest.mark.parametrize(
+    ("code", "states"),
+    [
+        ("replica_lost", [State.WAITING, State.WAITING, State.LOST]),
+        ("function_crashed", [State.WAITING, State.WAITING, State.DEAD]),
+        ("function_error", [State.DEAD]),
+        ("function_timeout", [State.DEAD]),
+    ],
+)
+def test_a_workflow_resumes_twice_after_crashes_before_its_first_step(store, code, states):
+    job, error = a_job(store), Error(code=code, message="oh")
+    for state in states:
+        ended = steps.after_call(store, job, error, NOW, CallPolicy(workflow=True))
+        assert (ended.state, ended.error["message"]) == (state, "oh")
+        job = job._replace(failures=ended.failures)
+
+
+def test_a_workflow_does_not_repeat_a_step_that_may_have_run(store):
+    job, error = a_job(store), Error(code="replica_lost", message="oh")
+    steps.begin(store, job, NOW, name="charge", run="a")
+    assert steps.after_call(store, job, error, NOW, CallPolicy(workflow=True)).state == State.LOST
+
+
+def test_a_job_that_is_lost_before_any_step_names_the_option(store):
+    ended = steps.after_call(store, a_job(store), Error(code="replica_lost", message="oh"), NOW)
+    assert ended.state == State.LOST
+    assert "`--workflow`" in ended.error["message"]
