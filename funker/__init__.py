@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     from funker_runtime.sdk.child_jobs import ChildJob, start_child, wait_all, wait_any
     from funker_runtime.sdk.hooks import after_fork
     from funker_runtime.sdk.http import Request, Response
+    from funker_runtime.sdk.patching import patched
     from funker_runtime.sdk.steps import (
         Step,
         StepFailed,
@@ -110,6 +111,7 @@ __all__ = [
     "handle",
     "idempotency_key",
     "job_id",
+    "patched",
     "progress",
     "publish",
     "sleep",
@@ -154,6 +156,7 @@ _MODULES = {
     "handle": "funker_runtime",
     "stream": "funker.client.functions",
     "submit": "funker.client.functions",
+    "patched": "funker_runtime.sdk.patching",
     "publish": "funker.client.events",
     "subscriber": "funker_runtime.sdk.subscribers",
     "typed": "funker_runtime.sdk.typed",

@@ -97,6 +97,8 @@ class JournalEntry(Step):
 
 class Journal(TypedDict):
     steps: list[JournalEntry]
+    #: When the journal is loaded: the answers of `funker.patched`. Earlier releases have none.
+    patches: NotRequired[dict[str, bool]]
 
 
 class CompletedStep(JournalEntry):
@@ -204,9 +206,12 @@ def update_journal(
     run: str,
     seen: Sequence[tuple[str, int, bool]],
     begin: Sequence[Mapping[str, Any]],
+    patches: Mapping[str, bool] | None = None,
 ) -> BuiltinRequest[Journal]:
     """Record the outcomes that the handler has seen, begin steps, and fetch new outcomes."""
-    return RepeatableRequest(JOBS, "journal", id=id, run=run, seen=seen, begin=begin)
+    return RepeatableRequest(
+        JOBS, "journal", id=id, run=run, seen=seen, begin=begin, patches=patches or None
+    )
 
 
 def fail_step(

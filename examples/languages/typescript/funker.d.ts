@@ -20,6 +20,8 @@ export interface Context {
   request: Request
   /** Only with `--isolation none`: aborted when the call is cancelled. */
   signal?: AbortSignal
+  /** In a workflow: false only for a job that has passed this place under code without the call. */
+  patched(name: string): boolean
 }
 
 /** A file in a form. */

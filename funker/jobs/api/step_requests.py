@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Base64Bytes, BeforeValidator, Field
 
 from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob, encode_field
-from funker.jobs.queue import journal, retries, serialize, step_rows, steps
+from funker.jobs.queue import journal, patches, retries, serialize, step_rows, steps
 from funker.jobs.queue.store import Job, State, Store
 from funker.names.canaries import canary_of
 from funker.protocol.messages import JSON, STEP_VALUE, Call, media_type
@@ -108,7 +108,7 @@ class _ReachedStep(Value):
 class Journal(HandlerRequest):
     """Record the outcomes that the handler has `seen`, and `begin` steps. See `journal.update`.
 
-    Returns the `steps` that have changed. With `load`, returns all steps instead.
+    Returns the `steps` that have changed. With `load`, returns all steps and `patches` instead.
     """
 
     do = "journal"
@@ -117,6 +117,8 @@ class Journal(HandlerRequest):
     #: For each outcome: the step's name, its sequence number, and whether it was cancelled.
     seen: tuple[tuple[Name, Count, bool], ...] = ()
     begin: tuple[dict[str, Any], ...] = ()
+    #: New answers of `funker.patched`, by name.
+    patches: dict[Name, bool] = Field(default_factory=dict)
 
     def authorize(self, store: Store, call: Call) -> None:
         for id in (step.child for step in self.reached if step.child):
@@ -124,12 +126,14 @@ class Journal(HandlerRequest):
                 raise steps.StepRefused(f"the job {id} wasn't submitted by this function")
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
+        patches.record(store, job.id, self.patches, now)
+        recorded = {"patches": patches.answers(store, job.id)} if self.load else {}
         if self.load:
             changed = journal.load(store, job, now, self.run)
         else:
             seen = [journal.Seen(*event) for event in self.seen]
             changed = journal.update(store, job, now, self.run, seen, self.reached)
-        return {"steps": [journal.entry(step, now) for step in changed]}
+        return {"steps": [journal.entry(step, now) for step in changed], **recorded}
 
     @cached_property
     def reached(self) -> list[journal.Reached]:
@@ -230,7 +234,7 @@ class Answer(JobsRequest):
 
 
 class Steps(JobsRequest):
-    """List a job's steps, in the order in which they began."""
+    """List a job's steps, in the order in which they began, after its patches."""
 
     do = "steps"
     id: str
@@ -238,7 +242,8 @@ class Steps(JobsRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller, or_function=call.caller)
         job_steps = await jobs.store_thread.run(lambda store: step_rows.of_job(store, job.id))
-        return [_describe(job, step) for step in job_steps]
+        job_patches = await jobs.store_thread.run(lambda store: patches.describe(store, job.id))
+        return [*job_patches, *(_describe(job, step) for step in job_steps)]
 
 
 def _describe(job: Job, step: step_rows.Step) -> dict[str, Any]:

@@ -69,6 +69,8 @@ jobs = sa.Table(
     sa.Column("at_once", sa.Integer, nullable=False, server_default="0"),
     sa.Column("is_held", sa.Boolean, nullable=False, server_default=sa.false()),
     sa.Column("debounce", sa.Text, nullable=False, server_default=""),
+    # The answers of `funker.patched`, as JSON. See `funker.jobs.queue.patches`.
+    sa.Column("patches", sa.Text, nullable=False, server_default=""),
 )
 _c = jobs.c
 # Conditions of partial indexes. A database uses such an index only if a query contains exactly the
@@ -79,6 +81,7 @@ IS_SCHEDULED = sa.and_(IS_WAITING, _c.is_due.is_(sa.false()), _c.is_held.is_(sa.
 IS_HELD = _c.is_held.is_(sa.true())
 HAS_CONCURRENCY_KEY = _c.share != sa.literal_column("''")
 AWAITS_SIGNAL = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
+IS_SUSPENDED = sa.and_(IS_WAITING, _c.is_paused.is_(sa.true()))
 IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
 IS_RUNNING = _c.state == sa.literal_column("'running'")
 #: Jobs that count towards the limit of their concurrency key.
@@ -106,6 +109,7 @@ _index("jobs_dead", _c.ended_at, where=IS_DEAD)
 _index("jobs_held", _c.function, _c.share, _c.priority.desc(), _c.due_at, where=IS_HELD)
 _index("jobs_shared", _c.function, _c.share, where=IS_ADMITTED)
 _index("jobs_awaiting", _c.function, where=AWAITS_SIGNAL)
+_index("jobs_suspended", _c.function, _c.created_at, where=IS_SUSPENDED)
 _index("jobs_debounced", _c.debounce, where=IS_DEBOUNCED)
 _index("jobs_by_key", _c.idempotency_key, where=HAS_IDEMPOTENCY_KEY)
 sa.Index("jobs_by_state", _c.state, _c.created_at)
@@ -129,6 +133,7 @@ _STATISTICS = {
     "jobs_held": "50000 5000 100 100 1",
     "jobs_shared": "500 50 2",
     "jobs_awaiting": "1000 100",
+    "jobs_suspended": "1000 100 1",
     "jobs_debounced": "1000 1",
     "jobs_by_key": "100000 1",
     "jobs_by_state": "1000000 200000 1",

@@ -8,6 +8,7 @@ retries             decides after each call whether a job is done, retried, dead
 steps               durable workflows: steps, sleeps, and waits for signals
 step_rows           the SQL queries for steps
 journal             the order in which a workflow saw its steps finish, for replays
+patches             the recorded answers of `funker.patched`
 parents             resumes suspended jobs, such as a parent whose child job has finished
 cancellation        the SQL queries that cancel jobs
 concurrency_keys    limits how many jobs with the same concurrency key run at a time

@@ -152,12 +152,21 @@ async function callHandler(handler, value, request, signal, timeoutMs) {
   const load = () => (loaded ??= import('./steps.mjs').then(({workflowOf}) => workflowOf(call)))
   if (call.jobId) {
     const {steps, runJob} = await load()
-    const hasSteps = WORKFLOW_FUNCTIONS.some((name) => Function.prototype.toString.call(handler).includes(name))
-    return runJob(() => handler(value, {request, signal, ...steps}), {hasSteps, isStreamed})
+    const mentions = (name) => Function.prototype.toString.call(handler).includes(name)
+    const context = {request, signal, ...steps, patched: (name) => steps.patched(patchName(name))}
+    return runJob(() => handler(value, context), {hasSteps: WORKFLOW_FUNCTIONS.some(mentions), hasPatches: mentions('patched'), isStreamed})
   }
   // Most calls use none of these functions, so their module is loaded on first use.
   const lazy = (name) => [name, async (...args) => (await load()).steps[name](...args)]
-  return {result: await handler(value, {request, signal, ...Object.fromEntries([...WORKFLOW_FUNCTIONS, 'progress'].map(lazy))})}
+  const patched = (name) => Boolean(patchName(name))
+  return {result: await handler(value, {request, signal, patched, ...Object.fromEntries([...WORKFLOW_FUNCTIONS, 'progress'].map(lazy))})}
+}
+
+/** Returns the name of a patch if it is valid, as in sdk/patching.py. */
+function patchName(name) {
+  if (typeof name === 'string' && /^[^\x00-\x1f]{1,200}$/u.test(name)) return name
+  const message = `the name of a patch must be one line of 1 to 200 characters, not ${JSON.stringify(name)}`
+  throw Object.assign(new TypeError(message), {permanent: true})
 }
 
 /** Whether the result is an iterator or a stream. Arrays and buffers are neither. */

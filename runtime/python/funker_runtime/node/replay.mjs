@@ -8,7 +8,7 @@ import {permanentError} from './errors.mjs'
 const GENERATED_NAME = /^sleep( after .*| \(\d+\))?$/s
 
 const hasOutcome = (entry) => ['done', 'dead', 'cancelled'].includes(entry.state)
-const hasEffect = (entry) => (entry.kind === 'wait' ? entry.sequence > 0 || entry.state === 'done' : entry.kind === 'step')
+const hasEffect = (entry) => (entry.kind === 'wait' ? entry.sequence > 0 || entry.state === 'done' || entry.is_awaited : entry.kind === 'step')
 const isUnordered = (operation) => operation.isSkipped || operation.entry.begun_after === null
 const byOutcomeOrder = ({entry: a}, {entry: b}) => (a.sequence || 2 ** 31) - (b.sequence || 2 ** 31) || a.ended_at - b.ended_at
 const byName = (entries) => new Map(entries.map((entry) => [entry.name, entry]))

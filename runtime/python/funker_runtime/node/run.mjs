@@ -4,7 +4,9 @@ import {randomUUID} from 'node:crypto'
 import {setImmediate as settle, setTimeout as delay} from 'node:timers/promises'
 
 import {unwatched} from './activity.mjs'
+import {sendBlocking} from './blocking_request.mjs'
 import {permanentError} from './errors.mjs'
+import {Patches} from './patches.mjs'
 import {Replay} from './replay.mjs'
 
 /** workflow/run.py explains these. */
@@ -37,6 +39,8 @@ export class Run {
   #call
   #activity
   #replay
+  /** Undefined until the journal is loaded. */
+  #patches
   #token = randomUUID()
   #handoffAt
   #deadline
@@ -77,6 +81,23 @@ export class Run {
     }))
   }
 
+  /** Loads the journal ahead of the handler, so that `patched` doesn't block. Errors recur at the first operation. */
+  async preload() {
+    await unwatched(() => this.#load()).catch(() => {})
+  }
+
+  /** Returns a patch's answer. After an error no step begins, even if the handler catches it. */
+  patched(name) {
+    try {
+      if (!this.#patches) this.#takeJournal(sendBlocking(this.#call, this.#loadRequest()))
+      return this.#patches.answer(name, this.#replay.isLive)
+    } catch (error) {
+      this.#stop(error)
+      this.#coordinator ??= unwatched(() => this.#coordinate())
+      throw error
+    }
+  }
+
   /** After the handler has failed, waits until its running steps have stored their outcomes. */
   async drain() {
     this.#isDraining = true
@@ -104,7 +125,16 @@ export class Run {
   }
 
   async #load() {
-    const {steps} = await this.#send({do: 'journal', run: this.#token, load: true})
+    if (!this.#patches) this.#takeJournal(await this.#send(this.#loadRequest()))
+  }
+
+  #loadRequest() {
+    return {do: 'journal', run: this.#token, load: true}
+  }
+
+  #takeJournal({steps, patches}) {
+    if (this.#patches) return // `patched` has loaded it meanwhile
+    this.#patches = new Patches(patches)
     this.#polledAt = Date.now()
     this.#replay.load(steps, this.#polledAt)
   }
@@ -155,7 +185,8 @@ export class Run {
   }
 
   async #exchange(begin) {
-    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin})
+    const patches = this.#patches?.takeUnrecorded()
+    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin, patches})
     this.#polledAt = Date.now()
     for (const entry of steps) {
       const operation = this.#replay.update(entry, this.#polledAt)

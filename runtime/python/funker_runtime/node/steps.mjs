@@ -115,6 +115,7 @@ export function workflowOf(call) {
       const ended = run.reach({name: `result of ${name}`, kind: 'child', fields: {child: id}})
       return {id, result: awaitableLater(async () => resultOf(`result of ${name}`, await ended))}
     },
+    patched: (name) => run.patched(name),
     async progress(fraction, text = '') {
       if (!run) return
       const update = {do: 'progress', fraction: Math.min(Math.max(fraction, 0), 1), text: text.slice(0, 200)}
@@ -133,7 +134,8 @@ export function workflowOf(call) {
     for (const name of ['step', 'waitFor', 'startChild']) steps[name] = awaitableLater(steps[name])
   }
 
-  async function runJob(handler, {hasSteps, isStreamed}) {
+  async function runJob(handler, {hasSteps, hasPatches, isStreamed}) {
+    if (hasPatches) await run.preload()
     const close = () => { run.close(); activity.close() }
     call.signal?.addEventListener('abort', close)
     if (hasSteps) activity.watch()

@@ -1,6 +1,7 @@
 """Runs and replays durable workflows. docs/internals/workflows.md describes the model.
 
 replay          decides which outcome the handler sees next, and which steps may begin
+patches         decides the answers of `funker.patched`
 run             one execution of a handler: talks to the job service, and suspends the job
 flows           runs the logic of an operation in a thread or in a task
 branches        whether the handler's threads can make progress

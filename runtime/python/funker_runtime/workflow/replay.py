@@ -303,7 +303,8 @@ def _has_outcome(entry: Entry) -> bool:
 def _has_effect(entry: Entry) -> bool:
     """Whether something would be repeated or lost if the operation began again under a new name."""
     if entry["kind"] == "wait":
-        return bool(entry["sequence"] or entry["state"] == "done")
+        # The replay check sets `is_awaited`, to learn what happens once the signal has arrived.
+        return bool(entry["sequence"] or entry["state"] == "done" or entry.get("is_awaited"))
     return bool(entry["kind"] == "step")
 
 

@@ -31,6 +31,7 @@ from funker_runtime.codec.errors import permanent
 from funker_runtime.invocation import handler, worker_link
 from funker_runtime.settings import call_timeout_ms
 from funker_runtime.workflow.branches import Branches, call_in_loop
+from funker_runtime.workflow.patches import Patches
 from funker_runtime.workflow.replay import Entry, Operation, Replay
 
 T = TypeVar("T")
@@ -66,6 +67,10 @@ class Run:
         self._handoff_at = job.started_at + job.call.get("handoff_s", timeout_s * HANDOFF_FRACTION)
         self._deadline = job.started_at + timeout_s * FORCED_SUSPENSION_FRACTION
         self._replay = Replay(self.job_id)
+        #: None until the journal is loaded.
+        self._patches: Patches | None = None
+        #: Set once the journal is loaded, or the run has ended without it.
+        self._load_ended = threading.Event()
         self._changed = threading.Condition()
         #: Increases whenever a branch does something, which outdates earlier observations.
         self._version = 0
@@ -101,10 +106,28 @@ class Run:
                 message = f"the job has two steps with the name {operation.name!r}"
                 raise permanent(FunkerError(f"{message}. Add what differs: f'charge {{order}}'"))
             self._replay.reach(operation)
-            self.branches.add_thread(threading.get_ident())
-            self._notify()
-            if self._coordinator is None:
-                self._coordinator = start_thread(self._coordinate, "workflow")
+            self._join()
+
+    def _join(self) -> None:
+        """Register the current thread as a branch, and start the coordinator."""
+        self.branches.add_thread(threading.get_ident())
+        self._notify()
+        if self._coordinator is None:
+            self._coordinator = start_thread(self._coordinate, "workflow")
+
+    def patched(self, name: str) -> bool | None:
+        """Return a patch's answer once the journal is loaded, or None if the run has to stop."""
+        with self._changed:
+            self._join()
+        self._load_ended.wait()
+        with self._changed:
+            if self._patches is None:
+                return None
+            try:
+                return self._patches.answer(name, is_live=self._replay.is_live)
+            except FunkerError as error:
+                self.stop(error)
+                return None
 
     def wait(
         self, operations: Sequence[Operation], outcome: Mapping[str, Any] | None = None
@@ -279,6 +302,7 @@ class Run:
             except Exception as error:  # noqa: BLE001 - otherwise the handler would wait forever
                 self._error = FunkerError(f"the workflow runtime has failed: {error!r}")
                 self._end(None)
+        self._load_ended.set()
         if (task := self.job.task) is not None and self.job.is_stopped:
             loop = task.get_loop()  # the task may wait for a branch that has unwound
             call_in_loop(loop, self._limit_unwinding, context=contextvars.Context())
@@ -296,6 +320,8 @@ class Run:
         with self._changed:
             self._polled_at = time.monotonic()
             self._replay.load(journal["steps"], self._polled_at)
+            self._patches = Patches(journal.get("patches"))
+        self._load_ended.set()
 
     def _advance(self) -> None:
         """Deliver an outcome, exchange the journal, suspend the job, or wait for a change."""
@@ -348,7 +374,10 @@ class Run:
         """Send what the handler has seen, begin operations, and take in the new outcomes."""
         with self._changed:
             seen, self._replay.seen = self._replay.seen, []
-        request = jobs_api.update_journal(self.job_id, run=self.token, seen=seen, begin=begin)
+            patches = self._patches.take_unrecorded() if self._patches else None
+        request = jobs_api.update_journal(
+            self.job_id, run=self.token, seen=seen, begin=begin, patches=patches
+        )
         entries = self._request(request, is_optional=True)["steps"]
         with self._changed:
             self._polled_at = time.monotonic()
