@@ -83,6 +83,7 @@ HAS_CONCURRENCY_KEY = _c.share != sa.literal_column("''")
 AWAITS_SIGNAL = sa.and_(IS_WAITING, _c.awaits != sa.literal_column("''"))
 IS_SUSPENDED = sa.and_(IS_WAITING, _c.is_paused.is_(sa.true()))
 IS_DEBOUNCED = sa.and_(IS_WAITING, _c.debounce != sa.literal_column("''"))
+MAY_EXPIRE = sa.and_(IS_WAITING, _c.expires_at.is_not(None))
 IS_RUNNING = _c.state == sa.literal_column("'running'")
 #: Jobs that count towards the limit of their concurrency key.
 IS_ADMITTED = sa.and_(HAS_CONCURRENCY_KEY, sa.or_(IS_DUE, IS_RUNNING))
@@ -103,6 +104,7 @@ def _index(name: str, *columns: sa.ColumnElement[object], where: sa.ColumnElemen
 
 _index("jobs_turn", _c.function, _c.priority.desc(), _c.due_at, where=IS_DUE)
 _index("jobs_later", _c.due_at, where=IS_SCHEDULED)
+_index("jobs_expiring", _c.expires_at, where=MAY_EXPIRE)
 _index("jobs_running", _c.owner, where=IS_RUNNING)
 _index("jobs_done", _c.ended_at, _c.size, where=IS_DONE)
 _index("jobs_dead", _c.ended_at, where=IS_DEAD)
@@ -127,6 +129,7 @@ _STATISTICS = {
     "sqlite_autoindex_jobs_1": "1000000 1",
     "jobs_turn": "50000 5000 1000 1",
     "jobs_later": "50000 1",
+    "jobs_expiring": "1000 1",
     "jobs_running": "500 50",  # SQLite 3.46 avoids an index whose rows all have one value
     "jobs_done": "900000 1 1",
     "jobs_dead": "1000 1",
