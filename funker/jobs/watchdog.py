@@ -15,10 +15,12 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 
 from funker.client.transport.event_loop import LoopTransport
-from funker.jobs.queue.runner import MAX_CALLS, Runner
+from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.scheduling.selection import Selection
 from funker.jobs.queue.store import DueJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
@@ -153,18 +155,17 @@ class Watchdog:
     ) -> None:
         """Periodically probe the store, and check for overdue jobs and scheduled runs."""
 
-        def find(store: Store) -> tuple[list[DueJob], list[HealthReport]]:
+        def find(selection: Selection, store: Store) -> tuple[list[DueJob], list[HealthReport]]:
             now = time.time()
             self.disk.check()
             store.set_metadata("looked", str(round(now)))  # only a write detects a full disk
-            return store.due(
-                now, limit=MAX_CALLS, saturated=runner.saturated_functions
-            ), triggers.missed(store, now)
+            heads = store.heads(now, lambda function: min(1, selection.room(function)))
+            return [job for head in heads.values() for job in head], triggers.missed(store, now)
 
         while True:
             self._check_started_at = time.monotonic()
             with contextlib.suppress(FunkerError):  # already recorded in `store_errors`
-                due, missed = await store_thread.run(find)
+                due, missed = await store_thread.run(partial(find, runner.selection()))
                 self.store_errors.record_success()
                 now = time.monotonic()
                 self._last_check = now, [*self._due.observe(due, runner.running, now), *missed]

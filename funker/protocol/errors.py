@@ -17,6 +17,9 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
+#: The message of `replica_lost` for a resend without a body, if no router has dispatched the call.
+NEVER_DISPATCHED = "no replica knows the call"
+
 
 class FunkerError(Exception):
     """The base class of all errors that Funker raises.

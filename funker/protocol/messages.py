@@ -54,6 +54,7 @@ _TRUNCATION_LIMITS = {
 # Header field types. `_VALIDATORS` has a validator for each, keyed by the text of the annotation.
 Id = str  # 32 lower-case hexadecimal digits: 128 bits
 Count = int  # 0 … 2**53 - 1, the range that JSON numbers represent exactly in every language
+Integer = int  # a `Count`, or its negative
 Strings = Sequence[str]
 Times = Mapping[str, Count]  # milliseconds by phase
 Stamps = Mapping[str, Count]  # PONG stamps by router epoch
@@ -128,6 +129,7 @@ _VALIDATORS: dict[str, Callable[[object], bool]] = {
     "Id | None": lambda value: value is None or is_id(value),
     "Count": _is_count,
     "Count | None": lambda value: value is None or _is_count(value),
+    "Integer": lambda value: type(value) is int and abs(value) < 2**53,
     "Strings": _is_strs,
     "Times": _is_counts,
     "Stamps": _is_counts,
@@ -232,6 +234,8 @@ class Call(Message, kind="CALL"):
     source: str = ""
     #: How long the call continues, and its outcome is retained, while the caller is disconnected.
     keep_ms: Count = 0
+    #: Orders the calls with `keep_ms` in a router's queue. Higher ones start first.
+    priority: Integer = 0
     #: Maximum result size in bytes. 0 applies the function's own limit.
     max_answer: Count = 0
     #: Initial flow control window for a streamed result, in bytes. 0 disables streaming.
@@ -595,6 +599,8 @@ class Query(Message, kind="QUERY"):
     #: With `controller`, from the job service: its health reports, as a JSON list of
     #: `funker.protocol.status.HealthReport`. Empty in a plain query.
     facts: str = ""
+    #: With `controller`, from the job service: see `funker.telemetry.job_backlog`.
+    backlog: str = ""
     #: With `lease`: see `Call.access_tag`.
     access_tag: str = ""
     #: With `lease`: see `Lease.endpoint`.

@@ -111,7 +111,7 @@ class CrashLoop(_NestedStatus):
 class FunctionStatus:
     """The router's view of a function. Times are in seconds, rates in calls per second."""
 
-    #: Number of queued calls.
+    #: Number of queued calls, including the due jobs that wait in the job store for a slot.
     queued: int = 0
     queued_bytes: int = 0
     #: Age of the call at the head of the queue. None if the queue is empty.

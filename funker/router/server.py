@@ -73,6 +73,7 @@ from funker.router.failover.dispatch_log_file import DispatchLogFile
 from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
 from funker.router.settings import RouterSettings, settings
 from funker.router.sockets import Listener
+from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from funker.telemetry.leased_calls import LEASE_QUERY
 from funker.util import malloc_trim, process_log
 
@@ -408,6 +409,12 @@ class RouterServer:
         """Return the reply to a query, limited to the functions that the client may see."""
         may_see = functools.partial(self._core.access.may_see, peer, query.credential)
         match query.what:
+            case "controller" if query.backlog:
+                if not self._core.access.may_serve(peer, JOBS):
+                    raise Unauthorized("only the job service may report backlogs")
+                backlogs = decode_backlogs(query.backlog)
+                capacities = self._core.job_capacities(peer, backlogs, time.monotonic())
+                return {CAPACITY_FIELD: {name: each._asdict() for name, each in capacities.items()}}
             case "status" | "controller" as what:
                 if query.facts:
                     if not self._core.access.may_serve(peer, JOBS):

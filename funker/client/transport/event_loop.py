@@ -230,6 +230,12 @@ class LoopTransport:
         text = json.dumps([report.to_json() for report in facts])
         await self._send_query(Query(number=0, what="controller", facts=text))
 
+    async def report_backlog(self, report: str) -> Any:
+        """Send the job service's backlogs to the router, and return its reply."""
+        return json_value(
+            await self._send_query(Query(number=0, what="controller", backlog=report))
+        )
+
     async def watch(self, what: str, *, function: str = "", limit: int = 0) -> AsyncIterator[Any]:
         """Long-poll the router: yield the current value and each change, like `RouterQueries`."""
         query = Query(number=0, what=what, function=function, limit=limit)

@@ -3,6 +3,7 @@
 store               the SQL queries for jobs, and the leases of processes that share a store
 store_thread        runs queries in one thread, with group commit
 runner              sends the calls of due jobs, and stores their outcomes
+scheduling          decides when waiting jobs start or expire
 lease               renews this process's lease on its jobs in a shared store
 retries             decides after each call whether a job is done, retried, dead or lost
 steps               durable workflows: steps, sleeps, and waits for signals

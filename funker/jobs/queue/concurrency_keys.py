@@ -15,7 +15,7 @@ from funker.jobs.db.schema import IS_ADMITTED, IS_HELD, jobs
 #: How many jobs per concurrency key may be due or running, unless the job sets a limit.
 DEFAULT_CONCURRENCY_LIMIT = 2
 #: The highest limit that a job may set.
-MAX_CONCURRENCY_LIMIT = 64
+MAX_CONCURRENCY_LIMIT = 1_000_000
 
 _c = jobs.c
 _same_key = (_c.function == sa.bindparam("of_function"), _c.share == sa.bindparam("of_key"))

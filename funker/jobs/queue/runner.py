@@ -1,5 +1,7 @@
 """Sends the calls of due jobs, and stores their outcomes.
 
+- A job stays in the store until its function can take it (see `scheduling`). An expired job gets
+  no call.
 - A job is marked as running before its call is sent. The router and the replica retain the outcome
   until it has been stored.
 - After a restart, the next process therefore finds every job with a call in flight, and resends
@@ -16,8 +18,7 @@ import json
 import logging
 import math
 import time
-from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 from funker.client.call_encoding import milliseconds
@@ -27,9 +28,17 @@ from funker.client.transport.router_session import FAILOVER_DELAY_S
 from funker.jobs.queue import callbacks, retries, steps
 from funker.jobs.queue.hidden_errors import hide_in_transition, must_hide
 from funker.jobs.queue.lease import Lease
-from funker.jobs.queue.store import FINAL, MAX_DUE_PER_FUNCTION, DueJob, Job, State, Store
-from funker.jobs.queue.store_thread import STORE_RETRY_DELAY_S, StoreThread, retry_until_available
-from funker.protocol.errors import CallError, FunkerError
+from funker.jobs.queue.scheduling import expiry, rounds
+from funker.jobs.queue.scheduling.capacities import Capacities
+from funker.jobs.queue.scheduling.selection import Selection
+from funker.jobs.queue.store import FINAL, Job, State, Store
+from funker.jobs.queue.store_thread import (
+    MAX_BATCH_SIZE,
+    STORE_RETRY_DELAY_S,
+    StoreThread,
+    retry_until_available,
+)
+from funker.protocol.errors import NEVER_DISPATCHED, CallError, FunkerError
 from funker.protocol.messages import Call, Error, Result, Withdraw
 from funker.protocol.retry_policy import CallPolicy
 from funker.protocol.status import FunctionStatus
@@ -38,18 +47,18 @@ from funker.telemetry.function_conditions import is_stopped
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-#: Maximum number of calls in flight. Further jobs wait in the store, not in the router's queue.
-MAX_CALLS = 512
-#: Maximum number of calls in flight per function.
-MAX_PER_FUNCTION = 64
-#: Limit on the total body size of the calls in flight. A single larger body is still accepted.
-MAX_IN_FLIGHT_BYTES = 128 * 1024 * 1024
+#: How many of the latest outcomes a new process acknowledges: as many as one commit can store.
+MAX_UNACKNOWLEDGED = MAX_BATCH_SIZE
+#: How long to wait for the outcome of an inherited call whose job has expired since.
+EXPIRED_QUERY_TIMEOUT_S = 15.0
 #: How long routers and replicas retain calls and outcomes while this process is disconnected.
 CALL_RETENTION_S = 600.0
 #: Deadline of a call, covering queueing and execution, if its job has no deadline.
 DEFAULT_CALL_DEADLINE_S = 7 * 86400.0
 #: Maximum interval between polls for due jobs, clock jumps and router changes.
 POLL_INTERVAL_S = 1.0
+#: Minimum interval between checks for expired jobs, unless one is next in its queue.
+EXPIRY_INTERVAL_S = 0.25
 #: Interval between checks for jobs to take over, and for missed cancellations.
 RECONCILE_INTERVAL_S = 2.5
 
@@ -60,9 +69,11 @@ class Runner:
     def __init__(self, store_thread: StoreThread, router: LoopTransport) -> None:
         self._store_thread = store_thread
         self._router = router
-        #: Stopped functions, which have no replicas until a user scales them up. Each is limited to
-        #: one call, which waits at the router, so that its backlog can't block other functions.
+        #: Stopped functions, which have no replicas until a user scales them up.
         self.stopped: set[str] = set()
+        self._capacities = Capacities(
+            store_thread, router, stopped=self.stopped, on_change=self.wake
+        )
         #: The functions' call policies, which are the defaults for their jobs' steps.
         self.policies: dict[str, CallPolicy] = {}
         self._running: dict[str, Job] = {}
@@ -77,6 +88,8 @@ class Runner:
         # The lease's term at the last reconciliation, and the time of the next one.
         self._term = 0
         self._reconcile_at = 0.0
+        # When to look for expired jobs next.
+        self._expire_at = 0.0
 
     def wake(self) -> None:
         self._wake.set()
@@ -103,14 +116,9 @@ class Runner:
         """The number of this process's jobs that are running or queued at the router."""
         return len(self._running)
 
-    @property
-    def saturated_functions(self) -> list[str]:
-        """The functions that have reached their limit of calls in flight."""
-        counts = self._counts().items()
-        return [name for name, count in counts if count >= max_in_flight(name, self.stopped)]
-
-    def _counts(self) -> Counter[str]:
-        return Counter(job.function for job in self._in_flight())
+    def selection(self) -> Selection:
+        """Return the limits for starting jobs now."""
+        return Selection(self._capacities.current, self._in_flight())
 
     def _in_flight(self) -> list[Job]:
         return [job for job in self._running.values() if job.id not in self._ending]
@@ -119,7 +127,9 @@ class Runner:
         """Run jobs until the connection to the router is closed."""
         async with asyncio.TaskGroup() as tasks:
             renewals = tasks.create_task(self._lease.keep())
+            reports = tasks.create_task(self._capacities.run())
             await self._run_jobs()
+            reports.cancel()
             renewals.cancel()
 
     async def _run_jobs(self) -> None:
@@ -221,39 +231,31 @@ class Runner:
             return POLL_INTERVAL_S / 10
         if not self._routers:
             # The previous process may have died between storing an outcome and acknowledging it.
-            for job in await self._query(lambda store: store.last_ended(MAX_CALLS)):
+            for job in await self._query(lambda store: store.last_ended(MAX_UNACKNOWLEDGED)):
                 self._router.settle(retries.call_id(job))
         if self._running and routers.keys() != self._routers.keys():
             ids = list(self._running)
             await self._query(lambda store: store.add_routers(ids, routers))
         self._routers = routers
         self._router.noted(routers)
-        counts = self._counts()
-        busy = self.saturated_functions
-        in_flight_bytes = sum(len(job.body) for job in self._in_flight())
-        free = MAX_CALLS - counts.total()
-
-        def begin(store: Store) -> tuple[list[Job], float | None]:
-            """Return the jobs to start, and when to look for more."""
-            now = time.time()
-            due = store.due(now, limit=free, saturated=busy)
-            ids = choose(due, counts, in_flight_bytes, self.stopped)
-            started = store.begin(ids, now, routers) if ids else []
-            if ids and not started:  # another process has taken the jobs
-                return [], now + POLL_INTERVAL_S / 100
-            has_more = len(started) < len(due) or len(due) >= MAX_DUE_PER_FUNCTION
-            return started, now if started and has_more else store.next_due()
-
-        if free <= 0:
-            return POLL_INTERVAL_S  # the next job to finish wakes the loop
-        started, next_due_at = await self._query(begin)
+        selection = self.selection()
+        may_skip_expiry = time.monotonic() < self._expire_at
+        started, due, expired, next_at = await self._query(
+            lambda store: rounds.begin(
+                store, selection, routers, time.time(), may_skip_expiry=may_skip_expiry
+            )
+        )
         for job in started:
             self._start(job)
-        return (
-            POLL_INTERVAL_S
-            if next_due_at is None
-            else min(max(next_due_at - time.time(), 0.0), POLL_INTERVAL_S)
-        )
+        self._capacities.observe(due, self._running)
+        for id in expired:
+            self.notify_ended(id)
+        if len(expired) == expiry.EXPIRY_BATCH_SIZE:
+            self._expire_at = 0.0
+            return 0.0
+        if not may_skip_expiry:
+            self._expire_at = time.monotonic() + EXPIRY_INTERVAL_S
+        return min(max(next_at - time.time(), 0.0), POLL_INTERVAL_S)
 
     def _start(self, job: Job, *, resend: bool = False) -> None:
         self._running[job.id] = job
@@ -271,12 +273,7 @@ class Runner:
         if not self._lease.is_current(term):
             del self._running[job.id]  # `_reconcile` decides who runs the job
             return
-        call = _build_call(job, time.time(), resend=resend)
-        outcome: Result | Error
-        try:
-            outcome = await self._router.run_routed(call, waits=True)
-        except CallError as error:
-            outcome = Error(**error.fields())
+        outcome = await self._call(job, resend=resend)
         is_hidden = bool(job.callback) and await must_hide(self._router, job.function, job.caller)
         if self._router.is_closed:
             return  # the next process resends the call
@@ -293,10 +290,26 @@ class Runner:
 
         state, is_stored = await self._store_outcome(job, end)
         if is_stored:
-            self._router.settle(call.id)
+            self._router.settle(retries.call_id(job))
         del self._running[job.id]
         if state in FINAL:
             self.notify_ended(job.id)
+
+    async def _call(self, job: Job, *, resend: bool) -> Result | Error:
+        now = time.time()
+        call = _build_call(job, now, resend=resend)
+        if expiry.is_expired(job, now):
+            if not resend:
+                return expiry.EXPIRED
+            # Without a body, the call fetches the outcome of an earlier run and can't start one.
+            call = call.replace(body=None, deadline_ms=milliseconds(EXPIRED_QUERY_TIMEOUT_S))
+        try:
+            outcome = await self._router.run_routed(call, waits=True)
+        except CallError as error:
+            return Error(**error.fields())
+        if call.body is None and isinstance(outcome, Error) and outcome.message == NEVER_DISPATCHED:
+            return expiry.EXPIRED
+        return outcome
 
     async def _store_outcome(self, job: Job, end: Callable[[Store], T]) -> T:
         """Run `end`, and let the next job take this one's place in the same commit."""
@@ -316,30 +329,6 @@ class Runner:
         return await retry_until_available(lambda: self._store_thread.run(work))
 
 
-def max_in_flight(function: str, stopped: Container[str]) -> int:
-    """Return the maximum number of a function's jobs that may be in flight."""
-    return 1 if function in stopped else MAX_PER_FUNCTION
-
-
-def choose(
-    due: Iterable[DueJob],
-    counts: Mapping[str, int],
-    in_flight_bytes: int,
-    stopped: Container[str] = (),
-) -> list[str]:
-    """Choose the due jobs to start, given the in-flight calls per function and their total size."""
-    counts = Counter(counts)
-    ids = []
-    for id, function, size in due:
-        if in_flight_bytes and in_flight_bytes + size > MAX_IN_FLIGHT_BYTES:
-            break
-        if counts[function] < max_in_flight(function, stopped):
-            counts[function] += 1
-            in_flight_bytes += size
-            ids.append(id)
-    return ids
-
-
 def _build_call(job: Job, now: float, *, resend: bool) -> Call:
     """Build the job's call. `resend` marks a call that may have been sent before."""
     remaining_s = (
@@ -357,6 +346,7 @@ def _build_call(job: Job, now: float, *, resend: bool) -> Call:
         parent=job.parent or None,
         source=f"{'job' if job.source == 'call' else job.source.partition(':')[0]}:{job.id}",
         keep_ms=round(CALL_RETENTION_S * 1000),
+        priority=job.priority,
         resend=resend,
         routers=json.loads(job.routers) if resend else {},
         body=job.body,

@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
 
@@ -54,13 +54,11 @@ REMOVE_BATCH_SIZE = 500
 SCAN_BATCH_SIZE = 10_000
 #: Estimated size of a job's row in addition to its body and result.
 ROW_OVERHEAD_BYTES = 1024
-#: Maximum number of due jobs to read from the head of each function's queue.
-MAX_DUE_PER_FUNCTION = 64
 
 
 class State(StrEnum):
     WAITING = "waiting"  # for its start time, a replica, or its next retry
-    RUNNING = "running"  # its call has been sent to a router
+    RUNNING = "running"  # its function had room for it, and its call has been sent to a router
     DONE = "done"
     CANCELLED = "cancelled"
     DEAD = "dead"  # failed; only retried manually
@@ -165,6 +163,10 @@ class DueJob(NamedTuple):
     id: str
     function: str
     size: int
+    priority: int = 0
+    due_at: float = 0.0
+    caller: str = ""
+    expires_at: float | None = None
 
 
 class Transition(NamedTuple):
@@ -226,10 +228,18 @@ _mark_due = Prepared(
 )
 _functions_due = Prepared(distinct_values(_c.function, IS_DUE))
 _select_head = Prepared(
-    sa.select(_c.priority, _c.due_at, _c.id, _c.function, sa.func.length(_c.body))
+    sa.select(_c.id, _c.function, sa.func.length(_c.body), *(_c[n] for n in DueJob._fields[3:]))
     .where(IS_DUE, _c.function == sa.bindparam("of_function"))
     .order_by(_c.priority.desc(), _c.due_at)
     .limit(sa.bindparam("limit", type_=sa.Integer))
+)
+_count_due = Prepared(
+    sa.select(sa.func.count()).select_from(
+        sa.select(_c.function)
+        .where(IS_DUE, _c.function == sa.bindparam("of_function"))
+        .limit(sa.bindparam("limit", type_=sa.Integer))
+        .subquery()
+    )
 )
 _select_next_due = Prepared(
     sa.select(_c.due_at).where(IS_SCHEDULED, ANY_DUE_TIME).order_by(_c.due_at).limit(1)
@@ -278,18 +288,29 @@ class Store(Database):
 
     # Running
 
-    def due(self, now: float, *, limit: int, saturated: Collection[str]) -> list[DueJob]:
-        """Return the due jobs in queue order, except those of the `saturated` functions."""
-        head_limit = min(limit, MAX_DUE_PER_FUNCTION)
+    def heads(self, now: float, limit: Callable[[str], int]) -> dict[str, list[DueJob]]:
+        """Return the first `limit(function)` due jobs of each function, in queue order."""
         with self.transaction():
             for function, concurrency_key in {*self.execute(_mark_due, now=now)}:
                 concurrency_keys.admit(self, function, concurrency_key, now)
-            heads: list[Any] = []
-            for (function,) in self.execute(_functions_due):
-                if function not in saturated:
-                    heads += self.execute(_select_head, of_function=function, limit=head_limit)
-        heads.sort(key=lambda row: (-row.priority, row.due_at))
-        return [DueJob(*row[2:]) for row in heads[:limit]]
+            return {
+                function: self._head(function, limit(function))
+                for (function,) in self.execute(_functions_due)
+            }
+
+    def _head(self, function: str, limit: int) -> list[DueJob]:
+        rows = self.execute(_select_head, of_function=function, limit=limit) if limit else []
+        return [DueJob(*row) for row in rows]
+
+    def due(self, now: float, *, limit: int, saturated: Collection[str]) -> list[DueJob]:
+        """Return the due jobs in queue order, except those of the `saturated` functions."""
+        heads = self.heads(now, lambda function: 0 if function in saturated else limit)
+        due = [job for head in heads.values() for job in head]
+        return sorted(due, key=lambda job: (-job.priority, job.due_at))[:limit]
+
+    def count_due(self, function: str, limit: int) -> int:
+        """Count a function's due jobs, up to `limit`."""
+        return int(self.execute(_count_due, of_function=function, limit=limit)[0][0])
 
     def next_due(self) -> float | None:
         """Return when the next waiting job is due, or None."""

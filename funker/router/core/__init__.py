@@ -20,7 +20,7 @@ adopted     stand-ins for the tasks of adopted services, and the routes that Tra
 long_polls  queries that wait for the next change
 fast_codec  fast paths for the headers of the most frequent messages
 functions   the function catalogue, name resolution and access control
-scheduling  dispatch order, load shedding and deadlock handling
+scheduling  dispatch order, capacity for jobs, load shedding and deadlock handling
 state       open calls, replicas, queues, deadlines and load measurements
 stats       the call log, statistics and health reports
 """

@@ -59,6 +59,7 @@ import logging
 from collections.abc import Mapping, Sequence
 from itertools import chain
 
+from funker.names.canaries import function_of_canary
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.defaults import MAX_STREAM_DURATION_S
 from funker.protocol.key_permissions import JOBS
@@ -393,6 +394,9 @@ class CallStates:
             ):
                 self._fail(call, refusal, now)
                 continue
+            if now >= call.deadline and call.is_background:  # its timer fires after this event
+                self._fail(call, self._scheduler.expired_error(call, now), now)
+                continue
             if call.body_size > replica.max_body:
                 self._fail(call, _too_large(call, replica), now)
                 continue
@@ -410,6 +414,8 @@ class CallStates:
     def _prefetch(self, replica: Replica, now: float) -> None:
         """Send a busy replica the calls at the head of its queue."""
         queue = replica.pool.queue
+        if replica.pool.job_with_turn(now) is not None:
+            return  # the slot must become free for the job
         for _ in range(prefetch_count(replica)):
             call = queue.first()
             if call is None or not may_prefetch(call, replica, now):
@@ -661,6 +667,8 @@ class CallStates:
             replica.last_outcome_at = now
         if call.sent_at is not None and not (refused or call.message.visit or call.message.probe):
             service_s = now - call.sent_at
+            if call.is_background:
+                self._record_job_run(call, service_s, now)
             if replica.ready.prefetch and error is None:
                 service_s = slot_time_s(frames[1], service_s)
             usage = read_stats("process", frames[1]) if error is None else error.process
@@ -675,6 +683,12 @@ class CallStates:
         self._after_outcome(replica, now, refused=refused)
         if replica.ready.prefetch and replica.pool.queue and not refused:
             self._prefetch(replica, now)
+
+    def _record_job_run(self, call: OpenCall, run_s: float, now: float) -> None:
+        """Record a job's run time. That of a canary's job counts for its function."""
+        pool = self._replicas.pools.get(function_of_canary(call.function) or call.function)
+        if pool is not None:
+            pool.jobs.record_run(run_s, now)
 
     def _count_unauthorized(self, peer: bytes, call: OpenCall) -> None:
         """Count a rejection if the peer may not serve the function. Other peers are merely late."""

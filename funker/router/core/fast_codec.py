@@ -35,6 +35,7 @@ _ROUTER_FIELDS = {
     "lease",
     "affinity",
     "probe",
+    "priority",
 }
 #: The fields that are copied unchanged, each with its default value, which is omitted.
 _COPIED_FIELDS = {

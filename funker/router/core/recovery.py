@@ -18,6 +18,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
+from funker.protocol.errors import NEVER_DISPATCHED
 from funker.protocol.messages import Call, Error
 from funker.router.core.functions.access import UNDECIDED
 from funker.router.core.functions.function_lookup import FunctionLookup
@@ -114,7 +115,7 @@ class Recovery:
             return NextStep.WAIT
         if dispatch == NOT_DISPATCHED:
             is_query = call.message.body is None
-            return Lost("no replica knows the call") if is_query else NextStep.SAFE_TO_QUEUE
+            return Lost(NEVER_DISPATCHED) if is_query else NextStep.SAFE_TO_QUEUE
         if dispatch == ABANDONED and not self._may_run_twice(call, now):
             return Lost("the caller was unreachable for too long, so a router abandoned the call")
         if (replica := self._replicas.get(dispatch.peer)) is not None:

@@ -66,6 +66,7 @@ from funker.router.core.functions.grants import Grants
 from funker.router.core.leases import Leases, recall_leases
 from funker.router.core.long_polls import LongPolls
 from funker.router.core.recovery import Recovery
+from funker.router.core.scheduling.job_capacity import JobCapacities
 from funker.router.core.scheduling.scheduler import Scheduler
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import Histogram
@@ -80,6 +81,7 @@ from funker.router.core.state.liveness import (
 from funker.router.core.state.open_calls import Caller, Callers, OpenCall, Phase
 from funker.router.core.state.queue import Limits
 from funker.router.core.state.replicas import Due, Orphan, Replica, Replicas
+from funker.telemetry.job_backlog import Backlog, JobCapacity
 from funker.telemetry.leased_calls import LEASE_QUERY, LeaseReport
 from funker.telemetry.proxy_stats import ProxyStats
 
@@ -115,6 +117,9 @@ class Router:
         )
         self._scheduler = Scheduler(
             replicas=self._replicas, names=self._names, lookup=self._lookup, limits=limits
+        )
+        self._job_capacities = JobCapacities(
+            replicas=self._replicas, lookup=self._lookup, scheduler=self._scheduler
         )
         recovery = Recovery(
             calls=self._open,
@@ -279,6 +284,14 @@ class Router:
     ) -> str | Error:
         """Resolve a name to a function that the peer may call, or return the error."""
         return self._lookup.resolve(name, peer, credential, "", now, service=service)
+
+    def job_capacities(
+        self, peer: bytes, backlogs: Mapping[str, Backlog], now: float
+    ) -> dict[str, JobCapacity]:
+        """Record a job service process's backlogs, and return how many jobs it may send."""
+        caller = self._callers.get(peer)
+        calls = () if caller is None else caller.calls.values()
+        return self._job_capacities.on_report(peer, calls, backlogs, now)
 
     def recycles(self) -> dict[str, Histogram]:
         """Return each function's histogram of the time taken to replace a one-shot replica."""
@@ -590,6 +603,8 @@ class Router:
         if self._names.is_overdue(now):
             self._resolve_unknown(now)  # don't keep waiting for a catalogue
         self._calls.ended.prune(now)
+        for pool in self._replicas.active.values():
+            pool.jobs.expire_backlog(now)
         dropped = self._replicas.drop_empty(self._names)
         for function in [*dropped, *self._replicas.deactivate_sleeping(now)]:
             self.long_polls.changed("status", function)

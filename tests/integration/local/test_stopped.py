@@ -17,7 +17,7 @@ import pytest
 from funker.admin import dashboard_api
 from funker.client.call_encoding import decode_result
 from funker.client.jobs import build_jobs_call
-from funker.jobs.queue.runner import MAX_IN_FLIGHT_BYTES
+from funker.jobs.queue.scheduling.selection import RESERVED_BYTES
 from funker.spec import Triggers
 from tests.integration.jobs.test_store_faults import full_disk
 from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
@@ -119,24 +119,22 @@ def test_the_schedule_of_a_stopped_function_is_told_of(told: Told) -> None:
 
 @pytest.mark.release
 def test_jobs_that_are_due_and_don_t_start_are_told_of(told: Told) -> None:
-    """Jobs of stopped functions take all the memory that jobs may have."""
+    """Running jobs take all the memory that one function's jobs may have."""
     machine = told.machine
-    machine.deploy(ADD, isolation="process")
-    shut = [f"shut{number}" for number in range(MAX_IN_FLIGHT_BYTES // LARGE + 1)]
-    for name in shut:
-        machine.deploy(ADD, name, isolation="process", replicas=0)
+    code = "import time\ndef handle(data): time.sleep(600)"
+    machine.deploy(code, "slow", isolation="none", slots=16, replicas=1)
+    fields = {"do": "submit", "function": "slow", "value": {"data": "x" * LARGE}}
     with machine.backend.transport() as transport:
-        for name in shut:
-            fields = {"do": "submit", "function": name, "value": {"data": "x" * LARGE}}
-            decode_result(transport.run(build_jobs_call(fields)))
-        decode_result(transport.run(build_jobs_call({"do": "submit", "function": "add"})))
+        ids = [
+            decode_result(transport.run(build_jobs_call(fields)))["id"]
+            for _ in range(RESERVED_BYTES // LARGE + 1)
+        ]
     words = "Due jobs don't start, because 8 others run or wait"
-    until(lambda: told.ls().count(words) == 2, "the words")
-    assert f'function="add",kind="due",says="{words}"' in told.metrics()
-    machine.funker.ok("scale", "shut0=1")
+    until(lambda: words in told.ls(), "the words")
+    assert f'function="slow",kind="due",says="{words}"' in told.metrics()
+    machine.funker.ok("jobs", "cancel", ids[-1])
     until(lambda: words not in told.ls(), "the end")
-    for name in shut:
-        machine.backend.remove(name)
+    machine.backend.remove("slow")
 
 
 def test_a_failed_run_is_in_the_metrics_until_its_job_is_removed(told: Told) -> None:

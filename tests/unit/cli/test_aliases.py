@@ -109,7 +109,7 @@ def test_a_keyword_together_with_its_alias_is_an_error(new, old):
     ("keywords", "message", "json_field"),
     [
         ({"at_once": 2}, "concurrency_limit: requires a concurrency key", "share"),
-        ({"share": "acme", "at_once": 65}, "concurrency_limit: .* 64, got 65", "at_once"),
+        ({"share": "acme", "at_once": 10**7}, "concurrency_limit: .* 1000000, got 1", "at_once"),
         ({"share": "acme", "at_once": 0}, "concurrency_limit: .* 1, got 0", "at_once"),
         ({"share": "a" * 256}, "concurrency_key: .* 255 characters", "share"),
     ],

@@ -132,6 +132,7 @@ STRATEGIES: dict[str, st.SearchStrategy[Any]] = {
     "Id": IDS,
     "Id | None": st.none() | IDS,
     "Count": COUNTS,
+    "Integer": st.integers(1 - 2**53, 2**53 - 1),
     "Count | None": st.none() | COUNTS,
     "Strings": st.lists(TEXTS, max_size=5).map(tuple),
     "Times": st.dictionaries(TEXTS, COUNTS, max_size=5),

@@ -2,9 +2,9 @@
 
 The scheduler manages the queues and makes decisions. Only `call_state` changes a call's phase.
 
-- Each function has its own FIFO queue. Background calls, such as jobs, have the lowest priority.
-  Calls that a replica returned go to the head, and calls that were queued at a previous router come
-  before new calls.
+- Each function has its own FIFO queue. Background calls, such as jobs, come last, except for their
+  turns (see `state.job_load`). Calls that a replica returned go to the head, and calls that were
+  queued at a previous router come before new calls.
 - Functions never block each other unless they call each other. After a deadlock, `deadlocks`
   selects their next calls.
 - A waiting call is either in its function's queue, or in `Caller.stalled` if its caller was silent
@@ -62,7 +62,13 @@ class Scheduler:
             if replica.is_suspect(now):
                 self._replicas.make_unavailable(replica)  # until its next message
                 continue
-            call = queue.pop() if pool.deadlock is None else pool.deadlock.pop(pool, now)
+            if pool.deadlock is not None:
+                call = pool.deadlock.pop(pool, now)
+            elif (call := pool.job_with_turn(now)) is not None:
+                queue.take(call.id)
+                pool.jobs.take_turn(now)
+            else:
+                call = queue.pop()
             if call is None:
                 return None
             if not call.caller.is_attached(now):
@@ -129,6 +135,8 @@ class Scheduler:
             )
         except QueueFull as full:
             return queue_full_error(call, f"{function}: {full}", full.hint)
+        if call.is_background:
+            pool.queue.prioritize(call.id, call.message.priority)
         # A resent call isn't a new arrival, and may already be running.
         if not (is_resend or call.message.probe):
             pool.demand.arrived(now, 0 if call.message.visit else 1)
@@ -160,6 +168,8 @@ class Scheduler:
             pool.queue.push_back(
                 call.id, call, call.size, returned=True, background=call.is_background
             )
+            if call.is_background:
+                pool.queue.prioritize(call.id, call.message.priority)
         return pool
 
     def remove(self, call: OpenCall) -> None:
@@ -178,7 +188,8 @@ class Scheduler:
 
     def record_demand(self, pool: FunctionPool) -> None:
         """Flag the function for scale-up if its starting replicas can't take all queued calls."""
-        is_short = len(pool.queue) > pool.starting * pool.slots and not pool.free
+        waiting = len(pool.queue) + pool.jobs.backlog
+        is_short = waiting > pool.starting * pool.slots and not pool.free
         if is_short and pool.spare_concurrency > 0 and pool.function in self._names:
             self.needs_replicas.add(pool.function)
 

@@ -7,6 +7,7 @@ deadlines      a single timer heap for all deadlines
 liveness       when a caller or replica counts as suspect or lost
 dispatch_log   the interface of the dispatch log, which maps calls to replicas across a failover
 demand         load metrics for the autoscaler: arrival rate, service time and recycle time
+job_load       a function's jobs: the backlog in the job store, their run time, and their turn
 load_failures  backoff for replicas that fail to load the handler
 crash_history  crash counting and crash loop detection
 """

@@ -1,7 +1,8 @@
 """A function's call queue, and its limits. Pure.
 
 The queue is FIFO within three priority classes: calls that were queued before (here or at a
-previous router), new calls, and background calls. All operations are O(1).
+previous router), new calls, and background calls. Background calls are also ordered by their own
+priority. All operations are O(1), except for passing background calls.
 
 All queues share one memory budget, and each may use only as many bytes as are still free. So a
 single long queue takes at most half of the budget, and other queues always have space. (These are
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator
+from itertools import islice, takewhile
 from typing import Generic, NamedTuple, TypeVar
 
 from funker.protocol.errors import QueueFull
@@ -51,6 +53,8 @@ class Queue(Generic[Item]):
         self._returned: OrderedDict[str, tuple[Item, int]] = OrderedDict()
         self._new: OrderedDict[str, tuple[Item, int]] = OrderedDict()
         self._background: OrderedDict[str, tuple[Item, int]] = OrderedDict()
+        # The priorities of the background items, except 0.
+        self._priorities: dict[str, int] = {}
         self.size = 0
         self.served = 0
 
@@ -107,11 +111,27 @@ class Queue(Generic[Item]):
         items = self._returned or self._new or self._background
         return next(iter(items.values()))[0] if items else None
 
+    def first_background(self) -> Item | None:
+        return next(iter(self._background.values()))[0] if self._background else None
+
+    def prioritize(self, id: str, priority: int) -> None:
+        """Move the background item that was appended last before those with a lower priority."""
+        priorities = self._priorities
+        if priority:
+            priorities[id] = priority
+        if priorities:
+            earlier = islice(reversed(self._background), 1, None)
+            passed = [*takewhile(lambda other: priorities.get(other, 0) < priority, earlier)]
+            for other in reversed(passed):
+                self._background.move_to_end(other)
+
     def pop(self) -> Item | None:
         items = self._returned or self._new or self._background
         if not items:
             return None
-        _, (item, size) = items.popitem(last=False)
+        id, (item, size) = items.popitem(last=False)
+        if self._priorities:
+            self._priorities.pop(id, None)
         self.served += 1
         self._account(-size)
         return item
@@ -122,6 +142,7 @@ class Queue(Generic[Item]):
         entry = next((items.pop(id) for items in classes if id in items), None)
         if entry is None:
             return False
+        self._priorities.pop(id, None)
         self._account(-entry[1])
         return True
 

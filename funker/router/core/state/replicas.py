@@ -11,8 +11,8 @@ Only this module changes the counts of free slots and running calls.
 - `FunctionPool.inflight` is the number of `running` calls and orphans across the pool's replicas.
 - A draining replica's slots aren't freed again, and it is removed when its last call finishes.
 - An orphan is a call that a replica holds, but that its caller hasn't yet resent to this router.
-- Every pool that has replicas or queued calls is in `Replicas.active`. Periodic work skips the
-  other pools, whose functions are asleep.
+- Every pool that has replicas, queued calls or due jobs is in `Replicas.active`. Periodic work
+  skips the other pools, whose functions are asleep.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from funker.router.core.fast_codec import encode_address
 from funker.router.core.state.crash_history import CrashHistory
 from funker.router.core.state.deadlines import Deadlines
 from funker.router.core.state.demand import PANIC_WINDOW_S, STABLE_WINDOW_S, DemandMeter
+from funker.router.core.state.job_load import JobLoad
 from funker.router.core.state.liveness import REPLICA_RECONNECT_GRACE_S, Peer
 from funker.router.core.state.load_failures import LoadFailures
 from funker.router.core.state.open_calls import OpenCall
@@ -201,6 +202,8 @@ class FunctionPool:
         self.slots = 1
         #: Whether the replica that joined last supports leases (`Call.visit`).
         self.supports_leases = False
+        #: Whether the replica that joined last is a one-shot replica.
+        self.is_one_shot = False
         #: Number of draining replicas.
         self.draining = 0
         #: Number of calls that may be running.
@@ -208,6 +211,7 @@ class FunctionPool:
         #: Number of calls that have bypassed the router under a lease.
         self.leased_calls = 0
         self.demand = DemandMeter(since)
+        self.jobs = JobLoad()
         self.free: OrderedDict[bytes, Replica] = OrderedDict()
         self.queue = queue
         self.replicas: dict[bytes, Replica] = {}
@@ -228,6 +232,11 @@ class FunctionPool:
     def starting(self) -> int:
         return max(0, self.desired_replicas - len(self.replicas) + self.draining)
 
+    def job_with_turn(self, now: float) -> OpenCall | None:
+        """Return the next job's call if it has waited long enough to come before other calls."""
+        job = self.queue.first_background()
+        return job if job is not None and self.jobs.has_turn(job.queued_at, now) else None
+
     def cold_ms(self, since: float, until: float) -> int | None:
         """Return how much of the interval overlaps the last cold start, or None if none does."""
         if self.cold_start_ended_at <= since or self.cold_start_s is None:
@@ -242,15 +251,17 @@ class FunctionPool:
         states = [replica.state(now) for replica in self.replicas.values()]
         demand = self.demand
         first = self.queue.first()
+        backlog_since = self.jobs.backlog_since if self.jobs.backlog else inf
+        waiting_since = min(first.queued_at if first else inf, backlog_since)
         failure = self.load_failures.last
         prefetched = sum(replica.prefetched for replica in self.replicas.values())
         run_times = self._run_times(now)
         overdue_after_s = demand.overdue_after_s
         return FunctionStatus(
-            queued=len(self.queue) + prefetched,
+            queued=len(self.queue) + prefetched + self.jobs.backlog,
             queued_bytes=self.queue.size,
-            waiting_s=_rounded(now - first.queued_at) if first else None,
-            cold_backlog=first is not None and first.queued_at < self.cold_start_ended_at,
+            waiting_s=_rounded(now - waiting_since) if waiting_since < inf else None,
+            cold_backlog=waiting_since < self.cold_start_ended_at,
             inflight=self.inflight - prefetched - self._running_probes(),
             running_s=_rounded(max(run_times)) if run_times else None,
             overdue=sum(run_s > overdue_after_s for run_s in run_times),
@@ -280,7 +291,7 @@ class FunctionPool:
         """Whether nothing in the pool changes until it gets a call, a replica or a new version."""
         if self.replicas or self.queue or self.desired_replicas or self.deadlock:
             return False
-        if self.load_failures.last or self.crashes.loop(now):
+        if self.jobs.backlog or self.load_failures.last or self.crashes.loop(now):
             return False
         return self.demand.last_at is None or now > self.demand.last_at + STABLE_WINDOW_S + 1
 
@@ -442,6 +453,7 @@ class Replicas:
             pool.cold_start_began_at = None
         pool.slots = replica.slots
         pool.supports_leases = ready.visits
+        pool.is_one_shot = ready.once
         if is_new and ready.once:
             pool.demand.joined(ready.replica, now)
         elif not ready.once and replica.free < replica.slots:

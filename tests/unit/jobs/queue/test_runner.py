@@ -1,8 +1,9 @@
-"""Choosing due jobs, and running them while their state changes."""
+"""Running jobs while their state changes."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -10,10 +11,12 @@ from collections.abc import Awaitable, Callable, Iterable
 import pytest
 
 from funker.jobs.queue import runner as runner_module
-from funker.jobs.queue.runner import MAX_IN_FLIGHT_BYTES, MAX_PER_FUNCTION, Runner, choose
-from funker.jobs.queue.store import DueJob, NewJob, State, Store
+from funker.jobs.queue.runner import Runner
+from funker.jobs.queue.store import NewJob, State, Store
 from funker.jobs.queue.store_thread import StoreThread
+from funker.protocol.errors import NEVER_DISPATCHED
 from funker.protocol.messages import Call, Error, Result
+from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from tests.waiting import PATIENCE
 
 
@@ -23,8 +26,17 @@ class Router:
     is_closed = False
     routers = {"0e" * 16: 1}  # noqa: RUF012
 
-    def __init__(self, answer: Callable[[Call], Awaitable[Result | Error]]) -> None:
+    def __init__(self, answer: Callable[[Call], Awaitable[Result | Error]], slots=1) -> None:
+        """`slots` is None for a router of an earlier release."""
         self._answer = answer
+        self.slots = slots
+        self.backlogs = {}
+
+    async def report_backlog(self, report):
+        self.backlogs |= decode_backlogs(report)
+        capacity = {"slots": self.slots, "lookahead": 0}
+        capacities = dict.fromkeys(self.backlogs, capacity)
+        return {} if self.slots is None else {CAPACITY_FIELD: capacities}
 
     async def run_routed(self, call: Call, *, waits: bool) -> Result | Error:  # noqa: ARG002
         return await self._answer(call)
@@ -34,25 +46,6 @@ class Router:
 
     def noted(self, routers: Iterable[str]) -> None:
         pass
-
-
-def test_no_function_exceeds_its_share_of_calls() -> None:
-    due = [DueJob(str(n), "add", 1) for n in range(MAX_PER_FUNCTION)] + [DueJob("mail", "mail", 1)]
-    assert choose(due, {"add": MAX_PER_FUNCTION - 2}, 0) == ["0", "1", "mail"]
-
-
-def test_jobs_of_a_stopped_function_hold_up_no_other_function() -> None:
-    due = [DueJob(str(n), "shut", MAX_IN_FLIGHT_BYTES // 4) for n in range(9)] + [
-        DueJob("mail", "mail", 1)
-    ]
-    assert choose(due, {}, 0, {"shut"}) == ["0", "mail"]
-    assert choose(due, {"shut": 1}, MAX_IN_FLIGHT_BYTES // 4, {"shut"}) == ["mail"]
-
-
-def test_large_bodies_take_turns() -> None:
-    due = [DueJob("a", "add", MAX_IN_FLIGHT_BYTES + 1), DueJob("b", "add", 1)]
-    assert choose(due, {}, 0) == ["a"]
-    assert choose(due, {}, 1) == []
 
 
 async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -> None:
@@ -107,14 +100,13 @@ async def test_a_busy_runner_does_not_poll_for_jobs(
         await asyncio.Event().wait()
         raise AssertionError
 
-    monkeypatch.setattr(runner_module, "MAX_CALLS", 1)
     runs, looks = asyncio.Event(), 0
     store_thread = StoreThread(store)
     run = store_thread.run
 
     async def counted(work: Callable[[Store], object]) -> object:
         nonlocal looks
-        looks += 1
+        looks += "_start_due_jobs" in work.__qualname__
         return await run(work)
 
     runner = Runner(store_thread, Router(take_long))  # type: ignore[arg-type]
@@ -125,4 +117,68 @@ async def test_a_busy_runner_does_not_poll_for_jobs(
     monkeypatch.setattr(store_thread, "run", counted)
     await asyncio.sleep(now + 1.5 - time.time())
     running.cancel()
-    assert looks < 5
+    assert 0 < looks < 5
+
+
+async def ended(store, router, ids):
+    """Run the jobs until all have ended, and return them."""
+    store_thread = StoreThread(store)
+    runner = Runner(store_thread, router)
+    with contextlib.ExitStack() as stack:
+        ends = [stack.enter_context(runner.watch_completion(id)) for id in ids]
+        running = asyncio.create_task(runner.run())
+        try:
+            await asyncio.wait_for(asyncio.gather(*ends), PATIENCE)
+        finally:
+            running.cancel()
+    return await store_thread.run(lambda store: [*map(store.get, ids)])
+
+
+@pytest.mark.parametrize(("slots", "at_once"), [(700, 700), (None, 64)])
+async def test_as_many_jobs_run_at_once_as_the_router_allows(store, slots, at_once):
+    async def answer(call):
+        open_calls.add(call.id)
+        counts.append(len(open_calls))
+        if len(open_calls) == at_once:
+            is_full.set()
+        await is_full.wait()
+        open_calls.remove(call.id)
+        return Result(id=call.id)
+
+    open_calls, counts, is_full = set(), [], asyncio.Event()
+    ids = store.add([NewJob("add")] * (at_once + 10), 1.0)
+    assert {job.state for job in await ended(store, Router(answer, slots), ids)} == {State.DONE}
+    assert max(counts) == at_once
+
+
+async def test_a_job_expires_without_a_call_while_its_function_has_no_slot(store):
+    router = Router(None, slots=0)
+    now = time.time()
+    ids = store.add([NewJob("add", expires_at=now + 0.5, caller="shop")], now)
+    (job,) = await ended(store, router, ids)
+    assert (job.state, job.started_at) == (State.DEAD, None)
+    assert json.loads(job.error)["code"] == "deadline_exceeded"
+
+
+@pytest.mark.parametrize(
+    ("outcome", "state"),
+    [
+        (Result(id="0" * 32), State.DONE),
+        (Error(code="replica_lost", message=NEVER_DISPATCHED), State.DEAD),
+        (Error(code="replica_lost", message="the replica is gone"), State.LOST),
+    ],
+)
+async def test_an_inherited_job_that_has_expired_is_only_queried(
+    store, monkeypatch, outcome, state
+):
+    async def answer(call):
+        calls.append(call)
+        return outcome
+
+    monkeypatch.setattr(runner_module, "FAILOVER_DELAY_S", 0.0)
+    calls = []
+    ids = store.add([NewJob("add", expires_at=2.0)], 1.0)
+    store.begin(ids, 1.0, {})
+    (job,) = await ended(store, Router(answer), ids)
+    assert job.state == state
+    assert [(call.resend, call.body) for call in calls] == [(True, None)]

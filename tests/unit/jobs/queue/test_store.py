@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from funker.jobs.queue.scheduling import expiry
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
 
@@ -184,6 +185,9 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
     [
         (lambda store: store.due(NOW, limit=1, saturated=()), "jobs_later"),
         (Store.next_due, "jobs_later"),
+        (lambda store: expiry.expire(store, NOW), "jobs_expiring"),
+        (lambda store: store._head("add", 9), "jobs_turn"),
+        (lambda store: store.count_due("add", 9), "jobs_turn"),
         (lambda store: store.limit_retry_delays(NOW), "jobs_later"),
         (Store.claim_running, "jobs_running"),
         (lambda store: store.last_ended(1), "jobs_done"),

@@ -1,0 +1,59 @@
+"""One round of scheduling: fails expired jobs, and marks the selected ones as running."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from funker.jobs.queue.scheduling import expiry
+from funker.jobs.queue.scheduling.selection import Selection
+from funker.jobs.queue.store import DueJob, Job, Store
+
+#: Delay before the next round if another process has locked the jobs of this one.
+CONTENTION_DELAY_S = 0.01
+
+
+class Round(NamedTuple):
+    started: list[Job]
+    #: The jobs that were considered, each function's in queue order.
+    due: list[DueJob]
+    #: The IDs of the jobs that have failed because their deadline has passed.
+    expired: list[str]
+    #: When the next round is due, unless something changes before.
+    next_at: float
+
+
+def begin(
+    store: Store,
+    selection: Selection,
+    routers: Mapping[str, int],
+    now: float,
+    *,
+    may_skip_expiry: bool = False,
+) -> Round:
+    """Run a round. `routers` may receive the calls of the started jobs.
+
+    With `may_skip_expiry`, expired jobs are looked for only if one is next in its queue.
+    """
+    expired = [] if may_skip_expiry else expiry.expire(store, now)
+    heads = store.heads(now, selection.candidates)
+    due = [job for head in heads.values() for job in head]
+    has_expired_head = any(expiry.is_expired(job, now) for job in due)
+    if has_expired_head:
+        expired = expired or expiry.expire(store, now)
+        heads = {
+            function: [job for job in head if not expiry.is_expired(job, now)]
+            for function, head in heads.items()
+        }
+    ids = selection.choose(heads)
+    started = store.begin(ids, now, routers) if ids else []
+    if len(started) < len(ids) or (has_expired_head and not expired):
+        return Round(started, due, expired, now + CONTENTION_DELAY_S)
+    chosen = {*ids}
+    may_have_more = has_expired_head or any(
+        len(head) == selection.candidates(function) and head[-1].id in chosen
+        for function, head in heads.items()
+    )
+    next_at = now if may_have_more else store.next_due()
+    return Round(started, due, expired, math.inf if next_at is None else next_at)

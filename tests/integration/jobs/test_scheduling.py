@@ -1,0 +1,73 @@
+"""Fairness, priorities and scaling for jobs, with real processes."""
+
+import pytest
+
+import funker
+from funker.spec import ScalePolicy
+from tests.integration.jobs.test_jobs import kill_jobs
+from tests.integration.local.conftest import PATIENCE, kill
+from tests.waiting import until
+
+#: Records its start, and then waits until its gate exists.
+GATED = """
+import os, time
+def handle(place, label, gate=""):
+    with open(os.path.join(place, "starts"), "a") as file:
+        print(label, file=file)
+    while not os.path.exists(os.path.join(place, gate)):
+        time.sleep(0.05)
+"""
+
+
+@pytest.fixture
+def place(up, monkeypatch, tmp_path):
+    monkeypatch.setenv("FUNKER_STATE_DIR", str(up.root))
+    monkeypatch.setenv("FUNKER_ROUTER", up.state.router_endpoint)
+    (tmp_path / "starts").touch()
+    return tmp_path
+
+
+def starts(place):
+    return (place / "starts").read_text().split()
+
+
+def submit(place, function, label, gate="", **options):
+    return (
+        funker.function(function).later(**options).submit(place=str(place), label=label, gate=gate)
+    )
+
+
+@pytest.mark.parametrize("backlogs", [2, pytest.param(20, marks=pytest.mark.release)])
+def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(up, place, backlogs):
+    names = [f"import{number}" for number in range(backlogs)]
+    for name in (*names, "mail"):
+        up.deploy(GATED, name, isolation="none", replicas=1, timeout=600)
+    for name in names:
+        for _ in range(70):
+            submit(place, name, name, gate=name)
+    until(lambda: len(starts(place)) == backlogs, "one job of each function")
+    assert funker.call("funker.jobs", do="count")["running"] == backlogs
+    submit(place, "mail", "mail").result(timeout=PATIENCE)
+
+    urgent = submit(place, "import0", "urgent", priority=1)
+    kill_jobs(up)
+    kill(up.status()["children"]["router"])
+    (place / "import0").touch()
+    until(lambda: starts(place).count("import0") == 70, "the rest of the backlog")
+    assert starts(place)[backlogs : backlogs + 2] == ["mail", "urgent"]
+    assert urgent.status()["attempt"] == 1
+    for name in names:
+        (place / name).touch()
+
+
+def test_a_backlog_scales_a_function_from_zero_and_fills_its_slots(up, place):
+    scale = ScalePolicy(min=0, max=2, idle=1)
+    up.deploy(GATED, "wide", isolation="none", slots=40, scale=scale, timeout=600)
+    until(lambda: up.backend.find("wide").wanted == 0, "scale to zero")
+    jobs = [submit(place, "wide", "bulk", gate="open") for _ in range(90)]
+    until(lambda: len(starts(place)) == 80, "a job in each slot")
+    assert funker.call("funker.jobs", do="count", function="wide")["running"] == 80
+    (place / "open").touch()
+    for job in jobs:
+        job.result(timeout=PATIENCE)
+    assert len(starts(place)) == 90
