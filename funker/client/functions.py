@@ -304,4 +304,6 @@ class Submission(NamedTuple):
         limits = {"timeout": function.timeout, "deadline": function.deadline}
         options = {**self.options, **limits, "idempotent": function.idempotent or None}
         request = jobs_api.submit(call.function, call.body or b"", call.content_type, **options)
-        return jobs.Job(jobs.send_jobs_request(request)["id"])
+        if function.address:
+            jobs.warn_caller("address is ignored, because the router chooses a job's replica")
+        return jobs.submitted(jobs.send_jobs_request(request))

@@ -9,9 +9,12 @@ Results are fetched by long polling. Short requests bypass the router if the pro
 
 from __future__ import annotations
 
+import sys
 import time
+import warnings
 from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
+from types import FrameType
 from typing import Any, TypeVar, cast
 
 from funker.client import call_encoding, jobs_api
@@ -121,6 +124,23 @@ class Job:
                 f"timed out waiting for the job {self.id}, which is still {reply['state']}"
             )
         return False
+
+
+def submitted(reply: jobs_api.Submitted) -> Job:
+    """Return the job of a submission, and issue its warnings at the line that submitted it."""
+    for text in reply.get("warnings", ()):
+        warn_caller(text)
+    return Job(reply["id"])
+
+
+def warn_caller(text: str) -> None:
+    """Issue a `UserWarning` at the first line outside this package."""
+    level = 1
+    frame: FrameType | None = sys._getframe()
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("funker."):
+        frame = frame.f_back
+        level += 1
+    warnings.warn(text, stacklevel=level)
 
 
 def decode_job_result(reply: Mapping[str, Any]) -> Any:

@@ -25,6 +25,8 @@ class RepeatableRequest(BuiltinRequest[T_co]):
 
 class Submitted(TypedDict):
     id: str
+    #: About options that are capped or ignored.
+    warnings: NotRequired[list[str]]
 
 
 class Published(TypedDict):

@@ -205,6 +205,8 @@ class FunctionStatus:
     warned: bool | None = _reported(False)
     #: Whether the function scales to zero when idle.
     sleeps: bool | None = _reported(False)
+    #: The execution timeout of a call. 0 if unknown.
+    timeout_s: float | None = _reported(0.0)
     #: The function's HTTP labels: `public`, `host`, `path`, `port` and `origins`, if set.
     http: Mapping[str, Any] | None = _reported({})
     #: The function's schedule and event labels: the fields of `Triggers`, if set.

@@ -517,6 +517,7 @@ def _snapshot_entry(function: DeployedFunction, *, gets_share: bool = True) -> d
         "routed": function.routed,
         "problem": function.problem,
         "sleeps": scale is not None and not scale.min and not function.pinned,
+        "timeout_s": float(function.spec.timeout),
         "http": function.http,
         "triggers": function.spec.triggers.model_dump(mode="json", exclude_defaults=True),
         "calls": function.spec.calls.model_dump(exclude={"record"})

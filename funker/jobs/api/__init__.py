@@ -2,6 +2,7 @@
 
 jobs_function     the handler of `funker.jobs`, which dispatches to the request classes
 job_requests      requests that submit, list and manage jobs
+option_warnings   the options of a new job that are capped or ignored
 step_requests     requests for durable steps, progress and signals
 history_requests  requests that read the call history
 context           dependencies, job lookup and access control shared by all requests

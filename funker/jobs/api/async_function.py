@@ -123,6 +123,8 @@ class AsyncFunctions:
         label = request_headers.get("x-call-id", call.id)
         headers = {"location": f"/async-function/{id}"} if id else {}
         headers["x-call-id"] = id if id and label == call.id else label
+        if warnings := await self._jobs.warnings(job, id, time.time()):
+            headers["x-job-warning"] = "; ".join(warnings)
         return http_response(202, b"", TEXT, **headers)
 
     async def _reserve_quota(self, size: int) -> None:

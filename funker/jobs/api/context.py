@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from funker.client.call_encoding import encode_value
 from funker.client.caller_settings import max_body
+from funker.jobs.api import option_warnings
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.queue import anonymous_keys, callbacks
 from funker.jobs.queue.callback_allowlist import AllowedHosts
@@ -74,15 +75,10 @@ class JobsContext:
                 function=job.function,
             )
         callbacks.check(job.callback, self._hosts, caller=job.caller)
-        environments = self.triggers.environments
-        callback = callbacks.with_full_name(
-            job.callback, lambda name: environments.full_name(name, service, job.caller)
+        job = job._replace(
+            function=job.function and await self.triggers.full_name(job.function, service),
+            callback=await self._full_callback(job, service),
         )
-        function, callback = [
-            name and await self.triggers.full_name(name, service)
-            for name in (job.function, callback)
-        ]
-        job = job._replace(function=function, callback=callback)
 
         def add(store: Store) -> tuple[str, list[str], list[Job]]:
             if job.debounce and (stored := store.locked(job.id)):
@@ -107,6 +103,30 @@ class JobsContext:
         for replaced_id in replaced:
             self.runner.notify_ended(replaced_id)
         return id
+
+    async def warnings(self, job: NewJob, id: str, now: float, service: str = "") -> list[str]:
+        """Return the warnings about the options of a job, for which `submit` has returned `id`."""
+        timeout_s = None
+        if job.timeout:
+            await self.triggers.refresh_status()  # the function may have just been deployed
+            function = await self.triggers.full_name(job.function, service)
+            timeout_s = self.runner.timeouts.get(function)
+        found = [*option_warnings.of_times(job, now, function_timeout_s=timeout_s)]
+        if id not in ("", job.id) and (
+            stored := await self.store_thread.run(lambda store: store.options(id))
+        ):
+            first, created_at = stored
+            if job.callback and job.callback != first.callback:
+                job = job._replace(callback=await self._full_callback(job, service))
+            found += option_warnings.of_duplicate(job, now, first, created_at)
+        return found
+
+    async def _full_callback(self, job: NewJob, service: str) -> str:
+        environments = self.triggers.environments
+        callback = callbacks.with_full_name(
+            job.callback, lambda name: environments.full_name(name, service, job.caller)
+        )
+        return callback and await self.triggers.full_name(callback, service)
 
     async def find(
         self, id: str, caller: str, *, or_function: str = "", to_signal: bool = False

@@ -16,6 +16,7 @@ from pydantic import (
     model_validator,
 )
 
+from funker.jobs.api import option_warnings
 from funker.jobs.api.context import JobsContext, JobsRequest, SingleJobRequest, encode_field
 from funker.jobs.queue import callbacks, serialize
 from funker.jobs.queue import owners as job_owners
@@ -58,7 +59,8 @@ OPTION_NAMES = {"share": "concurrency_key", "at_once": "concurrency_limit"}
 class Submit(JobsRequest):
     """Submit a job. Returns its `id` once the job is durably stored.
 
-    The input is a JSON `value`, or a `body` (base64) with its `content_type`.
+    The input is a JSON `value`, or a `body` (base64) with its `content_type`. If an option is
+    capped or ignored, the result also has a list of `warnings`.
     """
 
     do = "submit"
@@ -130,7 +132,12 @@ class Submit(JobsRequest):
             at_once=self.at_once or DEFAULT_CONCURRENCY_LIMIT,
             debounce=self.debounce,
         )
-        return {"id": await jobs.submit(job, call.service)}
+        id = await jobs.submit(job, call.service)
+        warnings = [
+            *option_warnings.of_input(self.model_fields_set, has_body=self.body is not None),
+            *await jobs.warnings(job, id, now, call.service),
+        ]
+        return {"id": id, "warnings": warnings} if warnings else {"id": id}
 
 
 class Ls(JobsRequest):

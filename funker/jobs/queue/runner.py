@@ -17,6 +17,7 @@ import contextlib
 import json
 import logging
 import math
+import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TypeVar
@@ -61,6 +62,8 @@ POLL_INTERVAL_S = 1.0
 EXPIRY_INTERVAL_S = 0.25
 #: Interval between checks for jobs to take over, and for missed cancellations.
 RECONCILE_INTERVAL_S = 2.5
+#: Matches the end of an error message if the router has retried the call.
+_ROUTER_ATTEMPT = re.compile(r"( \(attempt \d+)\)\Z")
 
 
 class Runner:
@@ -76,6 +79,8 @@ class Runner:
         )
         #: The functions' call policies, which are the defaults for their jobs' steps.
         self.policies: dict[str, CallPolicy] = {}
+        #: The functions' execution timeouts in seconds, as far as they are known.
+        self.timeouts: dict[str, float] = {}
         self._running: dict[str, Job] = {}
         # The IDs of the running jobs whose call has ended, and whose outcome is being stored.
         self._ending: set[str] = set()
@@ -110,6 +115,10 @@ class Runner:
             self.policies.pop(name, None)
         else:
             self.policies[name] = status.policy
+        if status.timeout_s:
+            self.timeouts[name] = status.timeout_s
+        else:
+            self.timeouts.pop(name, None)
 
     @property
     def running(self) -> int:
@@ -307,9 +316,11 @@ class Runner:
             outcome = await self._router.run_routed(call, waits=True)
         except CallError as error:
             return Error(**error.fields())
-        if call.body is None and isinstance(outcome, Error) and outcome.message == NEVER_DISPATCHED:
+        if isinstance(outcome, Result):
+            return outcome
+        if call.body is None and outcome.message == NEVER_DISPATCHED:
             return expiry.EXPIRED
-        return outcome
+        return _with_job_attempt(outcome, job)
 
     async def _store_outcome(self, job: Job, end: Callable[[Store], T]) -> T:
         """Run `end`, and let the next job take this one's place in the same commit."""
@@ -327,6 +338,14 @@ class Runner:
     async def _query(self, work: Callable[[Store], T]) -> T:
         """Run a query, and retry until it succeeds."""
         return await retry_until_available(lambda: self._store_thread.run(work))
+
+
+def _with_job_attempt(error: Error, job: Job) -> Error:
+    """Extend the router's count of attempts, which covers only the job's last call."""
+    if job.attempt == 1:
+        return error
+    both_counts = rf"\1 within job attempt {job.attempt})"
+    return error.replace(message=_ROUTER_ATTEMPT.sub(both_counts, error.message))
 
 
 def _build_call(job: Job, now: float, *, resend: bool) -> Call:

@@ -544,6 +544,19 @@ class Store(Database):
     def get(self, id: str) -> Job | None:
         return next((Job(*row) for row in self.execute(_select_job, id=id)), None)
 
+    def options(self, id: str) -> tuple[NewJob, float] | None:
+        """Return a job's options, without its body, and when it was submitted.
+
+        `due_at` is 0 if the job's start time may have been overwritten since.
+        """
+        names = NewJob._fields[2:]
+        query = sa.select(_c.function, _c.attempt, _c.created_at, *(_c[name] for name in names))
+        with self.transaction() as connection:
+            if (row := connection.execute(query.where(_c.id == id)).first()) is None:
+                return None
+        job = NewJob(row.function, b"", **{name: getattr(row, name) for name in names})
+        return job._replace(due_at=0.0) if row.attempt > 1 or row.share else job, row.created_at
+
     def with_key(self, key: str) -> list[Job]:
         """Return the jobs with this idempotency key, of any caller and function."""
         return self._select(

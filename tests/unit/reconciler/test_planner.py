@@ -218,6 +218,7 @@ def test_a_snapshot_has_functions_and_keys(watched: Watched) -> None:
                 "triggers": {"subscribe": ["orders.*"]},
                 "warned": False,
                 "sleeps": False,
+                "timeout_s": 60.0,
                 "hint": "",
                 "calls": {
                     "idempotent": True,

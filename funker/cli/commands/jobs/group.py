@@ -98,6 +98,12 @@ def submit(
         str | None,
         typer.Option(metavar="DURATION", help="Execution timeout of the handler, such as 5 or 1h."),
     ] = None,
+    deadline: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DURATION", help="Fail the job if it hasn't ended this long from now."
+        ),
+    ] = None,
     idempotent: Annotated[
         bool,
         typer.Option("--idempotent", help="Retry if a replica is lost. The job may run twice."),
@@ -146,12 +152,16 @@ def submit(
         callback=_full_name(ctx, callback, router) if callback else None,
         retries=retries,
         timeout=timeout,
+        deadline=deadline,
         idempotent=idempotent,
         share=concurrency_key,
         at_once=concurrency_limit,
         debounce=debounce,
     )
-    output.data(render_one(send_request(ctx, router, request), output_format, key="id"))
+    submitted = send_request(ctx, router, request)
+    for warning in submitted.get("warnings", ()):
+        output.warn(warning)
+    output.data(render_one(submitted, output_format, key="id"))
 
 
 def publish(

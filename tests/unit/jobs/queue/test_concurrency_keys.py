@@ -37,3 +37,14 @@ def test_a_debounced_job_replaces_only_the_callers_jobs_that_have_not_begun(stor
     ids += store.add([job, job._replace(caller="ann"), job._replace(debounce="2"), job], NOW)
     states = [store.get(id).state for id in ids]
     assert states == ["running", "cancelled", "waiting", "waiting", "waiting"]
+
+
+def test_a_higher_priority_takes_the_place_of_an_admitted_job_that_has_not_started(store):
+    job = NewJob("add", share="acme", at_once=2)
+    running, admitted, held = (store.add([job], NOW + n)[0] for n in range(3))
+    store.due(NOW + 3, limit=9, saturated=())
+    store.begin([running], NOW + 3, {})
+    (urgent,) = store.add([job._replace(priority=1)], NOW + 4)
+    for expected in (urgent, admitted, held):
+        assert [due.id for due in store.due(NOW + 5, limit=9, saturated=())] == [expected]
+        store.cancel(expected, NOW + 5)

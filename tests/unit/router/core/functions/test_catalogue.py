@@ -74,6 +74,7 @@ def test_a_snapshot_has_names_and_reports() -> None:
         "digest": "",
         "warned": False,
         "sleeps": False,
+        "timeout_s": 0.0,
     }
 
 
@@ -117,7 +118,7 @@ def test_missing_fields_have_defaults_and_unknown_fields_are_ignored() -> None:
     expected = {"wanted": 0, "running": 0, "image": "", "routed": True, "problem": "", "hint": ""}
     expected |= {"http": {}, "triggers": {}, "created": 0.0, "version": 0, "warned": False}
     expected |= {"sleeps": False, "rollout": {}, "adopted": {}, "access_tag": tag}
-    expected |= {"digest": "", "updating": False, "rolled_back": ""}
+    expected |= {"timeout_s": 0.0, "digest": "", "updating": False, "rolled_back": ""}
     expected |= {"names": (), "policy": policy, "scaling": None}
     assert repeated(reports, "add") == expected
 

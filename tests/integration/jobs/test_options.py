@@ -1,0 +1,163 @@
+"""Each option of a job is honoured, or gets a warning when it is given.
+
+The options come from the request's model, so a new one fails here until it is in the tables.
+"""
+
+import inspect
+import itertools
+import time
+import warnings
+from base64 import b64encode
+from datetime import UTC, datetime
+
+import pytest
+
+import funker
+from funker.cli.commands.jobs.group import submit as submit_command
+from funker.client import jobs_api
+from funker.jobs.api.job_requests import OPTION_NAMES, Submit
+from funker.jobs.queue.store import Store
+from funker.spec import CallPolicy
+from tests.integration.local.conftest import PATIENCE, MachineOfItsOwn
+
+INPUT = {"function", "value", "body", "content_type"}
+OPTIONS = sorted(Submit.model_fields.keys() - INPUT)
+YEAR_S = 365 * 86400
+#: By option: an ordinary value, and the extremes with which a job still runs at once.
+VALUES = {
+    "at": ["2001-01-01T00:00:00Z", "0001-01-02T00:00:00Z", "1970-01-01T00:00:00Z"],
+    "at_once": [3, 1, 1_000_000],
+    "callback": ["note"],
+    "deadline": [600, 999 * YEAR_S],
+    "debounce": ["order", "é" * 200],
+    "delay": [0.01, 0, 1e-9],
+    "idempotency_key": ["order", "é" * 200],
+    "idempotent": [True, False],
+    "priority": [5, -1_000_000, 1_000_000],
+    "retries": [3, 0, 1_000_000],
+    "share": ["acme", "é" * 200],
+    "timeout": [30, 60],
+}
+HANDLER = """
+def handle(fail="", **_):
+    if fail:
+        with open(fail, "a") as file:
+            file.write("x")
+        raise ValueError("on purpose")
+    return 1
+"""
+_numbers = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def controller():
+    with MachineOfItsOwn() as machine:
+        machine.up()
+        machine.deploy(HANDLER, "add", isolation="none", slots=4)
+        machine.deploy(HANDLER, "note", isolation="none", calls=CallPolicy(retries=1, backoff=0.01))
+        yield machine
+
+
+@pytest.fixture
+def machine(controller, monkeypatch):
+    monkeypatch.setenv("FUNKER_STATE_DIR", str(controller.root))
+    monkeypatch.setenv("FUNKER_ROUTER", controller.state.router_endpoint)
+    return controller
+
+
+def submit(**fields):
+    return funker.call("funker.jobs", do="submit", **{"function": "add"} | fields)
+
+
+def unique(fields):
+    """Keep jobs from replacing each other, and add the key that a concurrency limit needs."""
+    keys = {
+        name: f"{fields[name]}{next(_numbers)}"
+        for name in {"debounce", "idempotency_key"} & {*fields}
+    }
+    return ({"share": "acme"} if "at_once" in fields else {}) | fields | keys
+
+
+def test_each_way_of_submitting_has_each_option():
+    def parameters(*functions):
+        return {name for each in functions for name in inspect.signature(each).parameters}
+
+    public = {OPTION_NAMES.get(name, name) for name in OPTIONS}
+    assert sorted(VALUES) == OPTIONS
+    assert {*OPTIONS} <= parameters(jobs_api.submit)
+    assert public <= parameters(funker.function, funker.function("add").later)
+    assert public <= parameters(submit_command)
+
+
+def test_a_job_runs_with_each_extreme_value_and_each_pair_of_options(machine):
+    singles = [{name: value} for name in OPTIONS for value in VALUES[name]]
+    pairs = [
+        {name: VALUES[name][0] for name in pair}
+        for pair in itertools.combinations(OPTIONS, 2)
+        if pair != ("at", "delay")  # refused
+    ]
+    submitted = [(fields, submit(**fields)) for fields in map(unique, singles + pairs)]
+    store = Store(str(next(machine.root.rglob("jobs.db"))))
+    for fields, reply in submitted:
+        assert "warnings" not in reply, fields
+        assert funker.Job(reply["id"]).result(timeout=PATIENCE) == 1, fields
+        stored, _ = store.options(reply["id"])
+        for name in fields.keys() & {*stored._fields}:
+            assert getattr(stored, name) == fields[name]
+    store.close()
+
+
+@pytest.mark.parametrize(
+    ("fields", "warning"),
+    [
+        ({"timeout": 61}, "capped at the 60 s of add"),
+        ({"timeout": 0}, "doesn't turn the timeout off"),
+        ({"deadline": 0}, "will never run"),
+        ({"deadline": 1, "delay": 49 * YEAR_S}, "will never run"),
+        ({"deadline": 1, "at": "9999-01-01T00:00:00Z"}, "will never run"),
+        ({"value": {}, "body": b64encode(b"{}").decode()}, "value is ignored"),
+        ({"content_type": "text/plain"}, "content_type is ignored"),
+    ],
+    ids=str,
+)
+def test_an_option_without_its_effect_gets_a_warning(machine, fields, warning):
+    reply = submit(**fields)
+    (text,) = reply["warnings"]
+    assert warning in text
+    if "deadline" in fields:
+        with pytest.raises(funker.DeadlineExceeded, match="deadline passed"):
+            funker.Job(reply["id"]).result(timeout=PATIENCE)
+        assert funker.Job(reply["id"]).status()["started_at"] is None
+
+
+@pytest.mark.parametrize("name", sorted({*OPTIONS} - {"idempotency_key"}))
+def test_a_duplicate_gets_a_warning_only_for_an_option_that_differs(machine, name):
+    later = {"at": datetime.fromtimestamp(time.time() + 999, UTC).isoformat(), "delay": 999}
+    fields = unique({name: later.get(name, VALUES[name][0])})
+    first = submit(idempotency_key=f"same-{name}", **fields)
+    assert submit(idempotency_key=f"same-{name}", **fields) == first
+    first = submit(idempotency_key=f"other-{name}")
+    second = submit(idempotency_key=f"other-{name}", **fields)
+    assert second["id"] == first["id"]
+    ignored = "start time" if name in later else OPTION_NAMES.get(name, name)
+    assert ignored in second["warnings"][0].partition("Ignored: ")[2]
+
+
+def test_each_client_shows_the_warnings(machine):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        funker.function("add", timeout=61, address="localhost").submit()
+    assert [(str(each.message)[:11], each.filename) for each in caught] == [
+        ("address is ", __file__),
+        ("the timeout", __file__),
+    ]
+    done = machine.funker.ok("submit", "add", "--delay", "1h", "--deadline", "1m")
+    assert "warning: the job will never run" in done.stderr
+    assert funker.Job(done.stdout.strip()).status()["state"] == "waiting"
+
+
+def test_the_retries_of_function_and_job_multiply(machine, tmp_path):
+    job = funker.function("note").later(retries=2).submit(fail=str(tmp_path / "runs"))
+    with pytest.raises(funker.FunctionError, match=r"\(attempt 2 within job attempt 3\)"):
+        job.result(timeout=PATIENCE)
+    assert len((tmp_path / "runs").read_text()) == 6
