@@ -53,6 +53,19 @@ class ReplayInput(TypedDict):
     http: Any
 
 
+class WaitingPlace(TypedDict):
+    #: One of the jobs that wait there.
+    id: str
+    jobs: int
+    waits_for: str
+
+
+class WaitingPlaces(TypedDict):
+    places: list[WaitingPlace]
+    #: False if only the oldest jobs were counted.
+    is_complete: bool
+
+
 class HistoryGap(TypedDict):
     """`dropped` calls are missing before the Unix time `at`. If 0, an unknown number after it."""
 
@@ -101,6 +114,11 @@ def cancel_waiting(functions: Sequence[str]) -> BuiltinRequest[object]:
 def dependents(key: str) -> BuiltinRequest[Dependents]:
     """The jobs that can't finish without this key."""
     return BuiltinRequest(JOBS, "dependents", key=key)
+
+
+def waiting_places(function: str) -> BuiltinRequest[WaitingPlaces]:
+    """The places where a function's jobs are suspended, the most important first."""
+    return BuiltinRequest(JOBS, "waiting_places", function=function)
 
 
 def replay(id: str) -> BuiltinRequest[ReplayInput]:

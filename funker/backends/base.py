@@ -137,6 +137,15 @@ class FunctionManager(Protocol):
     def preview(self, spec: FunctionSpec) -> tuple[FunctionSpec | None, FunctionSpec]:
         """Return the function's current spec, and the spec that `deploy` would give it."""
 
+    def run_with_settings(
+        self, spec: FunctionSpec, arguments: Sequence[str], *, timeout_s: float
+    ) -> str:
+        """Run Python once in a version of a deployed function, and return its output.
+
+        The process has the variables, secrets, key, mounts and networks of a replica, but gets no
+        calls. Raises `BackendError` if it can't be started, or doesn't finish in time.
+        """
+
     def deployed(self) -> dict[str, FunctionSpec]:
         """Return the spec of each deployed function, excluding those from stack files."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Callable
 from typing import Any
 
 from funker.client.call_context import parent, traceparent
@@ -22,6 +23,9 @@ NOTHING = object()
 #: Cap on durations (about 30,000 years), because numbers in messages must stay below 2**53 ms.
 MAX_DURATION_S = 1e12
 
+#: Gets the function's name before each call is built. The replay check blocks calls with it.
+before_request: Callable[[str], None] | None = None
+
 
 def request(
     name: str,
@@ -39,6 +43,8 @@ def request(
     `service` is the caller's service (`caller_settings.own_service`). `limit` is the maximum body
     size in bytes, and defaults to FUNKER_MAX_BODY.
     """
+    if before_request is not None:
+        before_request(name)
     if os.environ.get("FUNKER_INTERNET") == "False":
         raise Unauthorized(f"a function with `--no-internet` can't call {name}", function=name)
     if len(body) > (limit := max_body() if limit is None else limit):

@@ -10,6 +10,7 @@ rollout_steps         the idempotent steps that promote or abort a canary, or ro
 rollback_target       chooses what an automatic rollback deploys
 rollback              rollbacks that a user requests
 smoke_tests           calls that a new version must pass before it gets traffic
+replay_check          finds the waiting jobs that a new version would break
 ownership             decides whether a deploy may replace an existing function
 pending_deploys       tracks incomplete project deploys
 endpoints             the URLs, access and schedules of deployed functions

@@ -23,6 +23,7 @@ from funker.deploy import pending_deploys
 from funker.deploy.controller_support import require_support
 from funker.deploy.ownership import command_by_name, owner_of, require_replaceable
 from funker.deploy.pipeline import build_spec, open_source
+from funker.deploy.replay_check import check_replays
 from funker.deploy.smoke_tests import validate_checks
 from funker.deploy.source_warnings import warnings_of
 from funker.images.errors import SourceError
@@ -148,7 +149,7 @@ class Deployer:
         with self._open(function, opened) as source:
             spec = self.spec_for(function, source)
             about = about_of(source, self.about)
-            deployment = self.deploy_spec(spec, function.config.checks, about)
+            deployment = self.deploy_spec(spec, function.config, about)
             warnings = warnings_of(function.config, source, spec)
             return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
@@ -203,7 +204,7 @@ class Deployer:
                 secrets=[self._contents.commit("secret", file) for file in plan.spec.secrets],
                 configs=[self._contents.commit("config", file) for file in plan.spec.configs],
             )
-            deployment = self.deploy_spec(spec, plan.function.config.checks, plan.about)
+            deployment = self.deploy_spec(spec, plan.function.config, plan.about)
         return replace(deployment, warnings=(*deployment.warnings, *plan.warnings))
 
     def spec_for(self, function: DesiredFunction, source: Source | None) -> FunctionSpec:
@@ -215,15 +216,25 @@ class Deployer:
         return spec
 
     def deploy_spec(
-        self, spec: FunctionSpec, checks: Sequence[str] = (), about: DeployInfo | None = None
+        self,
+        spec: FunctionSpec,
+        config: FunctionConfig | None = None,
+        about: DeployInfo | None = None,
     ) -> Deployment:
-        """Deploy a spec. Raises like `deploy`."""
+        """Deploy a spec, with the smoke tests and the replay check of its `config`.
+
+        Raises like `deploy`.
+        """
+        checks = config.checks if config else ()
         warnings = self._require_names(spec, checks)
         self._remove_temporary(spec)
         expected = ExpectedState(self.before.get(spec.name), self.is_guarded)
         deployment = self._unchanged(spec, expected.spec) if expected.spec else None
         if deployment is None:
             self._require_not_rolled_back(spec, expected)
+            # Before the release command, so that a refused version has changed nothing.
+            mode = config.replay_check if config else "warn"
+            warnings += check_replays(self.backend, spec, expected.spec, mode)
             deployment = self._roll_out(spec, expected, checks, about or self.about)
         if spec.name in self._pending:
             self.backend.clear_pending_deploy(spec.name)
@@ -340,6 +351,11 @@ class Deployer:
             self._require_not_rolled_back(spec, ExpectedState(before))
         except TakenBack as error:
             return Change(name, "keep", changes, reason=f"{error.message}. {error.hint}")
+        obstacle = "a dry run doesn't store its new secrets and configs" if new_contents else ""
+        with progress_prefix(name):
+            warnings += check_replays(
+                self.backend, spec, before, config.replay_check, obstacle=obstacle
+            )
         return Change(name, "update", changes, warnings=warnings)
 
     def with_image(self, function: DesiredFunction) -> FunctionConfig:

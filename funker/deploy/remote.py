@@ -176,6 +176,6 @@ class KeyDeployer:
                 "registry", "the swarm needs a registry to get the image from", hint=hint
             )
         spec = build_spec(config, source, self._open_builder())
+        checks = {"checks": config.checks, "replay_check": config.replay_check}
         # Only operators set the user. The controller reads the image's own from the image.
-        deployed = config_from_image(spec).changed(checks=config.checks, user=config.user)
-        return deployed, spec.image_name
+        return config_from_image(spec).changed(**checks, user=config.user), spec.image_name

@@ -12,6 +12,7 @@ from funker.backends.errors import Overtaken
 from funker.backends.models import Deployment
 from funker.backends.route_conflicts import require_free_address
 from funker.deploy import rollout_steps
+from funker.deploy.replay_check import check_replays
 from funker.names.canaries import canary_of
 from funker.spec.access import Access, Grant
 from funker.spec.canary import limited_by_canary
@@ -33,14 +34,19 @@ def check(backend: Backend, target: Version) -> list[Grant]:
 
 
 def roll_back(backend: Backend, target: Version, about: DeployInfo) -> Deployment:
-    """Restore a version that has passed `check`, and abort the function's canary."""
+    """Restore a version that has passed `check`, and abort the function's canary.
+
+    A rollback is urgent, so the replay check follows it, and only warns.
+    """
     assert target.spec is not None
+    before = backend.deployed().get(target.spec.name)
     deployment = backend.roll_back(target, about=about)
     # Afterwards, because the canary may be all that keeps the replaced version's access narrow. A
     # promotion that has begun ends by itself, since the function has changed.
     with contextlib.suppress(Overtaken):
         abort_canary(backend, deployment.name, about)
-    return deployment
+    warnings = check_replays(backend, target.spec, before)
+    return replace(deployment, warnings=(*deployment.warnings, *warnings))
 
 
 def abort_canary(backend: Backend, name: str, about: DeployInfo) -> RolloutRecord | None:

@@ -57,7 +57,7 @@ from funker.spec.route import (
     parse_origins,
     parse_public_paths,
 )
-from funker.spec.settings_table import Isolation, Tool, UpdateOrder
+from funker.spec.settings_table import Isolation, ReplayCheck, Tool, UpdateOrder
 
 #: Time that a replica gets for graceful shutdown on top of its call timeout: `OUTCOME_RETENTION_S`
 #: for callers to acknowledge outcomes, and 5 s for everything else.
@@ -411,6 +411,8 @@ class FunctionConfig(FunctionSettings):
     registry: str | None = None
     #: Test calls that a new version must pass before it gets traffic, such as `x=1 y=2 => 3`.
     checks: tuple[str, ...] = ()
+    #: What a deploy does if the new version may break jobs that are waiting.
+    replay_check: ReplayCheck = "warn"
     #: Metadata for MCP tools and call forms. A deploy stores these three in the signature label.
     tool: Tool = "on"
     description: str = ""

@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple, get_args
 Isolation = Literal["container", "process", "none"]
 Tool = Literal["on", "reads", "off"]
 Missed = Literal["one", "all", "none"]
+ReplayCheck = Literal["warn", "error", "off"]
 UpdateOrder = Literal["start-first", "stop-first"]
 
 #: Adopted services have these labels, too.
@@ -167,6 +168,10 @@ _ROWS = (
         "migration. If the command fails, the deploy stops.",
         group="Rollout", metavar="COMMAND", label="funker.release-command",
         foreign_names="release", is_text_or_list=True, deployers="set", is_for_production=True),
+    Setting("replay_check", "text",
+        "Replay waiting workflows against a new version, and warn if it breaks them (default). "
+        "With `error`, keep the old version unless they are known to replay.",
+        group="Rollout", choices=get_args(ReplayCheck), deployers="set"),
 
     Setting("retries", "count",
         "Retry a call up to N times if it didn't run; with --idempotent, after any failure "

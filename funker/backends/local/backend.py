@@ -192,6 +192,15 @@ class Local(StoreBackend, RolloutStore):
             spec, record.spec.replicas
         )
 
+    def run_with_settings(
+        self, spec: FunctionSpec, arguments: Sequence[str], *, timeout_s: float
+    ) -> str:
+        from funker.backends.local.builder.python_run import run_with_settings
+
+        function_secrets.require(self._state, spec)
+        secret_paths = function_secrets.paths(self._state, spec)
+        return run_with_settings(self._state, spec, arguments, secret_paths, timeout_s=timeout_s)
+
     def deployed(self) -> dict[str, FunctionSpec]:
         return {
             name: without_version_labels(record.spec)

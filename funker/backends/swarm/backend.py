@@ -173,6 +173,13 @@ class Swarm(StoreBackend, RolloutStore):
             before, after = service.preview()
         return before and without_version_labels(before), after
 
+    def run_with_settings(
+        self, spec: FunctionSpec, arguments: Sequence[str], *, timeout_s: float
+    ) -> str:
+        with self._engine.errors():
+            service = version_update.ServiceRollout(self._engine, spec, subnet=self._subnet)
+            return service.run_python(arguments, timeout_s)
+
     def deployed(self) -> dict[str, FunctionSpec]:
         with self._engine.errors():
             networks = network_names(self._engine)

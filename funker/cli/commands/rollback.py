@@ -96,6 +96,7 @@ def rollback(
     """
     backend = backend_of(ctx)
     from funker.deploy import rollback
+    from funker.deploy.replay_check import check_replays
     from funker.names.canaries import canary_of
     from funker.spec.access import effects_of
     from funker.spec.versions import rollback_target
@@ -104,10 +105,15 @@ def rollback(
     function = backend.find(name)
     if version is None:
         functions = backend.functions()  # while the canary still exists
+        specs = backend.deployed()
         if rollback.abort_canary(backend, function.name, about):
             warn_if_reopened([canary_of(function.name)], functions)
             output.data(f"{name}\n")
             output.note(f"{canary_of(function.name)} gets no more calls; {name} stays as it is")
+            if spec := specs.get(function.name):  # jobs may have taken steps in the canary
+                canary = specs.get(canary_of(function.name))
+                for warning in check_replays(backend, spec, canary):
+                    output.warn(warning)
             return
     target = rollback_target(name, backend.versions(name), version)
     assert target.spec is not None

@@ -35,7 +35,9 @@ def as_temporary(
         config = config.changed(replicas=1)
     if is_local:
         config = _without_swarm_settings(config, function.settings, warn)
-    config = config.changed(watch=0, checks=(), labels=config.labels | {TEMPORARY_LABEL: owner})
+    config = config.changed(
+        watch=0, checks=(), replay_check="off", labels=config.labels | {TEMPORARY_LABEL: owner}
+    )
     return function._replace(config=config, settings={}, project="")
 
 

@@ -4,6 +4,7 @@ jobs_function     the handler of `funker.jobs`, which dispatches to the request 
 job_requests      requests that submit, list and manage jobs
 option_warnings   the options of a new job that are capped or ignored
 step_requests     requests for durable steps, progress and signals
+replay_requests   requests for the replay check of a deploy
 history_requests  requests that read the call history
 context           dependencies, job lookup and access control shared by all requests
 async_function    the handler of `funker.async`, which serves `/async-function/`

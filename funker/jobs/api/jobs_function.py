@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from funker.jobs.api import history_requests, job_requests, step_requests
+from funker.jobs.api import history_requests, job_requests, replay_requests, step_requests
 from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.protocol.messages import Call
 from funker.service.builtin_request import read_request
@@ -38,6 +38,8 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
         history_requests.Calls,
         history_requests.Tree,
         history_requests.Replay,
+        replay_requests.WaitingPlaces,
+        replay_requests.FrozenJob,
         step_requests.Begin,
         step_requests.Journal,
         step_requests.Fail,

@@ -10,6 +10,7 @@ steps               durable workflows: steps, sleeps, and waits for signals
 step_rows           the SQL queries for steps
 journal             the order in which a workflow saw its steps finish, for replays
 patches             the recorded answers of `funker.patched`
+waiting_places      groups suspended jobs by their steps, for the replay check of a deploy
 parents             resumes suspended jobs, such as a parent whose child job has finished
 cancellation        the SQL queries that cancel jobs
 concurrency_keys    limits how many jobs with the same concurrency key run at a time

@@ -41,10 +41,10 @@ def load(store: Store, job: Job, now: float, run: str) -> list[Step]:
     stored = step_rows.of_job(store, job.id)
     for step in stored:
         steps.check_repeatable(job, step, run)
-    return [step_rows.put(store, step, _with_order(step)) for step in stored]
+    return [step_rows.put(store, step, with_order(step)) for step in stored]
 
 
-def _with_order(step: Step) -> Step:
+def with_order(step: Step) -> Step:
     """Derive the order of a step that was begun without a journal, as by an earlier release."""
     if step.begun_after is not None or not step.position:
         return step

@@ -207,7 +207,7 @@ class BackgroundDeploys:
                 deploy.image.set_result(None)
                 with deploy.permit():  # if cancelled, fail before the new version's preflight
                     pass
-                deployment = deployer.deploy_spec(spec, deploy.config.checks)
+                deployment = deployer.deploy_spec(spec, deploy.config)
         except Exception as error:
             expected = isinstance(error, FunkerError)
             log.warning("%s: its deploy has failed: %s", name, error, exc_info=not expected)

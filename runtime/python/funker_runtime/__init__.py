@@ -21,6 +21,7 @@ codec               decodes request bodies, and encodes results and errors
 handlers            loads Python handlers, and adapts programs, Node.js and web servers
 sdk                 the API that handlers use through `import funker`
 workflow            runs and replays the durable steps of jobs
+replay_check        replays suspended jobs for a deploy, without running a step
 sandbox             restricts calls under `isolation: process`, and cleans up after them
 rlimits             per-call resource limits
 linux               system calls that Python doesn't wrap

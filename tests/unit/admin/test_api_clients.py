@@ -41,6 +41,7 @@ ARGUMENTS = {
     "failure": {"message": "boom"},
     "fields": DEPLOY_FIELDS,
     "id": "1d" * 16,
+    "patches": {"fraud check": True},
     "scope": DEPLOY,
     "seen": [("charge", 1, False)],
     "state": "done",

@@ -335,6 +335,8 @@ class NothingStored:
         told: dict[str, Any] = {"gaps": [], "calls": []}
         if b'"dependents"' in (call.body or b""):
             told = {"count": 0, "jobs": []}
+        if b'"waiting_places"' in (call.body or b""):
+            told = {"places": [], "is_complete": True}
         if call.function == DASHBOARD_FUNCTION:
             functions = RouterStatus.from_json(self.query("status")).functions
             states = Snapshot(functions=functions, conditions=diagnose_functions(functions))

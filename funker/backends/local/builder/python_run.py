@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from funker.backends.errors import BackendError
 from funker.backends.local.builder import runtime_files, snapshot
 from funker.backends.local.state import StateDirectory
+from funker.spec import FunctionSpec
+from funker.spec.replica_env import environment
+from funker_runtime.scratch_copy import copy_files
 
 
 def run_python(
@@ -18,16 +23,23 @@ def run_python(
     *,
     env: Mapping[str, str],
     timeout_s: float,
+    is_writable: bool = False,
 ) -> str:
-    """Return the standard output, whatever the exit status. Raises `BackendError`."""
+    """Return the standard output, whatever the exit status. Raises `BackendError`.
+
+    With `is_writable`, the process runs in a copy of the files.
+    """
     image = snapshot.load(state, digest)
     runtime = runtime_files.subprocess_environment(state, image.interpreter)
     # The output goes to a file, because a subprocess that stays behind would keep a pipe open.
     with tempfile.TemporaryDirectory() as home, tempfile.TemporaryFile() as output:
         try:
+            directory = image.directory
+            if is_writable:
+                directory = copy_files(state.code / digest, directory, Path(home))
             subprocess.run(
                 [image.interpreter, "-P", "-B", *arguments],
-                cwd=image.directory,
+                cwd=directory,
                 env={**runtime, "HOME": home, "TMPDIR": home, **env},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -41,3 +53,29 @@ def run_python(
             raise BackendError(f"Python can't be started: {error}") from None
         output.seek(0)
         return output.read().decode(errors="replace")
+
+
+def run_with_settings(
+    state: StateDirectory,
+    spec: FunctionSpec,
+    arguments: Sequence[str],
+    secret_paths: Mapping[str, str],
+    *,
+    timeout_s: float,
+) -> str:
+    """Like `run_python`, with the variables and the key of the function's replicas."""
+    digest = spec.image.rpartition("sha256:")[2]
+    image = snapshot.load(state, digest)
+    env = {
+        "FUNKER_HANDLER": image.handler,
+        "FUNKER_JAVASCRIPT": image.node,
+        "FUNKER_COMMAND": json.dumps(image.command) if image.is_program else "",
+        **secret_paths,
+        **environment(spec),
+        "FUNKER_FUNCTION": spec.name,
+        "FUNKER_ROUTER": state.router_endpoint,
+        "FUNKER_KEY_FILE": str(state.function_key(spec.name)),
+    }
+    return run_python(
+        state, digest, arguments, env=env, timeout_s=timeout_s, is_writable=not spec.read_only
+    )

@@ -66,6 +66,11 @@ class Snapshot:
     #: The paths of the interpreters and linked directories, which point into the cache.
     dependencies: tuple[Path, ...] = ()
 
+    @property
+    def is_program(self) -> bool:
+        """Whether replicas run a program, instead of a Python or JavaScript handler."""
+        return self.command[-len(_REPLICA_ARGUMENTS) :] != [*_REPLICA_ARGUMENTS]
+
 
 def without_build_options(source: Source) -> Source:
     """Return the source to copy, and warn of the options that only a build of an image uses."""

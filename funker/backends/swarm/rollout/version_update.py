@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import functools
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 import docker.errors
@@ -23,6 +23,7 @@ from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.rollout import one_off
 from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, run_preflight
 from funker.backends.swarm.rollout.release import run_release
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
@@ -100,6 +101,15 @@ class ServiceRollout:
         )
         names = network_names(self._engine)
         return spec_of(before, names), spec_of({"Spec": desired_spec}, names)
+
+    def run_python(self, arguments: Sequence[str], timeout_s: float) -> str:
+        """Run Python once with the settings that `write` would give the function's replicas."""
+        info = self._engine.require_manager()
+        self._before = self._services.existing(self._spec.name)
+        desired_spec, _ = retry_without_removed_networks(
+            lambda removed_networks: self._desired_spec(self._spec, info, removed_networks)
+        )
+        return one_off.run_python(self._engine, desired_spec, arguments, timeout_s)
 
     def write(self) -> WriteResult:
         """Create the service, or update it after a preflight of the new version."""

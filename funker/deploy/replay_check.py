@@ -1,0 +1,141 @@
+"""The replay check: finds the waiting jobs that a new version of their function would break.
+
+The job service names one job for each place where jobs wait. `funker_runtime.replay_check` replays
+these in a process of the new version, which isn't a replica: the router never learns of it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from funker.admin import jobs_admin_api
+from funker.admin.jobs_admin_api import WaitingPlace, WaitingPlaces
+from funker.backends.base import Backend
+from funker.backends.errors import DeployFailed
+from funker.progress_log import report_progress
+from funker.protocol.errors import FunkerError
+from funker.protocol.key_permissions import JOBS, covers
+from funker.spec import FunctionSpec
+from funker.spec.replica_env import environment
+from funker.spec.settings_table import ReplayCheck
+from funker.spec.versions import image_identity
+
+#: Limit on the jobs that one deploy replays.
+MAX_PLACES = 20
+#: Limit on the time of all replays, including the loading of the handler.
+REPLAY_LIMIT_S = 90.0
+#: Additional time for starting the process, which may have to pull the image.
+_START_LIMIT_S = 60.0
+#: How long the job service may take to list the places.
+_QUERY_LIMIT_S = 5.0
+
+_PATCH_ADVICE = 'Put the change under `if funker.patched("NAME")`, or `patched` in JavaScript.'
+
+
+class Verdict(NamedTuple):
+    #: As in `funker_runtime.replay_check.verdicts`.
+    result: str
+    reason: str = ""
+
+
+def check_replays(
+    backend: Backend,
+    spec: FunctionSpec,
+    before: FunctionSpec | None,
+    mode: ReplayCheck = "warn",
+    *,
+    obstacle: str = "",
+) -> tuple[str, ...]:
+    """Replay waiting jobs against `spec`, which replaces `before`, and return warnings.
+
+    `obstacle` is a reason why the version can't be run. In the mode `error`, raises `DeployFailed`
+    unless every replay is known to succeed.
+    """
+    if mode == "off" or before is None or _behaviour(spec) == _behaviour(before):
+        return ()
+    try:
+        waiting = _waiting_places(backend, spec.name)
+    except FunkerError as error:
+        if mode == "warn" and not spec.calls.workflow:  # most functions have no workflows
+            return ()
+        problems = [f"the waiting jobs of {spec.name} can't be checked: {error.message}"]
+    else:
+        problems = _replay_sample(backend, spec, waiting, obstacle)
+    if problems and mode == "error":
+        hint = f"{spec.name} was not changed. `--replay-check warn` deploys it all the same."
+        raise DeployFailed("\n".join(problems), hint=hint)
+    return tuple(problems)
+
+
+def _behaviour(spec: FunctionSpec) -> object:
+    """Return the parts of a version that can change the path of its handler."""
+    files = {(file.source, file.target) for file in (*spec.secrets, *spec.configs)}
+    return image_identity(spec), environment(spec), files, covers(spec.may_call, JOBS)
+
+
+def _waiting_places(backend: Backend, function: str) -> WaitingPlaces:
+    request = jobs_admin_api.waiting_places(function)
+    with backend.controller() as controller:
+        return request.result(controller.run(request.call(deadline=_QUERY_LIMIT_S)))
+
+
+def _replay_sample(
+    backend: Backend, spec: FunctionSpec, waiting: WaitingPlaces, obstacle: str
+) -> list[str]:
+    if not (sample := waiting["places"][:MAX_PLACES]):
+        return []
+    if spec.stops_first:
+        obstacle = "with `--update-order stop-first`, the new version can't run beside the old one"
+    elif not covers(spec.may_call, JOBS):  # the check would still have the old version's grants
+        obstacle = f"its `--may-call` doesn't include {JOBS}, which steps need"
+    verdicts: Mapping[str, Verdict] = {}
+    if not obstacle:
+        total = len(waiting["places"])
+        counted = f"{total}" if waiting["is_complete"] else f"at least {total}"
+        report_progress(f"replaying waiting jobs: {len(sample)} of {counted} places")
+        try:
+            verdicts = _replay(backend, spec, [place["id"] for place in sample])
+            obstacle = "the version's runtime is from an earlier release, or can't be started"
+        except FunkerError as error:
+            obstacle = error.message
+    unknown = Verdict("unknown", obstacle)
+    return describe(spec.name, [(place, verdicts.get(place["id"], unknown)) for place in sample])
+
+
+def _replay(backend: Backend, spec: FunctionSpec, ids: Sequence[str]) -> dict[str, Verdict]:
+    """Return the verdicts by job ID. A runtime without the check gives none."""
+    arguments = ("-m", "funker_runtime.replay_check", f"{REPLAY_LIMIT_S:g}", *ids)
+    output = backend.run_with_settings(spec, arguments, timeout_s=REPLAY_LIMIT_S + _START_LIMIT_S)
+    verdicts = {}
+    for line in output.splitlines():
+        with contextlib.suppress(ValueError, TypeError, KeyError):  # Python's own messages
+            fields = json.loads(line)
+            verdicts[fields["id"]] = Verdict(fields["result"], fields["reason"])
+    return verdicts
+
+
+def describe(function: str, judged: Sequence[tuple[WaitingPlace, Verdict]]) -> list[str]:
+    """Return a message for each distinct problem, with the jobs that have it."""
+    places_by_verdict: dict[Verdict, list[WaitingPlace]] = {}
+    for place, verdict in judged:
+        if verdict.result not in ("compatible", "resumed"):
+            places_by_verdict.setdefault(verdict, []).append(place)
+    messages = []
+    for verdict, places in places_by_verdict.items():
+        count = sum(place["jobs"] for place in places)
+        names = dict.fromkeys(repr(place["waits_for"]) for place in places if place["waits_for"])
+        jobs = (
+            f"1 job of {function} that waits"
+            if count == 1
+            else f"{count} jobs of {function} that wait"
+        )
+        jobs += f" for {' or '.join(names)}" if names else ""
+        jobs += f" ({'such as ' if count > 1 else ''}{places[0]['id']})"
+        if verdict.result == "diverged":
+            messages.append(f"this version breaks {jobs}: {verdict.reason}. {_PATCH_ADVICE}")
+        else:
+            messages.append(f"this version is unverified for {jobs}: {verdict.reason}")
+    return messages

@@ -1,0 +1,93 @@
+"""The `funker.jobs` requests for the replay check of a deploy. They only read."""
+
+from __future__ import annotations
+
+import time
+from base64 import b64encode
+from functools import partial
+from typing import Any
+
+from funker.jobs.api.context import JobsContext, JobsRequest
+from funker.jobs.queue import patches, step_rows, waiting_places
+from funker.jobs.queue.store import State, Store
+from funker.jobs.queue.waiting_places import SuspendedJob
+from funker.protocol.errors import FunkerError, Unauthorized
+from funker.protocol.messages import Call
+
+#: Limit on the time for reading the jobs' steps.
+_SCAN_LIMIT_S = 2.0
+#: Limit on the time of one query, because the store runs one at a time.
+_BATCH_LIMIT_S = 0.02
+#: Limit on the results of a job that is replayed, because they are sent in one message.
+_MAX_RESULT_BYTES = 8 * 1024 * 1024
+
+
+class _FunctionRequest(JobsRequest):
+    """A request that only the function itself, or a key with access to all jobs, may make."""
+
+    function: str
+
+    async def authorize(self, jobs: JobsContext, call: Call) -> None:
+        if call.caller != self.function and not await jobs.can_access_all(call.caller):
+            raise Unauthorized(f"{call.caller} may not read the jobs of {self.function}")
+
+
+class WaitingPlaces(_FunctionRequest):
+    """List the `places` where a function's jobs are suspended.
+
+    If there are too many jobs, only the oldest are counted, and `is_complete` is false.
+    """
+
+    do = "waiting_places"
+
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        await self.authorize(jobs, call)
+        suspended = await jobs.store_thread.run(
+            lambda store: waiting_places.suspended_jobs(store, self.function)
+        )
+        outlined: list[SuspendedJob] = []
+        deadline = time.monotonic() + _SCAN_LIMIT_S
+        while (remaining := suspended[len(outlined) :]) and time.monotonic() < deadline:
+            outlined += await jobs.store_thread.run(partial(_outline_some, remaining))
+        return {
+            "places": [place._asdict() for place in waiting_places.places(outlined)],
+            "is_complete": not remaining and len(suspended) < waiting_places.MAX_JOBS,
+        }
+
+
+def _outline_some(suspended: list[SuspendedJob], store: Store) -> list[SuspendedJob]:
+    outlined = []
+    deadline = time.monotonic() + _BATCH_LIMIT_S
+    for job in suspended:
+        outlined.append(waiting_places.with_outline(store, job))
+        if time.monotonic() >= deadline:
+            break
+    return outlined
+
+
+class FrozenJob(_FunctionRequest):
+    """Return the input and the journal of a function's job, or null if it isn't suspended."""
+
+    do = "frozen_job"
+    id: str
+
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        await self.authorize(jobs, call)
+        return await jobs.store_thread.run(self._read)
+
+    def _read(self, store: Store) -> dict[str, Any] | None:
+        job = store.get(self.id)
+        if not (job and job.function == self.function):
+            return None
+        if not (job.state == State.WAITING and job.is_paused):
+            return None
+        if step_rows.result_bytes(store, job.id) > _MAX_RESULT_BYTES:
+            raise FunkerError(f"its results exceed {_MAX_RESULT_BYTES >> 20} MiB")
+        return {
+            "body": b64encode(job.body).decode(),
+            "content_type": job.content_type,
+            "http": job.http,
+            "caller": job.caller,
+            "steps": waiting_places.frozen_journal(store, job.id, time.time()),
+            "patches": patches.answers(store, job.id),
+        }

@@ -1,0 +1,288 @@
+"""Orders wait for approval while their function's code changes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+
+import pytest
+
+from tests.journeys.test_steps import ask, result, until_job
+
+#: The handlers take the items of PLAN in turn. Each step is appended to the file LEDGER, if set.
+PYTHON = """
+import os, time
+import funker
+
+def note(name):
+    if path := os.environ.get("LEDGER"):
+        with open(path, "a") as file:
+            print(name, file=file)
+    return name
+
+def handle(order=0):
+    done = []
+    try:
+        for item in "PLAN".split():
+            if item.startswith("wait:"):
+                funker.wait_for(item[5:], within="1d")
+            elif item.startswith("run:"):
+                try:
+                    eval(item[4:])
+                except funker.FunkerError:
+                    note("caught")
+            elif not item.startswith("patched:"):
+                done.append(funker.step(item, note, item))
+            elif funker.patched(item[8:]):
+                done.append(funker.step(item[8:], note, item[8:]))
+    finally:
+        note("finally")
+    return " ".join(done)
+"""
+JAVASCRIPT = """
+import fs from 'node:fs'
+
+const note = (name) => {
+  if (process.env.LEDGER) fs.appendFileSync(process.env.LEDGER, `${name}\\n`)
+  return name
+}
+
+async function follow({step, waitFor, startChild, patched}) {
+  const done = []
+  for (const item of 'PLAN'.split(' ')) {
+    const [kind, name] = item.split(':')
+    if (kind === 'wait') await waitFor(name, {within: '1d'})
+    else if (kind === 'run') await eval(name).catch(() => note('caught'))
+    else if (kind !== 'patched') done.push(await step(item, () => note(item)))
+    else if (patched(name)) done.push(await step(name, () => note(name)))
+  }
+  return done.join(' ')
+}
+
+export default (_, CONTEXT) => follow(CONTEXT)
+"""
+OLD = "reserve charge wait:approved ship"
+ADDED = "reserve charge fraud wait:approved ship"
+PATCHED = "reserve charge patched:fraud wait:approved ship"
+LANGUAGES = ["py", "mjs"]
+
+
+def write(home, name, plan, *, context="context"):
+    """Write a function's source, in the language that ends its name."""
+    (source := home.sources / name).mkdir(exist_ok=True)
+    suffix = name.rpartition("-")[2]
+    code = {"py": PYTHON, "mjs": JAVASCRIPT}[suffix].replace("CONTEXT", context)
+    (source / f"handler.{suffix}").write_text(code.replace("PLAN", plan))
+    return source
+
+
+def deploy(home, name, plan, *options, isolation="none", **source_options):
+    source = write(home, name, plan, **source_options)
+    return home.funker("deploy", source, "--isolation", isolation, *options)
+
+
+def waiting_order(home, name, awaits="approved"):
+    job = ask(home, do="submit", function=name, value={})["id"]
+    until_job(home, job, awaits=awaits)
+    return job
+
+
+def approve(home, job):
+    ask(home, do="answer", id=job, name="approved", value=True)
+
+
+def succeeds_quietly(finished):
+    assert finished.code == 0, finished
+    assert "this version" not in finished.stderr, finished
+    return finished
+
+
+@pytest.mark.smoke
+def test_orders_survive_a_new_step_before_their_approval(home):
+    name = "story-py"
+    succeeds_quietly(deploy(home, name, OLD))
+    orders = [waiting_order(home, name) for _ in range(2)]
+
+    refused = deploy(home, name, ADDED, "--replay-check", "error")
+    assert refused.code != 0
+    assert f"breaks 2 jobs of {name} that wait for 'approved'" in refused.stderr, refused
+    assert "the step 'fraud' is new" in refused.stderr
+    assert "funker.patched" in refused.stderr
+    assert any(order in refused.stderr for order in orders)
+    assert len(home.funker.ok("versions", name, "--json").json) == 1
+
+    succeeds_quietly(deploy(home, name, PATCHED, "--replay-check", "error"))
+    orders.append(waiting_order(home, name))
+    for order in orders:
+        approve(home, order)
+    old, new = "reserve charge ship", "reserve charge fraud ship"
+    assert [result(home, order) for order in orders] == [old, old, new]
+    assert re.search(
+        r"patched\(fraud\) .* false", home.funker.ok("jobs", "steps", orders[0]).stdout
+    )
+
+
+@pytest.mark.parametrize(
+    ("language", "isolation", "context"),
+    [
+        ("py", "process", ""),
+        ("mjs", "container", "context"),  # `patched` has to load the journal itself
+        ("mjs", "none", "patchedContext"),
+    ],
+)
+def test_patches_apply_to_the_jobs_that_have_not_passed_them(
+    local_home, language, isolation, context
+):
+    name = f"patches-{isolation}-{language}"
+    options = {"isolation": isolation, "context": context}
+    succeeds_quietly(deploy(local_home, name, "charge wait:approved ship", **options))
+    old = waiting_order(local_home, name)
+    plan = "patched:first charge wait:approved patched:last ship"
+    succeeds_quietly(deploy(local_home, name, plan, "--replay-check", "error", **options))
+    new = waiting_order(local_home, name)
+    for order in (old, new):
+        approve(local_home, order)
+    assert result(local_home, old) == "charge last ship"
+    assert result(local_home, new) == "first charge last ship"
+
+
+#: Each change, and the start of the reason in its warning. None if the job survives.
+CHANGES = {
+    "added": (ADDED, "the step 'fraud' is new, but the job has already begun 'approved'"),
+    "renamed": (
+        "reserve pay wait:approved ship",
+        "the step 'pay' is new, but the job has already done 'charge'",
+    ),
+    "wait renamed": ("reserve charge wait:accepted ship", "the step 'accepted' is new"),
+    "moved before the wait": ("reserve charge ship wait:approved", "the step 'ship' is new"),
+    "removed": ("charge wait:approved ship", None),
+    "reordered": ("charge reserve wait:approved ship", None),
+    "added after the wait": ("reserve charge wait:approved fraud ship", None),
+}
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_deploy_warns_exactly_if_the_waiting_job_would_fail(local_home, language):
+    name = f"table-{language}"
+    succeeds_quietly(deploy(local_home, name, OLD))
+    orders = {change: waiting_order(local_home, name) for change in CHANGES}
+    for change, (plan, reason) in CHANGES.items():
+        deployed = deploy(local_home, name, plan)
+        assert deployed.code == 0
+        assert "replaying waiting jobs: 1 of 1 places" in deployed.stderr
+        if reason:
+            assert re.search(f"this version breaks .*: {reason}", deployed.stderr), deployed
+        else:
+            succeeds_quietly(deployed)
+        approve(local_home, orders[change])
+        state = ask(local_home, do="result", id=orders[change], wait=60)["state"]
+        assert state == ("dead" if reason else "done"), change
+
+
+SENDERS = {
+    "py": [
+        "funker.call('target')",
+        "funker.submit('target')",
+        "funker.publish('order.paid',{})",
+        "funker.Job(funker.job_id()).signal('approved',True)",
+    ],
+    "mjs": ["fetch(process.env.FUNKER_URL+`/async-function/target`)"],
+}
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_nothing_runs_and_nothing_is_sent_during_the_check(local_home, language, tmp_path):
+    name, ledger = f"quiet-{language}", tmp_path / "ledger"
+    target = local_home.write("def handle(*_, **__): pass", "target")
+    local_home.funker.ok("deploy", target, "--isolation", "none", "--subscribe", "order.*")
+    succeeds_quietly(deploy(local_home, name, OLD, "-e", f"LEDGER={ledger}"))
+    order = waiting_order(local_home, name)
+
+    def observe():
+        calls = [ask(local_home, do="calls", function="target", limit=9)["calls"]]
+        jobs = [job["id"] for job in ask(local_home, do="ls", limit=1000)]
+        status = ask(local_home, do="status", id=order)
+        steps = ask(local_home, do="steps", id=order)
+        return calls, jobs, status, steps, Counter(ledger.read_text().split())
+
+    def dry_run(plan, *options):
+        return deploy(local_home, name, plan, "-e", f"LEDGER={ledger}", "--dry-run", *options)
+
+    before = observe()
+    for sender in SENDERS[language]:
+        stderr = dry_run(f"reserve run:{sender} charge wait:approved").stderr
+        assert re.search("is unverified for .* sends a request to .* outside of a step", stderr)
+    child = {"py": "funker.start_child('child','target')", "mjs": "startChild(`child`,`target`)"}
+    assert "the step 'child' is new" in dry_run(f"run:{child[language]} {OLD}").stderr
+    assert "this version" not in dry_run(PATCHED).stderr
+    assert observe() == before
+
+
+@pytest.mark.parametrize(
+    ("plan", "options", "reason"),
+    [
+        (f"run:1/0 {OLD}", (), "the handler has failed: ZeroDivisionError"),
+        (f"run:time.sleep(99) {OLD}", ("--timeout", "1s"), "didn't reach the place in time"),
+        (f"run:os._exit(1) {OLD}", (), "the handler's process has exited"),
+        ("reserve charge", (), "the handler returns instead of waiting for 'approved'"),
+        (PATCHED, ("--update-order", "stop-first"), "can't run beside the old one"),
+        (PATCHED, ("--may-call", "other"), "`--may-call` doesn't include funker.jobs"),
+        (
+            PATCHED,
+            ("--no-internet", "--isolation", "process"),
+            "doesn't include funker.jobs",
+        ),
+        (PATCHED, ("--command", "cat", "--isolation", "process"), "only Python and JavaScript"),
+    ],
+)
+def test_the_strict_check_refuses_what_it_cannot_verify(waiting, plan, options, reason):
+    refused = deploy(waiting, "waiting-py", plan, "--replay-check", "error", *options)
+    assert refused.code != 0
+    assert reason in refused.stderr, refused
+    assert len(waiting.funker.ok("versions", "waiting-py", "--json").json) == 1
+
+
+@pytest.fixture(scope="module")
+def waiting(local_home):
+    succeeds_quietly(deploy(local_home, "waiting-py", OLD))
+    waiting_order(local_home, "waiting-py")
+    return local_home
+
+
+def test_the_check_has_secrets_and_precedes_the_release_command(home):
+    name = "secret-py"
+    succeeds_quietly(deploy(home, name, OLD))
+    waiting_order(home, name)
+    home.funker.ok("secret", "create", "token", "-", stdin=b"x")
+    read = "run:open(os.getenv('TOKEN_FILE','/run/secrets/token')).read()"
+    options = ("--secret", "token", "--release-command", "false", "--replay-check", "error")
+    refused = deploy(home, name, f"{read} {ADDED}", *options)
+    assert "the step 'fraud' is new" in refused.stderr, refused
+    assert "release command" not in refused.stderr
+    home.funker.ok("rm", "-y", name)
+    home.funker.ok("secret", "rm", "-y", "token")
+
+
+def test_each_way_to_a_new_version_is_checked(local_home):
+    name, funker = "ways-py", local_home.funker
+    succeeds_quietly(deploy(local_home, name, OLD))
+    waiting_order(local_home, name)
+    for options in (("--canary", "10%"), ("--check", "order=1"), ("--dry-run",)):
+        refused = deploy(local_home, name, ADDED, "--replay-check", "error", *options)
+        assert refused.code not in (0, 3)
+        assert "this version breaks 1 job" in refused.stderr, refused
+    project = {"functions": {name: {"source": name, "replay_check": "error"}}}
+    (file := local_home.sources / "funker.yaml").write_text(json.dumps(project))
+    refused = funker("deploy", "-f", file, name)
+    file.unlink()
+    assert refused.code != 0
+    assert "this version breaks 1 job" in refused.stderr, refused
+
+    unchecked = succeeds_quietly(deploy(local_home, name, ADDED, "--replay-check", "off"))
+    assert "replaying" not in unchecked.stderr
+    new_order = waiting_order(local_home, name)
+    renamed = deploy(local_home, name, ADDED.replace("fraud", "risk"))
+    assert "2 of 2 places" in renamed.stderr
+    assert new_order in renamed.stderr
+    assert "this version breaks 1 job" in funker.ok("rollback", name).stderr

@@ -1,0 +1,25 @@
+"""Who may read a job for a replay check."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from funker.jobs.api.replay_requests import FrozenJob
+from funker.jobs.queue.store import State
+from funker.protocol.errors import Unauthorized
+from tests.unit.jobs.api.test_step_requests import order  # noqa: F401 - a fixture
+
+
+def test_only_its_function_and_operators_read_a_suspended_job(order):  # noqa: F811
+    async def scenario():
+        assert await order.ask(FrozenJob, function="order") is None
+        order.end_call(State.WAITING, due_at=2e9, is_paused=True)
+        for caller in ("order", "operator"):
+            assert (await order.ask(FrozenJob, caller, function="order"))["caller"] == "shop"
+        assert await order.ask(FrozenJob, "other", function="other") is None
+        with pytest.raises(Unauthorized):
+            await order.ask(FrozenJob, "other", function="order")
+
+    asyncio.run(scenario())

@@ -1,0 +1,71 @@
+"""Which jobs the replay check samples, and how much of a journal it shows."""
+
+from __future__ import annotations
+
+import pytest
+
+from funker.jobs.queue import journal, patches, step_rows, steps, waiting_places
+from funker.jobs.queue.store import NewJob, State, Transition
+from funker.jobs.queue.waiting_places import SuspendedJob
+
+NOW = 1_000_000.0
+
+
+def suspended(id, done, wait="approved", due_at=0.0):
+    return SuspendedJob(id, due_at, [*((name, "done") for name in done), (wait, "waiting")])
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "count"),
+    [
+        (["charge 17"], ["charge 4711"], 1),
+        (["mail 0a1f-77"], ["mail 9bce-d1"], 1),
+        (["mail 1"], ["mail 1", "mail 2"], 1),
+        (["charge"], ["charge", "check"], 2),
+        (["add", "face"], ["face", "add"], 2),
+    ],
+)
+def test_numbers_in_names_make_no_new_place(first, second, count):
+    assert len(waiting_places.places([suspended("a", first), suspended("b", second)])) == count
+
+
+def test_each_awaited_name_comes_before_further_places_of_another():
+    jobs = [suspended(id, ["x"], due_at=at) for id, at in (("a", 1), ("b", 3), ("c", 2))]
+    jobs += [suspended("d", ["y"]), suspended("e", ["y"]), suspended("f", [], "paid")]
+    expected = [("b", 3, "approved"), ("f", 1, "paid"), ("d", 2, "approved")]
+    assert waiting_places.places(jobs) == expected
+
+
+@pytest.fixture
+def order(store):
+    """A suspended job, which has seen its step `charge`."""
+    (job,) = store.begin(store.add([NewJob("order")], NOW), NOW, {})
+    journal.update(store, job, NOW, "a", [], [journal.Reached("charge", "step", 0)])
+    steps.complete(store, job, NOW, name="charge", content_type="application/json", body=b"1")
+    wait = journal.Reached("approved", "wait", 1, until=60)
+    journal.update(store, job, NOW, "a", [journal.Seen("charge", 1)], [wait])
+    store.end(job, Transition(State.WAITING, due_at=NOW + 60, is_paused=True), NOW)
+    return job
+
+
+def test_only_the_functions_suspended_jobs_are_listed(store, order):
+    store.add([NewJob("order")], NOW)
+    (job,) = waiting_places.suspended_jobs(store, "order")
+    outlined = waiting_places.with_outline(store, job)
+    assert waiting_places.places([outlined]) == [(order.id, 1, "approved")]
+    assert waiting_places.suspended_jobs(store, "other") == []
+
+
+def test_a_frozen_journal_hides_a_signal_that_the_handler_has_not_seen(store, order):
+    steps.complete(store, order, NOW, name="approved", content_type="application/json", body=b"2")
+    before = step_rows.of_job(store, order.id)
+    charge, wait = waiting_places.frozen_journal(store, order.id, NOW + 3600)
+    assert charge["value"] == 1
+    assert (wait["state"], wait["is_awaited"], "value" in wait) == ("waiting", True, False)
+    assert step_rows.of_job(store, order.id) == before
+
+
+def test_the_first_answer_of_a_patch_wins(store, order):
+    patches.record(store, order.id, {"a": False}, NOW)
+    patches.record(store, order.id, {"a": True, "b": True}, NOW)
+    assert patches.answers(store, order.id) == {"a": False, "b": True}
