@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import shutil
+import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -50,6 +51,20 @@ class Postgres:
         options = f"-k {self._directory} {self._options}"
         log = str(self._directory / "log")
         self._run("pg_ctl", "start", "--wait", "-D", self._data, "-l", log, "-o", options)
+
+    def listen(self, address: str, password: str) -> str:
+        """Restart with a TCP port for the address's subnet, and return HOST:PORT."""
+        with socket.create_server((address, 0)) as probe:
+            port = probe.getsockname()[1]
+        self.stop()
+        with Path(self._data, "pg_hba.conf").open("a") as rules:
+            rules.write("host all all samenet scram-sha-256\n")
+        self._options += f" -c listen_addresses={address} -p {port}"
+        self.start()
+        statement = f"ALTER USER funker PASSWORD '{password}'"
+        server = ("-h", str(self._directory), "-p", str(port), "-U", "funker")
+        self._run("psql", *server, "-c", statement, "postgres")
+        return f"{address}:{port}"
 
     def stop(self, how: str = "fast") -> None:
         """Stop the server, and break all connections. `immediate` works like a crash."""

@@ -149,6 +149,10 @@ _ROWS = (
         "Start with an empty job database, if the old one's disk is lost. Swarm only.",
         group="High availability and recovery", only="swarm", read_by="nobody",
         replaces="FUNKER_JOBS_PLACEMENT"),
+    ControllerSetting("FUNKER_MOVE_JOBS", "move_jobs", "flag",
+        "Move the jobs, with their steps, schedules and history, from earlier job stores to the "
+        "one in FUNKER_STORE, or else to the one in use.",
+        group="High availability and recovery", read_by="nobody"),
     ControllerSetting("FUNKER_LOG_ROTATION", "log_rotation", "switch",
         "Limit the size of container logs, unless Docker's logging is configured, and locally of "
         "the controller's log. On by default.",

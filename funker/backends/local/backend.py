@@ -418,12 +418,13 @@ class Local(StoreBackend, RolloutStore):
 
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
-        from funker.backends.local.control_plane import backup_settings
+        from funker.backends.local.control_plane import backup_settings, job_store
 
         require_complete(backup_files.read_marker(self._state))
         _refuse_swarm_settings(overrides)
         saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
-        overrides = certificate.stored(self._state, overrides)
+        overrides = dict(certificate.stored(self._state, overrides))
+        move_jobs = bool(overrides.pop("FUNKER_MOVE_JOBS", ""))
         new_urls = notification_urls.NewUrls(self._state, overrides)
         options = saved_options.updated(new_urls.overrides, self._environ, reset=reset)
         if options.https:
@@ -432,7 +433,8 @@ class Local(StoreBackend, RolloutStore):
             self._state, options, overrides, self.backup_key
         )
         changes += new_urls.test_and_store(options.settings)
-        changes += lifecycle.up(self._state, environ=self._environ, options=options)
+        stores = job_store.LocalJobStores(self._state, self._environ, saved_options, options)
+        changes += stores.up(move_jobs=move_jobs)
         certificate.remove_unused(self._state, options.settings)
         notification_urls.remove_unused(self._state, options.settings)
         backup_settings.remove_unused(self._state, options.settings)

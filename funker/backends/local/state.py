@@ -10,6 +10,7 @@
     client-key               the key of the owner's programs; see `funker.protocol.key_files`
     router-key, gateway-key  the keys of the router and the gateway
     jobs.db                  jobs and results; see `funker.jobs.queue.store`
+    job-stores.json          the job stores that the controller has used, if there are several
     options.json             the saved options of `funker up`
     backup-key.json          the public key that backups are encrypted with
     restore.json             marks an unfinished restore; see `funker.backup.restore_state`

@@ -68,17 +68,15 @@ class Database:
     `transaction` writes, so SQLite never reports a conflict between two transactions.
     """
 
-    def __init__(self, location: str) -> None:
+    def __init__(self, location: str, *, migrates: bool = True) -> None:
         """Connect and migrate. `location` is a file path or `postgresql://user:password@host/name`.
 
         Raises `BadStore` or `NewerStore` if the store is unusable, and `QueueFull` for a transient
-        error.
+        error. Without `migrates`, the first transaction connects, and the tables stay as they are.
         """
         url = _url(location)
         self.is_shared = url.get_backend_name() == "postgresql"
-        # The name appears in messages, so redact passwords, including those in query parameters.
-        shown_url = url.difference_update_query(("password", "sslpassword"))
-        self.name = shown_url.render_as_string() if self.is_shared else str(url.database)
+        self.name = name_of(location)
         self._lock = threading.RLock()
         self._connection: sa.Connection | None = None
         self._idle_connections: dict[sa.Engine, sa.Connection] = {}
@@ -90,6 +88,8 @@ class Database:
         self._engine = _create_engine(url)
         self._read_engine = _create_engine(url)
         self._urgent_engine = _create_engine(url)
+        if not migrates:
+            return
         try:
             with self.transaction() as connection:
                 self.lock()
@@ -157,11 +157,16 @@ class Database:
             connection = self._idle_connections.pop(engine, None) or engine.connect()
         except sa.exc.DBAPIError as error:
             raise self._translate(error, is_connected=False) from None
+        with self.errors(), self._releasing(connection), connection.begin():
+            if not self.is_shared:
+                _begin_sqlite.execute(connection, {})
+            yield connection
+
+    @contextlib.contextmanager
+    def errors(self) -> Iterator[None]:
+        """Translate this database's errors, also within the transaction of another database."""
         try:
-            with self._releasing(connection), connection.begin():
-                if not self.is_shared:
-                    _begin_sqlite.execute(connection, {})
-                yield connection
+            yield
         except sa.exc.IntegrityError:
             raise  # a bug in this program
         except sa.exc.DBAPIError as error:
@@ -272,6 +277,15 @@ class Database:
         return QueueFull(f"the jobs' store is not available: {reason}", hint=hint)
 
 
+def name_of(location: str) -> str:
+    """Return a store's path, or its URL without passwords, for messages. Raises `BadStore`."""
+    url = _url(location)
+    if url.get_backend_name() != "postgresql":
+        return str(url.database)
+    shown_url = url.difference_update_query(("password", "sslpassword"))
+    return shown_url.set(drivername="postgresql").render_as_string()
+
+
 def distinct_values(
     column: sa.ColumnElement[str], *where: sa.ColumnElement[bool]
 ) -> sa.Select[str]:
@@ -317,8 +331,11 @@ def _url(location: str) -> sa.URL:
     try:
         url = sa.make_url(f"{scheme}://{rest}")
     except (sa.exc.ArgumentError, ValueError):
+        url = None
+    # With @ in a password, its end would be taken for the host, and appear in messages.
+    if url is None or "@" in (url.host or ""):
         hint = "In a password, write /, @ and : as %2F, %40 and %3A."
-        raise BadStore("FUNKER_STORE is not a valid URL", hint=hint) from None
+        raise BadStore("FUNKER_STORE is not a valid URL", hint=hint)
     return url if scheme == "sqlite" else url.set(drivername="postgresql+psycopg")
 
 

@@ -21,11 +21,13 @@ from ruamel.yaml import YAML
 from funker import packaged
 from funker.backends.base import Backend
 from funker.backends.errors import NoController
+from funker.backends.job_stores import StoreReport
 from funker.backends.local import agent_api
 from funker.backends.local.backend import Local
 from funker.backends.local.control_plane import lifecycle
 from funker.backends.local.control_plane.caddy_process import CaddyProcess
 from funker.backends.local.control_plane.controller_process import controller_processes
+from funker.backends.local.control_plane.job_store import LocalJobStores
 from funker.backends.local.state import StateDirectory
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.control_plane import (
@@ -38,6 +40,7 @@ from funker.backends.swarm.control_plane import (
     saved_settings,
     stack,
 )
+from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
 from funker.backends.swarm.services import components, log_rotation
 from funker.backends.swarm.services.placement import Placement
 from funker.backends.swarm.services.service_reader import (
@@ -156,6 +159,8 @@ class SwarmController(Controller):
         yield stack, "_remove_caddy", _nothing
         yield builtin_registry, "up", self._add_registry
         yield jobs_node, "label_node", _nothing
+        yield stack, "_network", lambda *_: ("", [])
+        yield SwarmJobStores, "run", _no_old_store
         yield jobs_node, "problem", lambda _: None
         yield readiness, "wait", _nothing
         yield readiness, "job_service_responds", lambda *_: True
@@ -229,6 +234,7 @@ class LocalController(Controller):
         yield agent_api, "send_request", self._ask
         yield lifecycle, "_start", self._start
         yield lifecycle, "_stop_agent", self._end
+        yield LocalJobStores, "run", _no_old_store
         yield lifecycle, "wait_for_router", _nothing
         yield lifecycle, "_wait_for_https", lambda _: 443
 
@@ -300,6 +306,10 @@ def _image(_: object, settings: Mapping[str, str], *__: object) -> str:
     """Name the base image and the registry in place of building and pushing."""
     registry = settings.get("FUNKER_REGISTRY", "nowhere")
     return f"{registry}/{settings.get('FUNKER_BASE', 'python')}@sha256:1"
+
+
+def _no_old_store(*_: object) -> StoreReport:
+    return StoreReport(is_missing=True)
 
 
 def _nothing(*_: object, **__: object) -> list[str]:

@@ -17,6 +17,7 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Set
 from dataclasses import replace
+from typing import IO
 
 from funker.backends.errors import BackendError, ControllerFailed, NoController
 from funker.backends.local import agent_api, orphans
@@ -124,6 +125,20 @@ def _stop_agent(state: StateDirectory, pid: int, signum: signal.Signals) -> str:
     with contextlib.suppress(ChildProcessError):  # reap the agent if it is our child
         os.waitpid(pid, 0)
     return f"stopped the local controller (process {pid})"
+
+
+@contextlib.contextmanager
+def stopped(state: StateDirectory) -> Iterator[IO[str]]:
+    """Stop the controller as for a restart, and yield the lock that keeps another from starting.
+
+    Busy replicas keep running, and deliver their results to the next controller.
+    """
+    if status := agent_status(state):
+        report_progress("stopping the local controller")
+        _stop_agent(state, status["pid"], signal.SIGKILL)
+    with state.acquire_agent_lock() as lock:
+        orphans.OrphanedProcesses(state).wait(skip_draining=True)
+        yield lock
 
 
 def require_current(function: str, environ: Mapping[str, str]) -> None:

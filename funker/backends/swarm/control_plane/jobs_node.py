@@ -134,6 +134,31 @@ def assign(engine: Engine, node: Node) -> None:
     _set_labels(engine, engine.api.nodes(), [node])
 
 
+def node_for_volume(engine: Engine, specs: Mapping[str, Spec], choice: StoreChoice) -> Node:
+    """Return the node whose volume is to receive jobs from PostgreSQL. Labels no node."""
+    nodes: list[Node] = engine.api.nodes()
+    local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
+    node = choose(_read_cluster_state(engine, specs, nodes, local_node_id), choice)
+    _check(specs["jobs"], node, local_node_id)
+    return node
+
+
+def node_with_volume(engine: Engine) -> Node | None:
+    """Return the node whose volume last had the store, or None if none is known.
+
+    Raises `ControllerFailed` if that node has left the swarm.
+    """
+    nodes: list[Node] = engine.api.nodes()
+    if not (saved := saved_settings.load(engine).get("jobs")):
+        labelled = [node for node in nodes if _has_label(node)]
+        return labelled[0] if len(labelled) == 1 else None
+    matches = [node for node in nodes if node["ID"] == saved["node"]]
+    matches += [node for node in nodes if hostname(node) == saved["hostname"]]
+    if not matches:
+        raise ControllerFailed(f"the volume's node {saved['hostname']} has left the swarm")
+    return matches[0]
+
+
 def choose(state: ClusterState, choice: StoreChoice) -> Node:
     """Choose the node with the store to use, or a node for a new store. Pure."""
     if choice.node:

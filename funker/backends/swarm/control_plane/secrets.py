@@ -69,26 +69,30 @@ def ensure_store_secret(engine: Engine, url: str) -> dict[str, str]:
 
     Raises `SpecError` if `url` isn't a PostgreSQL URL, or if the secret has a different one.
     """
-    if url and not url.startswith(("postgresql://", "postgres://")):
-        raise SpecError(
-            "FUNKER_STORE",
-            "a swarm keeps jobs in a volume, or in PostgreSQL",
-            hint="Give postgresql://USER:PASSWORD@HOST/DATABASE, or unset it.",
-        )
-    digest = ""
+    digest = store_digest(url) if url else ""
     if url:
-        # scrypt slows down brute-forcing the password from the label.
-        salt = STORE_LABEL.encode()
-        digest = hashlib.scrypt(url.encode(), salt=salt, n=2**14, r=8, p=1).hex()
         SwarmStore(engine).put("secret", STORE_SECRET, url.encode(), {STORE_LABEL: digest})
     existing = _named(engine, STORE_SECRET)
     if url and existing[STORE_SECRET].labels.get(STORE_LABEL, digest) != digest:
         raise SpecError(
             "FUNKER_STORE",
             f"it differs from the secret {STORE_SECRET}, which takes precedence",
-            hint=f"Unset it; or `funker down`, `docker secret rm {STORE_SECRET}`, and try again.",
+            hint="Unset it, or switch to it with `funker up --move-jobs`. To switch without the "
+            f"jobs: `funker down`, `docker secret rm {STORE_SECRET}`, and try again.",
         )
     return {name: item.id for name, item in existing.items()}
+
+
+def store_digest(url: str) -> str:
+    """Return the digest that identifies a URL. Raises `SpecError` unless it is PostgreSQL's."""
+    if not url.startswith(("postgresql://", "postgres://")):
+        raise SpecError(
+            "FUNKER_STORE",
+            "a swarm keeps jobs in a volume, or in PostgreSQL",
+            hint="Give postgresql://USER:PASSWORD@HOST/DATABASE, or unset it.",
+        )
+    # scrypt slows down brute-forcing the password from a label or a name.
+    return hashlib.scrypt(url.encode(), salt=STORE_LABEL.encode(), n=2**14, r=8, p=1).hex()
 
 
 def remove_unused_store(engine: Engine) -> None:

@@ -42,6 +42,8 @@ from funker.backends.swarm.control_plane import (
     secrets,
 )
 from funker.backends.swarm.control_plane.backup_settings import BackupSettings
+from funker.backends.swarm.control_plane.job_store import change as job_store_change
+from funker.backends.swarm.control_plane.job_store import worker as job_store_worker
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
 from funker.backends.swarm.engine.client import Engine
@@ -121,9 +123,13 @@ def up(
     image = settings.pop("FUNKER_IMAGE", "")
     new_jobs = bool(settings.pop("FUNKER_NEW_JOBS", ""))
     store_choice = jobs_node.StoreChoice(node=settings.pop("FUNKER_JOBS_ON", ""), new=new_jobs)
+    move_jobs = bool(settings.pop("FUNKER_MOVE_JOBS", ""))
+    store_url = os.environ.get("FUNKER_STORE")
+    subnet = overrides.get("FUNKER_SUBNET", "")
     lines = []
     with engine.errors():
         node_hold.release(engine)
+    job_store_worker.remove_leftover(engine)
     if "FUNKER_WITH_REGISTRY" in settings:
         with engine.errors():
             lines = builtin_registry.up(engine, settings, before)
@@ -135,7 +141,8 @@ def up(
         certificate.updated(engine, pem, reset=reset) as tls,
         notification_urls.updated(engine, new_urls, reset=reset) as url_secrets,
         backups.login_stored(),
-        _store(engine) as store,
+        # A move replaces the secret only after the jobs have arrived.
+        _store(engine, "" if move_jobs else store_url or ""),
     ):
         image = reference_for_nodes(engine, image, before)
         pinning = _placement(engine, image, info, before)
@@ -144,7 +151,8 @@ def up(
         if "FUNKER_HTTPS" in settings:
             caddy = variables.get("FUNKER_CADDY_IMAGE", _DEFAULT_CADDY_IMAGE)
             variables["FUNKER_CADDY_IMAGE"] = reference_for_nodes(engine, caddy, before)
-        stack = registry_auth.added_to(_stack(variables, has_store=bool(store)), auth)
+        has_store = job_store_change.uses_database(engine, store_url if move_jobs else None)
+        stack = registry_auth.added_to(_stack(variables, has_store=has_store), auth)
         stack = backups.added_to(url_secrets.added_to(certificate.added_to(stack, tls)))
         if not log_rotation.is_needed(engine, settings, image):
             stack = compose.without_logging(stack)
@@ -153,13 +161,20 @@ def up(
         port_conflicts = _check_ports(engine, before, specs)
         lines += backups.test(specs["reconciler"])
         lines += url_secrets.test(engine, specs["reconciler"], settings)
+        stores = job_store_change.SwarmJobStores(engine, stack, before, store_url)
+        if move_jobs:
+            lines += _network(engine, stack, subnet, ())[1]  # the database may be on it
+            lines += stores.move_jobs(store_choice)
+            before = components.services(engine)
+            if stores.has_chosen_node:
+                store_choice = jobs_node.StoreChoice()
+        store = secrets.ensure_store_secret(engine, "")
         lines += jobs_node.label_node(engine, specs, store_choice)
         with (
             RollingUpdate(engine) as update,
             _jobs_label_restored(engine, update, before, specs),
             engine.errors(),
         ):
-            subnet = overrides.get("FUNKER_SUBNET", "")
             secret_ids = {**store, **auth.ids, **tls.ids, **url_secrets.ids, **backups.secret_ids}
             lines += _apply_stack(
                 engine, stack, subnet, secret_ids, proxy_network_ids, update, port_conflicts
@@ -171,6 +186,8 @@ def up(
             readiness.wait(engine, skip=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
         lines += _remove_caddy(engine, before, specs)
         _save_settings(engine, settings)
+        if not move_jobs:
+            stores.warn_of_jobs_left()
         if not readiness.job_service_responds(
             engine, _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else _JOBS_READY_TIMEOUT_S
         ):
@@ -228,6 +245,7 @@ def down(engine: Engine) -> list[str]:
         pruning_job.remove(engine)
         node_jobs.remove(engine)
         backup_service.stop(engine)
+        job_store_worker.remove_leftover(engine)
         node_hold.release(engine)
         lines += _remove_volumes(engine)
         if registry and registry_users and to_remove:
@@ -302,12 +320,12 @@ def _save_settings(engine: Engine, settings: Mapping[str, str]) -> None:
 
 
 @contextlib.contextmanager
-def _store(engine: Engine) -> Iterator[Mapping[str, str]]:
-    """Yield the database URL's secret, if any. Removes a newly created one if the block fails."""
+def _store(engine: Engine, url: str) -> Iterator[None]:
+    """Create the secret for a database URL, if any. Removes a new one if the block fails."""
     is_new = not secrets.ensure_store_secret(engine, "")
-    store = secrets.ensure_store_secret(engine, os.environ.get("FUNKER_STORE", ""))
+    store = secrets.ensure_store_secret(engine, url)
     try:
-        yield store
+        yield
     except BaseException:
         if store and is_new:
             secrets.remove_unused_store(engine)

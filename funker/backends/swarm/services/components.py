@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from funker.backends.errors import BackendError, NoController
@@ -133,10 +133,16 @@ def run_in_anchor(engine: Engine, *command: str) -> bytes:
     with engine.errors():
         if not (containers := anchors(engine)):
             raise no_anchor_error(engine)
-        process = engine.api.exec_create(containers[0]["Id"], list(command))
+    return run_in(engine, containers[0]["Id"], command, place="the anchor")
+
+
+def run_in(engine: Engine, container_id: str, command: Sequence[str], *, place: str) -> bytes:
+    """Run a command in a container of this node, and return its stdout. `place` is for errors."""
+    with engine.errors():
+        process = engine.api.exec_create(container_id, list(command))
         stdout, stderr = engine.api.exec_start(process["Id"], demux=True)
         code = engine.api.exec_inspect(process["Id"])["ExitCode"]
     if code != 0:
         error = (stderr or b"").decode(errors="replace").strip()
-        raise BackendError(f"{' '.join(command)} failed in the anchor: {error}")
+        raise BackendError(f"{' '.join(command)} failed in {place}: {error}")
     return bytes(stdout or b"")

@@ -1,0 +1,131 @@
+"""The local controller's job stores, for `funker.backends.job_stores`.
+
+A store is identified by its file or URL. `job-stores.json` in the state directory has the history.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from funker.backends import job_stores
+from funker.backends.errors import ControllerFailed
+from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreReport
+from funker.backends.local.control_plane import lifecycle, saved_settings
+from funker.backends.local.control_plane.saved_settings import UpOptions
+from funker.backends.local.state import NotUnderstood, StateDirectory
+
+_VARIABLES = ("FUNKER_STORE", "FUNKER_STORE_FILE")
+
+
+class LocalJobStores:
+    """The change from the store of the `saved` options to that of the `new` ones."""
+
+    def __init__(
+        self, state: StateDirectory, environ: Mapping[str, str], saved: UpOptions, new: UpOptions
+    ) -> None:
+        self._state = state
+        self._environ = environ
+        self._saved = saved
+        self._new = new
+        self._file = state.root / "job-stores.json"
+        self._lock_descriptors: tuple[int, ...] = ()
+        self._stored = self._read()
+
+    def up(self, *, move_jobs: bool) -> list[str]:
+        """Run `lifecycle.up`, and move the jobs first, or warn of them afterwards."""
+        history, store = self._history(), self._store_of(self._new)
+        changes = []
+        if store is None:
+            if move_jobs:
+                raise ControllerFailed(
+                    f"can't read FUNKER_STORE_FILE: {self._new.settings['FUNKER_STORE_FILE']}",
+                    hint="Nothing was moved, and the job store is the same as before.",
+                )
+        elif move_jobs:
+            self._state.create()
+            changes = job_stores.move_jobs(self, history, store)
+        elif store != history.in_use and self._saved.settings == self._new.settings:
+            with lifecycle.stopped(self._state):  # only the content of FUNKER_STORE_FILE is new
+                pass
+        changes += lifecycle.up(self._state, environ=self._environ, options=self._new)
+        if store is not None and not move_jobs:
+            if store == history.in_use:  # an earlier release, or a failed `up`, may have switched
+                history = self._stored or StoreHistory(in_use=DEFAULT)
+            job_stores.warn_of_jobs_left(self, history, store)
+        return changes
+
+    def run(self, action: Action, old: str, new: str) -> StoreReport:
+        default = str(self._state.jobs)
+        if action == "inspect" and old == DEFAULT and not self._state.jobs.exists():
+            return StoreReport(is_missing=True)  # saves a process at the first `up`
+        done = subprocess.run(
+            [sys.executable, "-P", "-m", job_stores.PROGRAM, action],
+            cwd=self._state.root,  # as for the job service, if a path is relative
+            env={**self._environ, "OLD_STORE": old or default, "NEW_STORE": new or default},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            # No controller can start during a move, even if this command is killed.
+            pass_fds=self._lock_descriptors,
+            check=False,
+        )
+        return StoreReport.parse(done.stdout.decode(errors="replace").splitlines())
+
+    def save(self, history: StoreHistory) -> None:
+        if history != (self._stored or StoreHistory(in_use=DEFAULT)):
+            self._state.write(self._file, json.dumps(history.to_json(), indent=2) + "\n")
+            self._stored = history
+
+    @contextlib.contextmanager
+    def job_service_stopped(self) -> Iterator[None]:
+        """Stop the whole controller, because its agent would restart the job service."""
+        was_up = lifecycle.agent_status(self._state) is not None
+        try:
+            with lifecycle.stopped(self._state) as lock:
+                self._lock_descriptors = (lock.fileno(),)
+                yield
+        except BaseException:
+            if was_up:
+                lifecycle.up(self._state, environ=self._environ, options=self._saved)
+            raise
+        finally:
+            self._lock_descriptors = ()
+
+    def switch(self, store: str) -> None:  # noqa: ARG002 - the new options name it
+        saved, new = self._saved.settings, self._new.settings
+        settings = {name: saved[name] for name in saved if name not in _VARIABLES}
+        settings |= {name: new[name] for name in _VARIABLES if name in new}
+        self._saved = replace(self._saved, settings=settings)
+        saved_settings.write(self._state, self._saved)
+
+    def _history(self) -> StoreHistory:
+        # Earlier releases keep no history, and may have left jobs in the default store.
+        history = self._stored or StoreHistory(in_use=DEFAULT)
+        if self._stored and "FUNKER_STORE_FILE" in self._saved.settings:
+            return history  # the file may have changed since
+        store = self._store_of(self._saved)
+        return history if store is None else history.switched_to(store)
+
+    def _store_of(self, options: UpOptions) -> str | None:
+        """Return None if FUNKER_STORE_FILE can't be read. The job service reports that."""
+        location = options.settings.get("FUNKER_STORE", DEFAULT)
+        if file := options.settings.get("FUNKER_STORE_FILE"):
+            try:
+                location = (self._state.root / file).read_text().strip()
+            except (OSError, ValueError):
+                return None
+        return DEFAULT if location == str(self._state.jobs) else location
+
+    def _read(self) -> StoreHistory | None:
+        try:
+            with self._state.translate_errors():
+                if not self._file.exists():
+                    return None
+                return StoreHistory.from_json(json.loads(self._file.read_bytes()))
+        except (ValueError, KeyError, TypeError) as error:
+            raise NotUnderstood(str(self._file), "", repr(error)) from None

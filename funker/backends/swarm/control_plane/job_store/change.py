@@ -1,0 +1,193 @@
+"""The job store's part of a `funker up`: warns of jobs that stay behind, or moves them.
+
+A store is identified by the secret with its URL (see `url_secrets`), or is the volume.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from funker.backends import job_stores
+from funker.backends.errors import BackendError, ControllerFailed
+from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreReport
+from funker.backends.labelled_store import Item
+from funker.backends.swarm.control_plane import compose, jobs_node, saved_settings, secrets
+from funker.backends.swarm.control_plane.job_store import url_secrets, worker
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import NETWORK, STACK, funker_network_id
+from funker.backends.swarm.services.placement import Node, eligible_nodes, hostname, node_state
+from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.services.store import SwarmStore
+from funker.progress_log import report_progress, report_warning
+from funker.spec import SpecError
+
+#: The saved setting with the `StoreHistory`.
+_SETTING = "job_stores"
+#: The store's path in a container with the volume. See `funker.jobs.volume`.
+_VOLUME_FILE = "/var/lib/funker/jobs.db"
+
+
+def uses_database(engine: Engine, url: str | None) -> bool:
+    """Whether a move goes to PostgreSQL. `url` is FUNKER_STORE, or None if that is unset."""
+    return url_secrets.in_use(engine) is not None if url is None else bool(url)
+
+
+class SwarmJobStores:
+    """`stack` is the desired stack, `before` are the controller's services, `url` is as above."""
+
+    def __init__(
+        self, engine: Engine, stack: Mapping[str, Any], before: Sequence[Service], url: str | None
+    ) -> None:
+        self._engine = engine
+        self._stack = stack
+        self._specs = compose.specs_by_component(stack, STACK)
+        self._url = url
+        self._service = next(
+            (each for each in before if components.component_of(each) == "jobs"), None
+        )
+        saved = saved_settings.load(engine)
+        self._stored = StoreHistory.from_json(saved[_SETTING]) if _SETTING in saved else None
+        self._is_first_up = self._service is None and "jobs" not in saved
+        #: For a move into the volume: its node.
+        self._new_node: Node | None = None
+        self._has_switched = False
+
+    @property
+    def has_chosen_node(self) -> bool:
+        """Whether a move has applied the user's choice of the volume's node."""
+        return self._has_switched and self._new_node is not None
+
+    def warn_of_jobs_left(self) -> None:
+        """Call this after the controller was updated, so that the old store no longer changes."""
+        try:
+            store = self._store_of_secret()
+        except (BackendError, SpecError) as error:
+            report_warning(f"can't tell whether the job store has changed: {error.message}")
+            return
+        # Earlier releases keep no history, and may have left jobs in the volume.
+        history = self._stored or StoreHistory(in_use=store if self._is_first_up else DEFAULT)
+        job_stores.warn_of_jobs_left(self, history, store)
+
+    def move_jobs(self, choice: jobs_node.StoreChoice) -> list[str]:
+        """Move the jobs, and replace the secret and the job service. The network must exist."""
+        try:
+            of_secret = self._store_of_secret()
+            history = self._stored or StoreHistory(in_use=DEFAULT)
+            is_in_volume = self._service and not jobs_node.in_database(self._service["Spec"])
+            in_use = DEFAULT if is_in_volume else of_secret
+            if self._service is None and self._stored:
+                in_use = self._stored.in_use
+            history = history.switched_to(of_secret).switched_to(in_use)
+            store = of_secret
+            if self._url is not None:
+                store = url_secrets.add(self._engine, self._url) if self._url else DEFAULT
+            if store == DEFAULT and history.switched_to(store).earlier:
+                self._new_node = jobs_node.node_for_volume(self._engine, self._specs, choice)
+            lines = job_stores.move_jobs(self, history, store)
+            if store != of_secret and not self._has_switched:
+                self.switch(store)  # the controller is down, and its last store is the new one
+            return lines
+        finally:
+            self._remove_unused_secrets()
+
+    def run(self, action: Action, old: str, new: str) -> StoreReport:
+        copies = url_secrets.by_name(self._engine)
+        variables = [
+            f"{which}_STORE_FILE={worker.SECRETS}/{store}"
+            if store
+            else f"{which}_STORE={_VOLUME_FILE}"
+            for which, store in (("OLD", old), ("NEW", new))
+        ]
+        try:
+            if old and old not in copies:
+                raise ControllerFailed(f"the secret {old} with its URL was removed")
+            output = worker.run(
+                self._engine,
+                self._specs["jobs"],
+                ["env", *variables, "python3", "-m", job_stores.PROGRAM, action],
+                node_id=self._node_id(is_from_volume=old == DEFAULT),
+                network_id=funker_network_id(self._engine.api.networks()),
+                secrets=[copies[store] for store in (old, new) if store],
+            )
+        except ControllerFailed as error:
+            return StoreReport(error=error.message)
+        return StoreReport.parse(output)
+
+    def save(self, history: StoreHistory) -> None:
+        if history != (self._stored or StoreHistory(in_use=DEFAULT)):
+            saved_settings.save(self._engine, {_SETTING: history.to_json()})
+            self._stored = history
+            self._remove_unused_secrets()
+
+    @contextlib.contextmanager
+    def job_service_stopped(self) -> Iterator[None]:
+        """Remove the service, because the secret can't be replaced while a service has it."""
+        if self._service is None:
+            yield
+            return
+        services = Services(self._engine)
+        report_progress("stopping the job service")
+        try:
+            services.remove(self._service, quietly=True)
+            yield
+        finally:
+            # If the rest of `up` fails, its rollback returns to the service that is created here.
+            services.create(self._new_spec() if self._has_switched else self._old_spec())
+
+    def switch(self, store: str) -> None:
+        secret = url_secrets.in_use(self._engine)
+        if secret and self._store_of_secret() != store:
+            SwarmStore(self._engine).remove(secret)
+        self._has_switched = True
+        if store != DEFAULT:
+            secrets.ensure_store_secret(self._engine, self._url or "")
+            jobs_node.label_node(self._engine, self._specs, jobs_node.StoreChoice())
+        elif self._new_node:
+            jobs_node.assign(self._engine, self._new_node)
+
+    def _old_spec(self) -> dict[str, Any]:
+        """Return the previous spec with the new image, because the store may have been migrated."""
+        assert self._service is not None
+        spec: dict[str, Any] = copy.deepcopy(self._service["Spec"])
+        container_of({"Spec": spec})["Image"] = container_of({"Spec": self._specs["jobs"]})["Image"]
+        return spec
+
+    def _new_spec(self) -> dict[str, Any]:
+        secret_ids = {item.name: item.id for item in SwarmStore(self._engine).items("secret")}
+        ids = compose.ResourceIds(
+            networks={NETWORK: funker_network_id(self._engine.api.networks())},
+            secrets=defaultdict(str, secret_ids),  # other services' secrets may not exist yet
+        )
+        specs = compose.service_specs(self._stack, STACK, ids)
+        return next(spec for spec in specs if spec["Name"] == self._specs["jobs"]["Name"])
+
+    def _store_of_secret(self) -> str:
+        secret = url_secrets.in_use(self._engine)
+        return DEFAULT if secret is None else url_secrets.copy_of(self._engine, secret, self._read)
+
+    def _read(self, secret: Item) -> str:
+        if self._url and secret.labels.get(secrets.STORE_LABEL) == secrets.store_digest(self._url):
+            return self._url
+        return worker.read_secret(self._engine, self._specs["jobs"], secret, self._local_node_id())
+
+    def _node_id(self, *, is_from_volume: bool) -> str:
+        """Return the node for the worker: the one with the volume, if a store is in one."""
+        node = jobs_node.node_with_volume(self._engine) if is_from_volume else self._new_node
+        if node is None:
+            return self._local_node_id()
+        if not eligible_nodes({}, [node]):
+            raise ControllerFailed(f"the volume's node {hostname(node)} is {node_state(node)}")
+        return str(node["ID"])
+
+    def _local_node_id(self) -> str:
+        return str(self._engine.api.info()["Swarm"]["NodeID"])
+
+    def _remove_unused_secrets(self) -> None:
+        kept = [self._stored.in_use, *self._stored.earlier] if self._stored else []
+        url_secrets.remove_others(self._engine, kept)

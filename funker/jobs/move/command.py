@@ -1,0 +1,87 @@
+"""The program that `funker up` runs where both stores are reachable. Prints one line of JSON.
+
+    python -m funker.jobs.move inspect   counts the old store's unfinished jobs
+    python -m funker.jobs.move check     also opens the new store, and creates its tables
+    python -m funker.jobs.move move      moves the jobs
+
+The variables OLD_STORE and NEW_STORE have the locations, because a command line would show their
+passwords. OLD_STORE_FILE and NEW_STORE_FILE name files that have them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import sqlalchemy as sa
+
+from funker.jobs.db.database import Database, name_of
+from funker.jobs.move import transfer
+from funker.protocol.errors import FunkerError, QueueFull
+
+
+def main(action: str, environ: Mapping[str, str]) -> None:
+    print(json.dumps(run(action, _location(environ, "OLD"), _location(environ, "NEW"))), flush=True)
+
+
+def run(action: str, old: str, new: str) -> dict[str, Any]:
+    """Return the fields of `funker.backends.job_stores.StoreReport`."""
+    report: dict[str, Any] = {}
+    try:
+        with contextlib.ExitStack() as stack:
+            _run(action, old, new, report, stack)
+    except FunkerError as error:
+        # The hints of transient errors describe the job service, which retries.
+        hint = "" if isinstance(error, QueueFull) else error.hint
+        report |= {"error": " ".join(error.message.split()), "hint": hint}
+    except sa.exc.StatementError as error:  # its own text would quote the row
+        report |= {"error": " ".join(str(error.orig).split())}
+    return report
+
+
+def _run(
+    action: str, old: str, new: str, report: dict[str, Any], stack: contextlib.ExitStack
+) -> None:
+    def opened(location: str, *, migrates: bool) -> Database:
+        return stack.enter_context(contextlib.closing(Database(location, migrates=migrates)))
+
+    report["failed"] = "new"
+    report["new"] = name_of(new)
+    if action != "inspect":
+        destination = opened(new, migrates=True)
+    report["failed"] = "old"
+    report["old"] = name_of(old)
+    if _is_same_name(report["old"], report["new"]):
+        report["is_same"] = True
+        return
+    if "://" not in report["old"] and not Path(report["old"]).exists():
+        report["is_missing"] = True
+        return
+    source = opened(old, migrates=False)
+    if not transfer.has_tables(source):
+        report["is_missing"] = True
+        return
+    report["unfinished"] = transfer.count_unfinished(source)
+    if action == "inspect":
+        if "://" in report["new"]:
+            with contextlib.suppress(FunkerError):  # the count is right without the new store
+                report["is_same"] = transfer.is_same_store(source, opened(new, migrates=False))
+        return
+    report["is_same"] = transfer.is_same_store(source, destination)
+    if action == "move" and not report["is_same"]:
+        report |= dataclasses.asdict(transfer.move(opened(old, migrates=True), destination))
+
+
+def _is_same_name(old: str, new: str) -> bool:
+    if "://" in old or "://" in new:
+        return old == new
+    return Path(old).exists() and Path(new).exists() and Path(old).samefile(new)
+
+
+def _location(environ: Mapping[str, str], which: str) -> str:
+    file = environ.get(f"{which}_STORE_FILE")
+    return Path(file).read_text().strip() if file else environ[f"{which}_STORE"]

@@ -1,0 +1,264 @@
+"""An operator changes the job store while workflows wait, with and without `--move-jobs`."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from functools import partial
+
+import docker
+import psycopg
+import pytest
+
+from tests.command_line import FUNKER, Funker
+from tests.journeys.test_upgrade import machine, of_release, swarm, written
+from tests.postgres import programs, server
+from tests.releases import WITHOUT_ROLLOUT_RECORDS, unpacked
+from tests.waiting import until
+
+__all__ = ["machine", "swarm"]
+
+PASSWORD = "hunter2"
+UP = ("--backend", "local", "up", "--http", "off")
+UNREACHABLE = f"postgresql://funker:{PASSWORD}@/jobs?host=/nonexistent"
+#: Waits for a signal, and for a child that waits for another.
+ORDER = """
+import time, funker
+def handle(is_child=False):
+    charged_at = funker.step("charge", time.time)
+    if is_child:
+        return funker.wait_for("packed", within="1h")
+    child = funker.start_child("pack", "order", is_child=True)
+    return [charged_at, funker.wait_for("approval", within="1h"), child.result()]
+"""
+SLOW = """
+import pathlib, time
+def handle(directory):
+    with open(f"{directory}/runs", "a") as runs:
+        runs.write("run\\n")
+    while not pathlib.Path(directory, "end").exists():
+        time.sleep(0.05)
+    return "ended"
+"""
+
+
+class Order:
+    """A workflow that has charged, and waits. `funker` runs a command that must succeed."""
+
+    def __init__(self, funker):
+        self.id = funker("submit", "order").stdout.strip()
+
+        def waiting():
+            jobs = json.loads(funker("jobs", "ls", "--state", "waiting", "--json").stdout)
+            by_signal = {job["awaits"]: job["id"] for job in jobs}
+            return by_signal.get("approval") == self.id and by_signal.get("packed")
+
+        self.child = until(waiting, "both waits")
+        self.charged_by = time.time()
+
+    def finish(self, funker):
+        funker("jobs", "answer", self.id, "approval", '"ann"')
+        funker("jobs", "answer", self.child, "packed", '"bob"')
+        charged_at, *signals = funker("jobs", "result", self.id).json
+        assert charged_at < self.charged_by, "the step ran again"
+        assert signals == ["ann", "bob"]
+
+
+def job_ids(funker):
+    return set(funker("jobs", "ls", "-o", "name").stdout.split())
+
+
+def said(done):
+    text = " ".join(f"{done.stdout} {done.stderr}".split())
+    assert PASSWORD not in text
+    return text
+
+
+@pytest.fixture
+def database(postgres):
+    return postgres.database().replace("funker@", f"funker:{PASSWORD}@")
+
+
+def delayed_job(machine, **environ):
+    machine.funker.ok(*UP, env=environ)
+    machine.deploy("def handle(): pass", "remind")
+    return machine.funker.ok("submit", "remind", "--delay", "1h").stdout.strip()
+
+
+def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, tmp_path):
+    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
+    before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
+    funker = machine.funker.ok
+    before("up")
+    before("deploy", machine.write(ORDER, "order"), "--isolation", "process")
+    order = Order(before)
+
+    moved = funker(*UP, "--move-jobs", env={"FUNKER_STORE": database})
+    assert "moved 2 jobs (2 unfinished)" in said(moved)
+    order.finish(funker)
+    assert PASSWORD not in machine.state.agent_log.read_text()
+
+    machine.down()
+    program = "from funker.jobs.queue.store import Store; import sys, time; s = Store(sys.argv[1]);"
+    program += "print(s.due(time.time() + 1e6, limit=9, saturated=()), s.restart(sys.argv[2:], 0))"
+    released = subprocess.run(
+        [sys.executable, "-c", program, machine.state.jobs, order.id, order.child],
+        cwd=tmp_path, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert released.stdout == "[] 0\n" or "and this program knows" in released.stderr
+
+
+def test_jobs_that_stayed_behind_are_moved_later_and_back(machine, database):
+    funker = machine.funker.ok
+    first = delayed_job(machine)
+    warned = said(funker(*UP, env={"FUNKER_STORE": database}))
+    assert "warning: 1 unfinished job will stay behind" in warned
+    assert "`funker up --move-jobs`" in warned
+    second = funker("submit", "remind", "--delay", "1h").stdout.strip()
+    assert job_ids(funker) == {second}
+
+    assert "moved 1 job (1 unfinished)" in said(funker(*UP, "--move-jobs"))
+    assert job_ids(funker) == {first, second}
+    assert "nothing was changed" in said(funker(*UP, "--move-jobs"))
+
+    machine.down()
+    assert "2 unfinished jobs will stay behind in postgresql" in said(funker(*UP, "--reset"))
+    assert job_ids(funker) == set()
+    assert "moved 2 jobs (2 unfinished)" in said(funker(*UP, "--move-jobs"))
+    assert job_ids(funker) == {first, second}
+
+
+def test_an_unreachable_store_changes_nothing_or_is_reported(machine):
+    job = delayed_job(machine)
+    pid = machine.status()["pid"]
+    failed = machine.funker(*UP, "--move-jobs", env={"FUNKER_STORE": UNREACHABLE})
+    assert failed.code == 125
+    assert "can't move the jobs: no connection" in said(failed)
+    assert (machine.status()["pid"], job_ids(machine.funker.ok)) == (pid, {job})
+
+    machine.funker.ok(*UP, env={"FUNKER_STORE": UNREACHABLE})
+    assert "warning: can't read postgresql" in said(machine.funker.ok(*UP, "--reset"))
+
+
+def test_a_running_job_ends_once_in_the_new_store(machine, database, tmp_path):
+    funker = machine.funker.ok
+    machine.up()
+    machine.deploy(SLOW, "slow", isolation="none")
+    job = funker("submit", "slow", f"directory={tmp_path}").stdout.strip()
+    until((tmp_path / "runs").exists, "the run")
+    funker(*UP, "--move-jobs", env={"FUNKER_STORE": database})
+    (tmp_path / "end").touch()
+    assert funker("jobs", "result", job).stdout == "ended"
+    assert (tmp_path / "runs").read_text() == "run\n"
+
+
+@pytest.mark.release
+def test_a_new_url_in_the_file_is_a_change_of_the_store(machine, postgres, tmp_path):
+    file = tmp_path / "url"
+    file.write_text(postgres.database())
+    job = delayed_job(machine, FUNKER_STORE_FILE=str(file))
+    file.write_text(postgres.database())
+    assert "1 unfinished job will stay behind" in said(machine.funker.ok(*UP))
+    assert job_ids(machine.funker.ok) == set()
+    machine.funker.ok(*UP, "--move-jobs")
+    assert job_ids(machine.funker.ok) == {job}
+
+
+def kill_while_moving(url, words, environ):
+    """Run `funker`, and kill it when the move waits for a lock of this function."""
+    with psycopg.connect(url) as blocker, psycopg.connect(url, autocommit=True) as watcher:
+        blocker.execute("LOCK TABLE jobs IN ROW EXCLUSIVE MODE")
+        waiting = "SELECT pid FROM pg_locks WHERE NOT granted AND mode = 'ExclusiveLock'"
+        with subprocess.Popen([FUNKER, *words], env=environ, start_new_session=True) as command:
+            try:
+                until(lambda: watcher.execute(waiting).fetchone(), "the move", within=300)
+            finally:
+                os.killpg(command.pid, signal.SIGKILL)
+        # On a swarm, the worker outlives the command.
+        watcher.execute(f"SELECT pg_terminate_backend(pid, 5000) FROM ({waiting}) AS move")
+
+
+def test_a_killed_command_is_reported_and_can_be_repeated(machine, database):
+    funker = machine.funker.ok
+    job = delayed_job(machine, FUNKER_STORE=database)
+    kill_while_moving(database, [*UP, "--move-jobs"], machine.environ | {"FUNKER_STORE": ""})
+    assert "a move of the jobs was interrupted" in said(funker(*UP))
+    assert job_ids(funker) == {job}
+    assert "moved 1 job" in said(funker(*UP, "--move-jobs", env={"FUNKER_STORE": ""}))
+    assert "warning" not in said(funker(*UP))
+    assert job_ids(funker) == {job}
+
+
+@pytest.mark.release
+def test_a_dump_that_is_loaded_before_the_restore_has_the_jobs(machine, database, tmp_path):
+    funker = machine.funker.ok
+    funker(*UP, env={"FUNKER_STORE": database})
+    machine.deploy(ORDER, "order")
+    order = Order(funker)
+    key, archive, dump = (str(tmp_path / name) for name in ("key", "shop.age", "jobs.sql"))
+    funker("backup", "--new-key", key)
+    funker("backup", archive)
+    subprocess.run([programs() / "pg_dump", "-f", dump, database], check=True)
+    machine.down()
+    machine.root.rename(tmp_path / "lost")
+    with psycopg.connect(database) as connection:
+        connection.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+
+    load = ["--single-transaction", "-v", "ON_ERROR_STOP=1", "-f", dump, database]
+    subprocess.run([programs() / "psql", *load], check=True)
+    funker("restore", archive, "--key", key, "--backend", "local")
+    assert "warning" not in said(funker(*UP, "--resume"))
+    order.finish(funker)
+
+
+@pytest.mark.release  # a second lab
+@pytest.mark.swarm
+def test_a_swarm_moves_its_jobs_to_postgresql_and_back(swarm, tmp_path):
+    run = Funker(swarm)
+    funker = partial(run.ok, timeout=600)
+    with (
+        contextlib.closing(docker.DockerClient(swarm["DOCKER_HOST"])) as client,
+        server(programs()) as postgres,
+    ):
+        (node,) = client.api.nodes()
+        bridge = node["Status"]["Addr"].rpartition(".")[0] + ".254"
+        url = f"postgresql://funker:{PASSWORD}@{postgres.listen(bridge, PASSWORD)}/postgres"
+        funker("up")
+        funker("deploy", written(ORDER, tmp_path / "order"), "--isolation", "process")
+        order = Order(funker)
+        both = {order.id, order.child}
+
+        def store_secrets():
+            return [each.name for each in client.secrets.list() if "store" in each.name]
+
+        failed = run("up", "--move-jobs", env={"FUNKER_STORE": UNREACHABLE}, timeout=600)
+        assert "can't move the jobs: no connection" in said(failed)
+        assert (job_ids(funker), store_secrets()) == (both, [])
+
+        moved = funker("up", "--move-jobs", env={"FUNKER_STORE": url})
+        assert "moved 2 jobs (2 unfinished)" in said(moved)
+        assert job_ids(funker) == both
+        visible = [client.api.services(), client.api.secrets(), client.api.configs()]
+        assert PASSWORD not in json.dumps(visible)
+
+        kill_while_moving(url, ["up", "--move-jobs"], {**swarm, "FUNKER_STORE": ""})
+        assert "a move of the jobs was interrupted" in said(funker("up"))
+        assert job_ids(funker) == both
+
+        funker("down", "-y")
+        client.api.remove_secret("funker-store")
+        assert "2 unfinished jobs will stay behind in postgresql" in said(funker("up"))
+        assert "moved 2 jobs (2 unfinished)" in said(funker("up", "--move-jobs"))
+        assert store_secrets() == []
+
+        funker("down", "-y")
+        client.api.create_secret("funker-store", url.encode())
+        assert "2 unfinished jobs will stay behind in /var/lib" in said(funker("up"))
+        assert "moved 0 jobs" in said(funker("up", "--move-jobs", env={"FUNKER_STORE": ""}))
+        assert store_secrets() == []
+        order.finish(funker)
