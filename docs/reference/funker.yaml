@@ -68,6 +68,7 @@ functions:
     calls:
       idempotent: false           # true: a call can safely run twice
       retries: 2                  # for calls that didn't run; with idempotent, after any failure
+      workflow: false             # true: resume a job that crashes before its first step
       backoff: 200ms              # delay before the first retry; doubles each time
       max_inflight: 100           # maximum number of concurrent calls
       record: true                # store the start of each request and result; they may contain secrets

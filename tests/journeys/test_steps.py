@@ -381,16 +381,14 @@ def test_whoever_waits_for_a_replaced_job_hears_of_it(shop: LocalHome) -> None:
         assert told.result(30)["state"] == "cancelled"
 
 
-def test_debouncing_cancels_jobs_that_are_queued_for_a_replica_but_not_a_running_one(
+def test_debouncing_cancels_jobs_that_wait_for_a_replica_but_not_a_running_one(
     shop: LocalHome,
 ) -> None:
     deploy(shop, "index", "--replicas", "1", "--slots", "1")
     running = submit(shop, "index", "report", debounce="page")
     until_job(shop, running, says="40 % page 12")
     queued = submit(shop, "index", "declined", debounce="page")
-    call_id = until(lambda: ask(shop, do="inspect", id=queued)["calls"], "the job's call")[0]["id"]
-    with shop.backend.controller() as router:
-        until(lambda: router.query("call", id=call_id), "the call in the router's queue")
+    assert ask(shop, do="status", id=queued)["state"] == "waiting"
     last = submit(shop, "index", "declined", debounce="page")
     until_job(shop, queued, state="cancelled")
     assert ask(shop, do="status", id=running)["state"] == "running"

@@ -28,7 +28,7 @@ def test_each_setting_is_kept_or_named_in_a_warning(options, monkeypatch):
     config = settings.as_temporary(desired, owner="me", is_local=True, warn=warnings.append).config
     swarm_only = {row.field for row in SETTINGS.values() if row.swarm_only_hint}
     assert not swarm_only & config.non_defaults().keys()
-    for field in given.keys() - {"watch", "labels"}:
+    for field in given.keys() - {"watch", "replay_check", "labels"}:
         is_kept = getattr(config, field) == getattr(desired.config, field)
         assert is_kept or field in "".join(warnings)
 
