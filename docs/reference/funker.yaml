@@ -61,6 +61,7 @@ functions:
     parameters: ["url: str", "width: int = 200"]   # default: those of a Python handler
 
     watch: 5m                     # roll back a version that crash-loops within this time after its deploy, or off
+    replay_check: warn            # if a new version breaks waiting workflows: warn, error or off
     update_order: start-first     # stop-first for apps that lock their data
     release_command: python3 migrate.py   # runs once in a new image, before it gets traffic
 
