@@ -59,7 +59,13 @@ if TYPE_CHECKING:
     )
     from funker_runtime import handle
     from funker_runtime.sdk.aws_lambda.python_handler import from_lambda
-    from funker_runtime.sdk.child_jobs import ChildJob, start_child, wait_all, wait_any
+    from funker_runtime.sdk.child_jobs import (
+        ChildJob,
+        start_child,
+        start_children,
+        wait_all,
+        wait_any,
+    )
     from funker_runtime.sdk.hooks import after_fork
     from funker_runtime.sdk.http import Request, Response
     from funker_runtime.sdk.patching import patched
@@ -116,6 +122,7 @@ __all__ = [
     "publish",
     "sleep",
     "start_child",
+    "start_children",
     "step",
     "stream",
     "submit",
@@ -142,7 +149,8 @@ _MODULES = {
         "funker_runtime.sdk.steps",
     ),
     **dict.fromkeys(
-        ("ChildJob", "start_child", "wait_all", "wait_any"), "funker_runtime.sdk.child_jobs"
+        ("ChildJob", "start_child", "start_children", "wait_all", "wait_any"),
+        "funker_runtime.sdk.child_jobs",
     ),
     "after_fork": "funker_runtime.sdk.hooks",
     "aio": "funker.aio",

@@ -25,7 +25,7 @@ def __getattr__(name: str) -> Any:
         from funker_runtime.sdk import steps
 
         return getattr(steps, f"{name}_async", None) or getattr(steps, name)
-    if name in ("start_child", "wait_all", "wait_any"):
+    if name in ("start_child", "start_children", "wait_all", "wait_any"):
         from funker_runtime.sdk import child_jobs
 
         return getattr(child_jobs, f"{name}_async")

@@ -79,7 +79,13 @@ class RecordedJobs:
     def handle(self, call: Call) -> object:
         """Handle a call of `funker.jobs`, and return its result. Raises `FunkerError`."""
         # These modules load slowly, and tests that only call functions don't need them.
-        from funker.jobs.api import context, job_requests, jobs_function, step_requests
+        from funker.jobs.api import (
+            cancel_requests,
+            context,
+            job_requests,
+            jobs_function,
+            step_requests,
+        )
         from funker.service.builtin_request import read_request
 
         request_class, fields = read_request(call, jobs_function.REQUESTS)
@@ -91,12 +97,20 @@ class RecordedJobs:
                 case job_requests.Submit():
                     context.check_function(request.function)
                     return {"id": self._submit(call, fields, *_content(request))}
+                case job_requests.SubmitMany():
+                    parts = request.split(call)
+                    for part, _ in parts:
+                        context.check_function(part.function)
+                    return [
+                        {"id": self._submit(own_call, own_fields, *_content(part))}
+                        for (part, own_call), own_fields in zip(parts, request.jobs, strict=True)
+                    ]
                 case job_requests.Publish():
                     return self._publish(call, request.events, request.environment)
                 case step_requests.Answer():
                     value = decode_value(*_content(request))
                     return {"is_new": self._signal(SentSignal(request.id, request.name, value))}
-                case job_requests.Cancel():
+                case cancel_requests.Cancel():
                     return self._cancel(request.id)
                 case job_requests.Status():
                     return _status(self._find(request.id))

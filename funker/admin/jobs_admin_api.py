@@ -28,6 +28,11 @@ class Retried(TypedDict):
     taken_over: NotRequired[int]
 
 
+class Cancelled(TypedDict):
+    cancelled: int
+    cancelled_children: NotRequired[int]
+
+
 class Removed(TypedDict):
     removed: int
 
@@ -105,6 +110,15 @@ def remove(ids: Sequence[str], *, function: str = "") -> BuiltinRequest[Removed]
 
 def transfer(ids: Sequence[str], *, from_key: str, to_key: str) -> BuiltinRequest[Transferred]:
     return BuiltinRequest(JOBS, "transfer", ids=ids, from_key=from_key, to_key=to_key)
+
+
+def count(*, function: str = "") -> BuiltinRequest[dict[str, int]]:
+    """The number of jobs in each state."""
+    return BuiltinRequest(JOBS, "count", function=function)
+
+
+def cancel_all(function: str, *, children: bool = False) -> BuiltinRequest[Cancelled]:
+    return BuiltinRequest(JOBS, "cancel_all", function=function, children=children or None)
 
 
 def cancel_waiting(functions: Sequence[str]) -> BuiltinRequest[object]:

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from datetime import datetime
 
+    from funker.client.builtin_request import BuiltinRequest
     from funker.client.jobs import Job
+    from funker.client.jobs_api import Submitted
     from funker.client.transport.stream import Stream
     from funker.client.transport.stream_reader import StreamReader
 
@@ -297,7 +299,12 @@ class Submission(NamedTuple):
         Raises a `CallError` if the job can't be stored, and `TypeError` for values that can't be
         sent.
         """
-        from funker.client import jobs, jobs_api  # only needed here
+        from funker.client import jobs  # only needed here
+
+        return jobs.submitted(jobs.send_jobs_request(self._request(value, kwargs)))
+
+    def _request(self, value: Any, kwargs: dict[str, Any]) -> BuiltinRequest[Submitted]:
+        from funker.client import jobs, jobs_api
 
         function = self.function
         call = function.request(value, kwargs)
@@ -306,4 +313,4 @@ class Submission(NamedTuple):
         request = jobs_api.submit(call.function, call.body or b"", call.content_type, **options)
         if function.address:
             jobs.warn_caller("address is ignored, because the router chooses a job's replica")
-        return jobs.submitted(jobs.send_jobs_request(request))
+        return request

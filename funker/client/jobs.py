@@ -9,6 +9,7 @@ Results are fetched by long polling. Short requests bypass the router if the pro
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import time
 import warnings
@@ -21,7 +22,7 @@ from funker.client import call_encoding, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body, own_service
 from funker.client.transport import pool
-from funker.protocol.errors import DeadlineExceeded
+from funker.protocol.errors import DeadlineExceeded, PayloadTooLarge
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import Call, Error, Result
 
@@ -36,6 +37,8 @@ TIMEOUT_GRACE_S = 5.0
 #: Terminal states. A job leaves them only through a manual retry.
 FINAL = frozenset({"done", "cancelled", "dead", "lost"})
 
+#: The number of steps per request, if a job's steps don't fit into one response.
+STEPS_PER_PAGE = 5000
 #: Allowance for all of a job's JSON fields except its body.
 ENVELOPE_BYTES = 64 * 1024
 
@@ -79,11 +82,19 @@ class Job:
 
     def steps(self) -> list[dict[str, Any]]:
         """Return the job's steps: those that have finished, and those that it is waiting for."""
-        return list(self._send(jobs_api.steps(self.id)))
+        with contextlib.suppress(PayloadTooLarge):
+            return list(self._send(jobs_api.steps(self.id)))
+        steps: list[dict[str, Any]] = []
+        while page := self._send(jobs_api.steps(self.id, offset=len(steps), limit=STEPS_PER_PAGE)):
+            steps += page
+        return steps
 
-    def cancel(self) -> dict[str, Any]:
-        """Cancel the job, even if it is running. Returns the job's status afterwards."""
-        return dict(self._send(jobs_api.cancel(self.id)))
+    def cancel(self, *, children: bool = False) -> dict[str, Any]:
+        """Cancel the job, even if it is running. Returns the job's status afterwards.
+
+        With `children`, also cancels its child jobs, and theirs.
+        """
+        return dict(self._send(jobs_api.cancel(self.id, children=children)))
 
     def result(self, timeout: float | None = None) -> Any:
         """Wait for the job to finish, and return its result.

@@ -59,6 +59,8 @@ class JobStatus(TypedDict):
     progress: dict[str, Any] | None
     #: What the job is doing, as a sentence for users.
     says: str
+    #: After a cancellation with `children`: the number of descendants that were unfinished.
+    cancelled_children: NotRequired[int]
 
 
 class _Outcome(TypedDict):
@@ -80,6 +82,8 @@ class Step(_Outcome):
     #: `step`, `sleep`, `wait` or `child`. Empty for a signal that the job hasn't reached.
     kind: str
     position: int
+    #: Why a step that is `done` has no result here.
+    omitted: NotRequired[str]
 
 
 class JournalEntry(Step):
@@ -101,6 +105,8 @@ class Journal(TypedDict):
     steps: list[JournalEntry]
     #: When the journal is loaded: the answers of `funker.patched`. Earlier releases have none.
     patches: NotRequired[dict[str, bool]]
+    #: The `after` of the next page, if there is one.
+    next: NotRequired[str]
 
 
 class CompletedStep(JournalEntry):
@@ -114,6 +120,8 @@ class StepStatus(Step):
     begun_at: str | None
     until: str | None
     ended_at: str | None
+    #: Present if nobody knows whether the step has had its effect.
+    may_have_run: NotRequired[bool]
 
 
 def submit(
@@ -156,6 +164,12 @@ def submit(
     )
 
 
+def submit_many(requests: Sequence[Mapping[str, Any]]) -> BuiltinRequest[list[Submitted]]:
+    """Combine requests of `submit`."""
+    jobs = [{name: value for name, value in job.items() if name != "do"} for job in requests]
+    return RepeatableRequest(JOBS, "submit_many", jobs=jobs)
+
+
 def publish(
     events: Sequence[Mapping[str, Any]], *, environment: str | None = None
 ) -> BuiltinRequest[list[Published]]:
@@ -173,12 +187,14 @@ def result(id: str, *, wait_s: float) -> BuiltinRequest[JobResult]:
     return request_class(JOBS, "result", id=id, wait=wait_s)
 
 
-def cancel(id: str) -> BuiltinRequest[JobStatus]:
-    return BuiltinRequest(JOBS, "cancel", id=id)
+def cancel(id: str, *, children: bool = False) -> BuiltinRequest[JobStatus]:
+    return BuiltinRequest(JOBS, "cancel", id=id, children=children or None)
 
 
-def steps(id: str) -> BuiltinRequest[list[StepStatus]]:
-    return RepeatableRequest(JOBS, "steps", id=id)
+def steps(
+    id: str, *, offset: int | None = None, limit: int | None = None
+) -> BuiltinRequest[list[StepStatus]]:
+    return RepeatableRequest(JOBS, "steps", id=id, offset=offset, limit=limit)
 
 
 def complete_step(
@@ -197,9 +213,9 @@ def signal(id: str, name: str, content_type: str, body: bytes) -> BuiltinRequest
     return BuiltinRequest(JOBS, "answer", id=id, name=name, body=encoded, content_type=content_type)
 
 
-def load_journal(id: str, *, run: str) -> BuiltinRequest[Journal]:
-    """`run` identifies this run of the handler."""
-    return RepeatableRequest(JOBS, "journal", id=id, run=run, load=True)
+def load_journal(id: str, *, run: str, after: str | None = None) -> BuiltinRequest[Journal]:
+    """`run` identifies this run of the handler. With `after`, the response is one page."""
+    return RepeatableRequest(JOBS, "journal", id=id, run=run, load=True, after=after)
 
 
 def update_journal(
@@ -209,10 +225,18 @@ def update_journal(
     seen: Sequence[tuple[str, int, bool]],
     begin: Sequence[Mapping[str, Any]],
     patches: Mapping[str, bool] | None = None,
+    has_pages: bool = False,
 ) -> BuiltinRequest[Journal]:
     """Record the outcomes that the handler has seen, begin steps, and fetch new outcomes."""
     return RepeatableRequest(
-        JOBS, "journal", id=id, run=run, seen=seen, begin=begin, patches=patches or None
+        JOBS,
+        "journal",
+        id=id,
+        run=run,
+        seen=seen,
+        begin=begin,
+        patches=patches or None,
+        has_pages=has_pages or None,
     )
 
 

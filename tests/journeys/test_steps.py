@@ -268,7 +268,7 @@ def test_javascript_has_steps(shop: LocalHome) -> None:
     ask(shop, do="answer", id=job, name="approved", value=1)
     expected = {"first": first, "parts": [0, 1], "approved": 1, "late": "TimeoutError"}
     assert result(shop, job) == expected | {"early": "StepFailed"}
-    until(lambda: "returns a Map" in str(shop.funker.ok("logs", "script")), "the warning")
+    until(lambda: "each Map becomes {}" in str(shop.funker.ok("logs", "script")), "the warning")
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from funker.spec.canary import weight_of
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
+from tests.journeys import waiting_workflows
 from tests.journeys.access import App
 from tests.ports import free_port
 from tests.releases import FIRST, PREVIOUS, RELEASES, WITHOUT_ROLLOUT_RECORDS, unpacked
@@ -128,6 +129,17 @@ def test_jobs_that_wait_between_steps_go_on(machine: Machine, tmp_path: Path) ->
         charged_at, approval = machine.funker.ok("jobs", "result", job).json
         assert charged_at < charged_by, "the step ran again"
         assert approval == {"by": "ann"}
+
+
+def test_workflows_that_wait_for_children_go_on(machine: Machine, tmp_path: Path) -> None:
+    environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
+    before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
+    before("up")
+    workflow = waiting_workflows.leave_waiting(machine, before)
+
+    machine.funker.ok("--backend", "local", "up", "--http", "off")
+
+    waiting_workflows.finish(machine, workflow)
 
 
 @pytest.fixture

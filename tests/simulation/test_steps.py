@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections import Counter
 from collections.abc import Iterator
@@ -9,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from funker.jobs.queue import steps
-from funker.jobs.queue.store import Job, NewJob, State, Store
+from funker.jobs.queue import journal, step_rows, steps
+from funker.jobs.queue.children import child_waits
+from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.messages import JSON, PAUSE, Error, Result
 from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS
 
@@ -79,3 +81,70 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_p
         else:  # before its first step, a job is like any other
             keeps_crashing = job.failures >= REPLICA_LOST_MAX_ATTEMPTS
             assert "may have run" in job.error or done == 0 or keeps_crashing
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_parent_resumes_exactly_when_a_wait_can_end(seed: int, tmp_path: Path) -> None:
+    """Children end before, during and after the call that suspends their parent."""
+    chance, store = random.Random(seed), Store(str(tmp_path / "jobs.db"))
+    with store.transaction():
+        for _ in range(20):
+            _simulate_parent(store, chance)
+    store.close()
+
+
+def _simulate_parent(store: Store, chance: random.Random) -> None:
+    now = 0.0
+    (parent,) = store.begin(store.add([NewJob("whole")], now), now, {})
+    ids = store.add([NewJob("part", parent="1d" * 16)] * chance.randint(1, 8), now)
+    running = store.begin(ids, now, {})
+    reached = [journal.Reached(id, "child", 0, child=id) for id in ids]
+    journal.update(store, parent, now, "a", [], [*reached, journal.Reached("go", "wait", 0, "9d")])
+    #: By name, whether each outcome that the handler hasn't seen is a success.
+    unseen: dict[str, bool] = {}
+    open_names, sequence = [*ids, "go"], 0
+
+    def next_event() -> None:
+        nonlocal now
+        now += 1
+        if not running or chance.random() < 0.05:
+            steps.complete(store, store.get(parent.id), now, name="go", content_type=JSON, body=b"")
+            unseen["go"] = True
+            return
+        child = running.pop(chance.randrange(len(running)))
+        state = chance.choice([*[State.DONE] * 4, State.DEAD, State.LOST, State.CANCELLED])
+        store.end(child, Transition(state, answer=b"1", answer_type=JSON), now)
+        unseen[child.id] = state == State.DONE
+        if state == State.DONE and chance.random() < 0.3:
+            store.remove([child.id])
+
+    def can_end(name: str) -> bool:
+        group = groups[name]
+        siblings = {other for other in groups if groups[other] == group}
+        has_failed = group.startswith("all_or_failure") and not unseen[name]
+        return group != "none" and (not group or has_failed or siblings <= unseen.keys())
+
+    while "go" in open_names:
+        kinds = ["", "none", "all:0", "all:0", "all:1", "all_or_failure:2", "all_or_failure:2"]
+        groups = {name: "" if name == "go" else chance.choice(kinds) for name in open_names}
+        extension = json.dumps({"version": 1, "groups": [*groups.values()]})
+        body = "\n".join([*groups, f"\t{extension}"]).encode()
+        while chance.random() < 0.4:
+            next_event()
+        pause = Result(id=parent.id, content_type=PAUSE, body=body)
+        store.end(parent, steps.after_call(store, parent, pause, now), now)
+        while not any(map(can_end, unseen)):
+            assert store.get(parent.id).due_at > now + 86400, "it resumes in vain"
+            next_event()
+        due_at = store.get(parent.id).due_at
+        assert due_at <= now + len(ids) * child_waits.DELAY_PER_OPEN_CHILD_S, "a wake-up is lost"
+        now = max(now, due_at)
+        (parent,) = store.begin([parent.id], now, {})
+        journal.load(store, parent, now, "a")
+        news = step_rows.news(store, parent.id)
+        assert {step.name: step.state == State.DONE for step in news} == unseen
+        for step in news:
+            sequence += 1
+            step_rows.record_seen(store, parent.id, step.name, sequence)
+            open_names.remove(step.name)
+        unseen.clear()

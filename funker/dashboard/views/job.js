@@ -55,13 +55,13 @@ function Step({ step, job, reload }) {
   const { name, kind, state, failure, until, begun_at, ended_at } = step;
   const isUnknown = state === "running" && hasFailed(job), isJobFinished = job.state === "done" || job.state === "cancelled";
   const acceptsSignal = isUnknown || (state === "waiting" && kind === "wait" && !isJobFinished);
-  const label = isUnknown ? "may have run" : { dead: "failed", waiting: kind === "sleep" ? "sleeping" : "waiting" }[state] ?? state;
-  const detail = failure?.message ?? (state === "waiting" ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : displayText(step));
+  const label = failure?.has_run ? "has run" : step.may_have_run ? "may have run" : { dead: "failed", waiting: kind === "sleep" ? "sleeping" : "waiting" }[state] ?? state;
+  const detail = failure?.message ?? step.omitted ?? (state === "waiting" && until ? `until ${clock(seconds(until), { isBrief: true })}` : step.value === null ? "" : displayText(step));
   const action = () => callBuiltin("jobs", { do: "answer", id: job.id, name, body: base64(asJson(typed)) }).then(reload);
   return html`
     <li>
       <b>${name}</b>
-      <span class=${isUnknown || state === "dead" ? "bad" : "soft"}>${label}</span>
+      <span class=${isUnknown || step.may_have_run || state === "dead" ? "bad" : "soft"}>${label}</span>
       <span class="truncate" title=${detail}>${detail}</span>
       ${acceptsSignal ? html`
         <span class="confirm">

@@ -18,8 +18,9 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from funker.client.transport.event_loop import LoopTransport
+from funker.jobs.api.cancel_requests import Cancel
 from funker.jobs.api.context import JobsContext, KeyReused, NoSuchJob
-from funker.jobs.api.job_requests import MAX_LONG_POLL_S, Cancel
+from funker.jobs.api.job_requests import MAX_LONG_POLL_S
 from funker.jobs.api.responses import http_response, json_response
 from funker.jobs.queue import serialize
 from funker.jobs.queue.hidden_errors import hide_in_job, must_hide

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TypeVar
 
 from funker.client.call_encoding import encode_value
 from funker.client.caller_settings import max_body
@@ -28,6 +30,10 @@ from funker.protocol.key_permissions import (
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request
 from funker.spec.parse.values import SpecError
+
+T = TypeVar("T")
+#: Jobs to change per query. Other queries can run between batches.
+BATCH_SIZE = 1000
 
 
 class NoSuchJob(FunkerError):
@@ -190,6 +196,18 @@ class JobsRequest(Request):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         """Execute the request and return its result. Raises `FunkerError`."""
         raise NotImplementedError
+
+
+async def in_batches(
+    jobs: JobsContext, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
+) -> list[T]:
+    """Run `work` on each batch of job IDs, and return the results."""
+
+    def run_batch(start: int, store: Store) -> T:
+        return work(store, ids[start : start + BATCH_SIZE])
+
+    starts = range(0, len(ids), BATCH_SIZE)
+    return [await jobs.store_thread.run(partial(run_batch, start)) for start in starts]
 
 
 def encode_field(value: object) -> tuple[str, bytes]:

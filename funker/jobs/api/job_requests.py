@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
-from collections.abc import Callable, Sequence
-from typing import Annotated, Any, TypeVar
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Annotated, Any
 
 from pydantic import (
     AwareDatetime,
@@ -17,26 +19,29 @@ from pydantic import (
 )
 
 from funker.jobs.api import option_warnings
-from funker.jobs.api.context import JobsContext, JobsRequest, SingleJobRequest, encode_field
+from funker.jobs.api.context import (
+    JobsContext,
+    JobsRequest,
+    SingleJobRequest,
+    encode_field,
+    in_batches,
+)
 from funker.jobs.queue import callbacks, serialize
 from funker.jobs.queue import owners as job_owners
 from funker.jobs.queue import retries as job_retries
 from funker.jobs.queue import search as job_search
 from funker.jobs.queue.callback_allowlist import MAX_URL_LENGTH
 from funker.jobs.queue.concurrency_keys import DEFAULT_CONCURRENCY_LIMIT, MAX_CONCURRENCY_LIMIT
-from funker.jobs.queue.store import FINAL, Job, NewJob, State, Store, Transition
+from funker.jobs.queue.store import FINAL, Job, NewJob, State, Store
 from funker.protocol.errors import FunkerError
 from funker.protocol.key_permissions import ANONYMOUS_OWNER, CALLBACK, CONTROL, FLEET, covers
 from funker.protocol.messages import JSON, Call
 from funker.spec.parse.values import MAX_TTL_S, MAX_WAIT_S, SpecError, parse_duration
 
-T = TypeVar("T")
 #: Maximum duration of a long poll for a job's result.
 MAX_LONG_POLL_S = 60.0
-#: How long a cancel request waits for a running job to stop.
-CANCEL_TIMEOUT_S = 5.0
-#: Jobs to retry, transfer or remove per query. Other queries can run between batches.
-BATCH_SIZE = 1000
+#: Maximum number of jobs in one `SubmitMany`.
+MAX_SUBMITTED = 1000
 #: Maximum number of dead jobs, and of lost jobs, that `Failures` reads.
 MAX_FAILURES = 1000
 #: Maximum time between a key's revocation and the `Dependents` request that follows it. Jobs
@@ -140,6 +145,31 @@ class Submit(JobsRequest):
         return {"id": id, "warnings": warnings} if warnings else {"id": id}
 
 
+class SubmitMany(JobsRequest):
+    """Submit several `jobs`, each with the fields of `Submit`. Returns their results, in order.
+
+    All are validated first. If one can't be stored, the others may have been.
+    """
+
+    do = "submit_many"
+    jobs: tuple[dict[str, Any], ...] = Field(max_length=MAX_SUBMITTED)
+
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        # Concurrent queries share a commit.
+        return await asyncio.gather(*(job.handle(jobs, own) for job, own in self.split(call)))
+
+    def split(self, call: Call) -> list[tuple[Submit, Call]]:
+        """Return each request with a call of its own, whose ID is the same in a retry."""
+        return [
+            (Submit(**fields), call.replace(id=_derived_id(call.id, number)))
+            for number, fields in enumerate(self.jobs)
+        ]
+
+
+def _derived_id(call_id: str, number: int) -> str:
+    return blake2b(f"{call_id}/{number}".encode(), digest_size=16).hexdigest()
+
+
 class Ls(JobsRequest):
     """List the newest jobs, optionally only those that contain every word of `search`."""
 
@@ -199,66 +229,9 @@ class Result(SingleJobRequest):
         return {"id": job.id, "state": job.state, **serialize.result(job)}
 
 
-class Cancel(SingleJobRequest):
-    """Cancel a job, and return its status."""
-
-    do = "cancel"
-
-    async def handle(self, jobs: JobsContext, call: Call) -> object:
-        job = await jobs.find(self.id, call.caller)
-        if job.state not in FINAL:
-            now = time.time()
-
-            def cancel(store: Store) -> bool:
-                if was_waiting := store.cancel(job.id, now):
-                    store.add(callbacks.create(job, Transition(State.CANCELLED), now), now)
-                return was_waiting
-
-            if await jobs.store_thread.run(cancel):
-                jobs.runner.notify_ended(job.id)
-                jobs.runner.wake()
-            else:
-                jobs.runner.cancel(job.id)
-            job = await jobs.wait_until_finished(job.id, call.caller, CANCEL_TIMEOUT_S)
-        return serialize.describe(job)
-
-
-class CancelWaiting(JobsRequest):
-    """Cancel all waiting jobs of removed functions, without sending callbacks."""
-
-    do = "cancel_waiting"
-    functions: tuple[str, ...] = Field(max_length=1000)
-
-    async def handle(self, jobs: JobsContext, call: Call) -> object:
-        caller = None if await jobs.can_access_all(call.caller) else call.caller
-
-        def cancel(store: Store) -> list[str]:
-            ids = [
-                id
-                for function in self.functions
-                for id in store.ids(function, State.WAITING, caller=caller)
-            ]
-            return [id for id in ids if store.cancel(id, time.time())]
-
-        for id in (cancelled := await jobs.store_thread.run(cancel)):
-            jobs.runner.notify_ended(id)
-        return {"cancelled": len(cancelled)}
-
-
 async def _find_jobs(jobs: JobsContext, ids: Sequence[str], caller: str) -> list[Job]:
     """Look up jobs by ID or idempotency key, and drop their bodies and results."""
     return [(await jobs.find(id, caller))._replace(body=b"", answer=None) for id in ids]
-
-
-async def _in_batches(
-    jobs: JobsContext, ids: Sequence[str], work: Callable[[Store, Sequence[str]], T]
-) -> list[T]:
-    """Run `work` on each batch of job IDs, and return the results."""
-    results: list[T] = []
-    for start in range(0, len(ids), BATCH_SIZE):
-        batch = ids[start : start + BATCH_SIZE]
-        results.append(await jobs.store_thread.run(lambda store, batch=batch: work(store, batch)))  # type: ignore[misc]
-    return results
 
 
 class _BulkRequest(JobsRequest):
@@ -301,7 +274,7 @@ class Retry(_BulkRequest):
             return store.restart(ids, time.time())
 
         selected_ids = [job.id for job in listed] or await self._selected_ids(jobs, call)
-        counts = await _in_batches(jobs, selected_ids, restart)
+        counts = await in_batches(jobs, selected_ids, restart)
         jobs.runner.wake()
         return {"retried": sum(counts)} | ({"taken_over": len(orphans)} if orphans else {})
 
@@ -325,7 +298,7 @@ class Transfer(JobsRequest):
         ids = await self._selected_ids(jobs, call)
         owner = self.to_key or call.caller
         await self._check_permissions(jobs, ids, owner, call)
-        counts = await _in_batches(
+        counts = await in_batches(
             jobs, ids, lambda store, batch: job_owners.transfer(store, batch, owner)
         )
         return {"transferred": sum(counts)}
@@ -350,7 +323,7 @@ class Transfer(JobsRequest):
         if not grants:
             hint = "`funker keys ls` lists all keys."
             raise SpecError("to_key", f"there is no key {owner} that may call functions", hint=hint)
-        functions = set().union(*await _in_batches(jobs, ids, job_owners.functions_to_call))
+        functions = set().union(*await in_batches(jobs, ids, job_owners.functions_to_call))
         if forbidden := sorted(name for name in functions - {CALLBACK} if not covers(grants, name)):
             raise SpecError(
                 "to_key",
@@ -390,7 +363,7 @@ class Rm(_BulkRequest):
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         return {
             "removed": sum(
-                await _in_batches(jobs, await self._selected_ids(jobs, call), Store.remove)
+                await in_batches(jobs, await self._selected_ids(jobs, call), Store.remove)
             )
         }
 

@@ -11,7 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from funker.jobs.api import history_requests, job_requests, replay_requests, step_requests
+from funker.jobs.api import (
+    cancel_requests,
+    history_requests,
+    job_requests,
+    replay_requests,
+    step_requests,
+)
 from funker.jobs.api.context import JobsContext, JobsRequest
 from funker.protocol.messages import Call
 from funker.service.builtin_request import read_request
@@ -21,12 +27,14 @@ REQUESTS: Mapping[str, type[JobsRequest]] = {
     request_class.do: request_class
     for request_class in (
         job_requests.Submit,
+        job_requests.SubmitMany,
         job_requests.Ls,
         job_requests.Status,
         job_requests.Inspect,
         job_requests.Result,
-        job_requests.Cancel,
-        job_requests.CancelWaiting,
+        cancel_requests.Cancel,
+        cancel_requests.CancelAll,
+        cancel_requests.CancelWaiting,
         job_requests.Retry,
         job_requests.Transfer,
         job_requests.Dependents,

@@ -8,7 +8,8 @@ from functools import partial
 from typing import Any
 
 from funker.jobs.api.context import JobsContext, JobsRequest
-from funker.jobs.queue import patches, step_rows, waiting_places
+from funker.jobs.queue import patches, waiting_places
+from funker.jobs.queue.children import result_sizes
 from funker.jobs.queue.store import State, Store
 from funker.jobs.queue.waiting_places import SuspendedJob
 from funker.protocol.errors import FunkerError, Unauthorized
@@ -81,7 +82,8 @@ class FrozenJob(_FunctionRequest):
             return None
         if not (job.state == State.WAITING and job.is_paused):
             return None
-        if step_rows.result_bytes(store, job.id) > _MAX_RESULT_BYTES:
+        child_bytes = result_sizes.total(store, job.id, of_children=True)
+        if child_bytes + result_sizes.total(store, job.id) > _MAX_RESULT_BYTES:
             raise FunkerError(f"its results exceed {_MAX_RESULT_BYTES >> 20} MiB")
         return {
             "body": b64encode(job.body).decode(),

@@ -13,8 +13,9 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Base64Bytes, BeforeValidator, Field
 
+from funker.client.caller_settings import max_body
 from funker.jobs.api.context import JobsContext, JobsRequest, NoSuchJob, encode_field
-from funker.jobs.queue import journal, patches, retries, serialize, step_rows, steps
+from funker.jobs.queue import journal, patches, retries, step_rows, step_status, steps
 from funker.jobs.queue.store import Job, State, Store
 from funker.names.canaries import canary_of
 from funker.protocol.messages import JSON, STEP_VALUE, Call, media_type
@@ -23,6 +24,8 @@ from funker.spec.parse.values import MAX_TTL_S, SpecError, parse_duration
 
 Name = Annotated[str, Field(pattern=r"^[^\x00-\x1f]{1,255}$")]
 Count = Annotated[int, Field(ge=0, le=2**30)]
+#: A list of steps omits the results beyond this total size, so that it fits into a response.
+MAX_LISTED_BYTES = steps.MAX_RESULT_BYTES
 _Apply = Callable[[Store, Job, float], dict[str, Any]]
 
 
@@ -108,12 +111,16 @@ class _ReachedStep(Value):
 class Journal(HandlerRequest):
     """Record the outcomes that the handler has `seen`, and `begin` steps. See `journal.update`.
 
-    Returns the `steps` that have changed. With `load`, returns all steps and `patches` instead.
+    Returns the `steps` that have changed. With `load`, returns all steps and `patches` instead, or
+    one page of steps if there is an `after`: empty at first, and then the previous page's `next`.
     """
 
     do = "journal"
     run: str = Field(min_length=1, max_length=64)
     load: bool = False
+    after: Name | Literal[""] | None = None
+    #: Whether this run has loaded the journal in pages. See `unpaged_results`.
+    has_pages: bool = False
     #: For each outcome: the step's name, its sequence number, and whether it was cancelled.
     seen: tuple[tuple[Name, Count, bool], ...] = ()
     begin: tuple[dict[str, Any], ...] = ()
@@ -128,11 +135,18 @@ class Journal(HandlerRequest):
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         patches.record(store, job.id, self.patches, now)
         recorded = {"patches": patches.answers(store, job.id)} if self.load else {}
+        if self.load and self.after is not None:
+            page, after = journal.load_page(store, job, now, self.run, self.after)
+            reply = {"steps": [journal.entry(step, now) for step in page], **recorded}
+            return reply | {"next": after} if after else reply
         if self.load:
             changed = journal.load(store, job, now, self.run)
+            _check_fits_one_response(job, changed)
         else:
             seen = [journal.Seen(*event) for event in self.seen]
-            changed = journal.update(store, job, now, self.run, seen, self.reached)
+            changed = journal.update(
+                store, job, now, self.run, seen, self.reached, has_pages=self.has_pages
+            )
         return {"steps": [journal.entry(step, now) for step in changed], **recorded}
 
     @cached_property
@@ -147,6 +161,17 @@ class Journal(HandlerRequest):
                 raise SpecError(field, error.problem, hint=error.hint) from None
             reached.append(journal.Reached(**dict(step) | {"options": step.options.non_defaults()}))
         return reached
+
+
+def _check_fits_one_response(job: Job, loaded: list[step_rows.Step]) -> None:
+    """Raise `StepRefused` if a runtime with pages has seen more results than this one can load."""
+    size = sum(len(step.answer or b"") for step in loaded)
+    if size > max(max_body(), steps.MAX_RESULT_BYTES):
+        raise steps.StepRefused(
+            f"the results of the job's steps and children total {size} bytes, which is too much "
+            f"for the runtime in this image. Run `funker rebuild {job.function}`, and then "
+            f"`funker jobs retry {job.id}`"
+        )
 
 
 class Fail(HandlerRequest):
@@ -217,7 +242,7 @@ class Answer(JobsRequest):
         return step_fields
 
     def apply(self, store: Store, job: Job, now: float) -> dict[str, Any]:
-        if job.state in (State.DONE, State.CANCELLED):
+        if job.state in (State.DONE, State.CANCELLED) and not self._is_abandoned(store, job):
             raise SpecError("id", f"the job is {job.state}, and no longer accepts signals")
         content_type, body = (
             encode_field(self.value) if self.body is None else (self.content_type, self.body)
@@ -227,6 +252,11 @@ class Answer(JobsRequest):
         )
         return {**journal.entry(step, now), "is_new": is_new, "job_state": job.state}
 
+    def _is_abandoned(self, store: Store, job: Job) -> bool:
+        """Whether this is the result of a step that was still running when its job ended."""
+        step = step_rows.find(store, job.id, self.name)
+        return step is not None and step_status.state(job, step) == step_status.ABANDONED
+
     def _apply_signal(self, store: Store, job: Job, now: float) -> dict[str, Any]:
         steps.reserve_for_wait(store, job, now, self.name)
         fields = self.apply(store, job, now)
@@ -234,24 +264,30 @@ class Answer(JobsRequest):
 
 
 class Steps(JobsRequest):
-    """List a job's steps, in the order in which they began, after its patches."""
+    """List a job's patches, and then its steps in the order in which they began.
+
+    Returns all of them, or `limit` from `offset` on.
+    """
 
     do = "steps"
     id: str
+    offset: Count = 0
+    limit: Count | None = None
 
     async def handle(self, jobs: JobsContext, call: Call) -> object:
         job = await jobs.find(self.id, call.caller, or_function=call.caller)
-        job_steps = await jobs.store_thread.run(lambda store: step_rows.of_job(store, job.id))
-        job_patches = await jobs.store_thread.run(lambda store: patches.describe(store, job.id))
-        return [*job_patches, *(_describe(job, step) for step in job_steps)]
+        return await jobs.store_thread.run(lambda store: self._describe(store, job))
+
+    def _describe(self, store: Store, job: Job) -> list[dict[str, Any]]:
+        all_patches = patches.describe(store, job.id)
+        job_patches = all_patches[self.offset :][: self.limit]
+        offset = max(self.offset - len(all_patches), 0)
+        limit = None if self.limit is None else self.limit - len(job_patches)
+        listed = step_rows.listing(store, job.id, offset, limit, MAX_LISTED_BYTES)
+        # A parent copies the failure of a child only when it resumes.
+        current = (steps.finish_due(store, step) if _has_ended(step) else step for step in listed)
+        return [*job_patches, *(step_status.describe(job, step) for step in current)]
 
 
-def _describe(job: Job, step: step_rows.Step) -> dict[str, Any]:
-    if job.state in (State.DONE, State.CANCELLED) and step.state in (State.WAITING, State.RUNNING):
-        step = step._replace(state=State.CANCELLED, until=None)  # such as the loser of a race
-    times = {
-        field: serialize.format_time(getattr(step, field))
-        for field in ("begun_at", "until", "ended_at")
-    }
-    child = {"child": step.child} if step.child else {}
-    return step.to_json() | {"failures": step.failures} | times | child
+def _has_ended(step: step_rows.Step) -> bool:
+    return (step.kind, step.state) == ("child", State.WAITING) and step.until is not None

@@ -173,6 +173,12 @@ steps = sa.Table(
     sa.Column("options", sa.Text, nullable=False, server_default=""),
     # The child job whose outcome this step waits for.
     sa.Column("child", sa.String(32), nullable=False, server_default=""),
+    # How the suspended handler waits for the child. See `funker.jobs.queue.children.child_waits`.
+    sa.Column("wait_group", sa.Text, nullable=False, server_default=""),
+    # Running totals, in the row that added to them: the size of the results of the job's own
+    # steps and signals, and of its children. The highest value is the current one.
+    sa.Column("step_bytes", sa.BigInteger, server_default=sa.null()),
+    sa.Column("child_bytes", sa.BigInteger, server_default=sa.null()),
     # The remaining columns record the replay order. See `funker.jobs.queue.journal`.
     sa.Column("sequence", sa.Integer, nullable=False, server_default="0"),
     sa.Column("begun_after", sa.Integer, server_default=sa.null()),
@@ -180,7 +186,16 @@ steps = sa.Table(
     sa.Column("may_rerun", sa.Boolean, nullable=False, server_default=sa.false()),
 )
 HAS_CHILD = steps.c.child != sa.literal_column("''")
+#: Steps whose outcome the handler hasn't seen, or that have none yet.
+IS_UNSEEN = steps.c.sequence == sa.literal_column("0")
 _index("steps_by_child", steps.c.child, where=HAS_CHILD)
+# With these, no request of a handler reads the job's earlier steps.
+sa.Index("steps_by_position", steps.c.job, steps.c.position)
+_index(
+    "steps_unseen", steps.c.job, steps.c.state, steps.c.until, steps.c.wait_group, where=IS_UNSEEN
+)
+for _total in (steps.c.step_bytes, steps.c.child_bytes):
+    _index(f"steps_by_{_total.name}", steps.c.job, _total, where=_total.is_not(None))
 
 #: A key-value table for metadata, such as the schema version and each schedule's last run.
 notes = sa.Table(

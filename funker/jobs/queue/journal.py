@@ -11,7 +11,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from funker.jobs.queue import step_rows, steps
+from funker.jobs.queue import step_rows, steps, unpaged_results
 from funker.jobs.queue.step_rows import FINAL_STEP_STATES, Step
 from funker.jobs.queue.store import Job, State, Store
 
@@ -37,8 +37,20 @@ class Reached(NamedTuple):
 
 def load(store: Store, job: Job, now: float, run: str) -> list[Step]:
     """Return all of a job's steps for a new `run` of its handler. Raises `StepRefused`."""
-    _refresh(store, job, now)
-    stored = step_rows.of_job(store, job.id)
+    _finish_due(store, job, now)
+    unpaged_results.drop_excess(store, job)
+    return _prepare(store, job, run, step_rows.of_job(store, job.id))
+
+
+def load_page(store: Store, job: Job, now: float, run: str, after: str) -> tuple[list[Step], str]:
+    """Like `load`, for one `step_rows.page`."""
+    if not after:
+        _finish_due(store, job, now)
+    stored, next_after = step_rows.page(store, job.id, after)
+    return _prepare(store, job, run, stored), next_after
+
+
+def _prepare(store: Store, job: Job, run: str, stored: list[Step]) -> list[Step]:
     for step in stored:
         steps.check_repeatable(job, step, run)
     return [step_rows.put(store, step, with_order(step)) for step in stored]
@@ -53,11 +65,18 @@ def with_order(step: Step) -> Step:
 
 
 def update(
-    store: Store, job: Job, now: float, run: str, seen: Sequence[Seen], reached: Sequence[Reached]
+    store: Store,
+    job: Job,
+    now: float,
+    run: str,
+    seen: Sequence[Seen],
+    reached: Sequence[Reached],
+    *,
+    has_pages: bool = True,
 ) -> list[Step]:
     """Record what the handler has seen, and begin the steps that it has reached.
 
-    Returns these steps, and all others with an outcome that the handler hasn't seen. Repeating the
+    Returns these steps, and a page of the outcomes that the handler hasn't seen. Repeating the
     request changes nothing. Raises `StepRefused` or `SpecError`.
     """
     for event in seen:
@@ -70,17 +89,15 @@ def update(
         request.name: _begin(store, job, now, run, request, position)
         for position, request in enumerate(reached, first_position)
     }
-    return [*(changed | {step.name: step for step in _refresh(store, job, now)}).values()]
+    _finish_due(store, job, now)
+    dropped = [] if has_pages else unpaged_results.drop_excess(store, job)
+    news = [*dropped, *step_rows.news(store, job.id)]
+    return [*(changed | {step.name: step for step in news}).values()]
 
 
-def _refresh(store: Store, job: Job, now: float) -> list[Step]:
-    """Finish the due sleeps, waits and child steps. Returns the steps with an unseen outcome."""
-    return [
+def _finish_due(store: Store, job: Job, now: float) -> None:
+    for step in step_rows.due(store, job.id, now):
         step_rows.put(store, step, steps.finish_due(store, step))
-        if step.state == State.WAITING
-        else step
-        for step in step_rows.news(store, job.id, now)
-    ]
 
 
 def _cancel(store: Store, job: Job, now: float, event: Seen) -> None:

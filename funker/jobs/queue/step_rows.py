@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from typing import Any, NamedTuple, TypeVar, cast
 
 import sqlalchemy as sa
 
 from funker.jobs.db.prepared import Prepared
-from funker.jobs.db.schema import steps
+from funker.jobs.db.schema import IS_UNSEEN, steps
 from funker.jobs.queue import serialize
 from funker.jobs.queue.store import Job, State, Store
 
 T = TypeVar("T")
 
 FINAL_STEP_STATES = (State.DONE, State.DEAD, State.CANCELLED)
+#: The size of one response with steps. A single larger step gets a response of its own.
+PAGE_BYTES = 2 * 1024 * 1024
+#: Estimated size of a step as JSON, without its result or error.
+ENTRY_BYTES = 512
 
 
 class Step(NamedTuple):
@@ -46,6 +51,16 @@ class Step(NamedTuple):
     is_cancelled: bool = False
     #: Whether a person has retried the job since the step failed or was cancelled.
     may_rerun: bool = False
+    #: See `child_waits`.
+    wait_group: str = ""
+    #: The job's `result_sizes.total` once this result was stored.
+    step_bytes: int | None = None
+    child_bytes: int | None = None
+
+    @property
+    def is_result_omitted(self) -> bool:
+        """Whether the step has succeeded, but its result didn't fit. `error` says why."""
+        return self.state == State.DONE and bool(self.error)
 
     @property
     def unstored_reason(self) -> str:
@@ -65,6 +80,8 @@ class Step(NamedTuple):
 
     def to_json(self) -> dict[str, Any]:
         fields = {name: getattr(self, name) for name in ("name", "kind", "state", "position")}
+        if self.is_result_omitted:
+            return fields | {"omitted": json.loads(self.error)["message"]}
         if self.state == State.DONE:
             return fields | serialize.content(self.answer or b"", self.answer_type)
         return fields | ({"failure": json.loads(self.error)} if self.error else {})
@@ -75,11 +92,42 @@ _of_job = _c.job == sa.bindparam("of_job")
 _named = (_of_job, _c.name == sa.bindparam("of_name"))
 _select = sa.select(*(_c[name] for name in Step._fields))
 _select_one = Prepared(_select.where(*_named))
+_outline = sa.select(
+    *(sa.null().label(name) if name == "answer" else _c[name] for name in Step._fields)
+)
 _select_all = Prepared(_select.where(_of_job).order_by(_c.begun_at, _c.position))
-_is_due = (_c.state == State.WAITING) & (_c.kind != "step") & (_c.until <= sa.bindparam("now"))
-_has_outcome = (_c.state == State.DONE) | (_c.state == State.DEAD)
+_select_outline = Prepared(_outline.where(_of_job).order_by(_c.begun_at, _c.position))
+_size = (sa.func.coalesce(sa.func.length(_c.answer), 0) + sa.func.length(_c.error)).label("size")
+_select_listing = Prepared(
+    _outline.add_columns(_size)
+    .where(_of_job)
+    .order_by(_c.begun_at, _c.position, _c.name)
+    .offset(sa.bindparam("offset", type_=sa.Integer))
+    .limit(sa.bindparam("limit", type_=sa.Integer))
+)
+_select_results = Prepared(_outline.add_columns(_size).where(_of_job, _c.state == State.DONE))
+_after_name = (_of_job, _c.name > sa.bindparam("after"))
+_select_sizes = Prepared(
+    sa.select(_c.name, _size).where(*_after_name).order_by(_c.name).limit(PAGE_BYTES // ENTRY_BYTES)
+)
+_select_page = Prepared(_select.where(*_after_name, _c.name <= sa.bindparam("last")))
+_unseen = (_of_job, IS_UNSEEN)
+_select_due = Prepared(
+    _select.where(
+        *_unseen,
+        _c.state == State.WAITING,
+        _c.until <= sa.bindparam("now"),
+        _c.kind != "",
+        _c.kind != "step",
+    )
+)
 _select_news = Prepared(
-    _select.where(_of_job, _c.kind != "", _c.sequence == 0, _has_outcome | _is_due)
+    sa.select(_c.name, _size, _c.ended_at).where(
+        *_unseen, (_c.state == State.DONE) | (_c.state == State.DEAD), _c.kind != ""
+    )
+)
+_select_omitted = Prepared(
+    sa.select(_c.name).where(*_unseen, _c.state == State.DONE, _c.error != "").limit(1)
 )
 _select_later = Prepared(
     sa.select(_c.name, _c.position, _c.state)
@@ -87,23 +135,76 @@ _select_later = Prepared(
     .order_by(_c.position)
 )
 _select_last_position = Prepared(sa.select(sa.func.max(_c.position)).where(_of_job))
-_select_size = Prepared(sa.select(sa.func.sum(sa.func.length(_c.answer))).where(_of_job))
 _insert = Prepared(steps.insert())
 _update = Prepared(steps.update().where(*_named))
 _record_seen = Prepared(steps.update().where(*_named).values(may_rerun=False))
 
 
-def of_job(store: Store, id: str) -> list[Step]:
-    return [Step(*row) for row in store.execute(_select_all, of_job=id)]
+def of_job(store: Store, id: str, *, with_results: bool = True) -> list[Step]:
+    query = _select_all if with_results else _select_outline
+    return [Step(*row) for row in store.execute(query, of_job=id)]
+
+
+def result_outline(store: Store, id: str) -> list[tuple[Step, int]]:
+    """Return the steps that are done, each with the size of its result instead of the result."""
+    return [(Step(*columns), size) for *columns, size in store.execute(_select_results, of_job=id)]
+
+
+def has_omitted_result(store: Store, id: str) -> bool:
+    """Return whether an outcome that the handler hasn't seen `is_result_omitted`."""
+    return bool(store.execute(_select_omitted, of_job=id))
+
+
+def listing(store: Store, id: str, offset: int, limit: int | None, max_bytes: int) -> list[Step]:
+    """Return some of a job's steps, in order. Results that don't fit `max_bytes` are omitted."""
+    listed = []
+    window = {"offset": offset, "limit": 2**31 - 1 if limit is None else limit}
+    for *columns, size in store.execute(_select_listing, of_job=id, **window):
+        step = Step(*columns)
+        if step.state == State.DONE and not step.is_result_omitted:
+            if size <= max_bytes:
+                max_bytes -= size
+                step = find(store, id, step.name) or step
+            else:
+                step = step._replace(error=json.dumps({"message": f"{size} bytes, not listed"}))
+        listed.append(step)
+    return listed
+
+
+def page(store: Store, id: str, after: str) -> tuple[list[Step], str]:
+    """Return the steps that follow a name, and the `after` of the next page, or "" at the end."""
+    sizes = store.execute(_select_sizes, of_job=id, after=after)
+    if not (names := _first_page(sizes)):
+        return [], ""
+    rows = store.execute(_select_page, of_job=id, after=after, last=names[-1])
+    has_more = len(names) < len(sizes) or len(sizes) == PAGE_BYTES // ENTRY_BYTES
+    return [Step(*row) for row in rows], names[-1] if has_more else ""
+
+
+def _first_page(sizes: Iterable[Any]) -> list[str]:
+    names: list[str] = []
+    total = 0
+    for row in sizes:
+        total += ENTRY_BYTES + row.size
+        if names and total > PAGE_BYTES:
+            break
+        names.append(row.name)
+    return names
 
 
 def find(store: Store, id: str, name: str) -> Step | None:
     return next((Step(*row) for row in store.execute(_select_one, of_job=id, of_name=name)), None)
 
 
-def news(store: Store, id: str, now: float) -> list[Step]:
-    """Return the steps with an outcome that the handler hasn't seen, and the due ones."""
-    return [Step(*row) for row in store.execute(_select_news, of_job=id, now=now)]
+def due(store: Store, id: str, now: float) -> list[Step]:
+    """Return the sleeps, waits and child steps whose time has come."""
+    return [Step(*row) for row in store.execute(_select_due, of_job=id, now=now)]
+
+
+def news(store: Store, id: str) -> list[Step]:
+    """Return one page of the earliest outcomes that the handler hasn't seen."""
+    sizes = sorted(store.execute(_select_news, of_job=id), key=lambda row: row.ended_at or 0.0)
+    return [step for name in _first_page(sizes) if (step := find(store, id, name))]
 
 
 def after_position(store: Store, id: str, position: int) -> list[Any]:
@@ -115,17 +216,15 @@ def last_position(store: Store, id: str) -> int:
     return int(store.execute(_select_last_position, of_job=id)[0][0] or 0)
 
 
-def result_bytes(store: Store, id: str) -> int:
-    """Return the total size of the job's step results."""
-    return int(store.execute(_select_size, of_job=id)[0][0] or 0)
-
-
 def put(store: Store, stored: Step | None, step: Step) -> Step:
     """Store a step, and return it. `stored` is its current row, if it has one."""
     if stored is None:
         store.execute(_insert, **step._asdict())
     elif step != stored:
-        store.execute(_update, **step._asdict(), of_job=step.job, of_name=step.name)
+        # SQLite rewrites the index entries of all columns that a statement sets.
+        columns = zip(Step._fields, stored, step, strict=True)
+        changes = {name: new for name, old, new in columns if new != old}
+        store.execute(_update, **changes, of_job=step.job, of_name=step.name)
     return step
 
 

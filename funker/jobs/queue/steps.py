@@ -15,6 +15,7 @@ Invariants:
   step, the job or its function is idempotent.
 - A step whose function has returned is never marked as failed. If its result can't be stored, it
   stays `running`, and only a person's retry runs it again.
+- A child that has succeeded never fails its step. If its result doesn't fit, it is omitted.
 - In the main sequence, a new step is never inserted before a finished one.
 - A handler can return any content type, so a result suspends the job only if the stored steps
   confirm it.
@@ -27,22 +28,27 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
 from funker.jobs.queue import retries, serialize, step_rows
+from funker.jobs.queue.children import child_waits, result_sizes
 from funker.jobs.queue.retries import INITIAL_BACKOFF_S, NO_STEPS, Progress
 from funker.jobs.queue.step_rows import FINAL_STEP_STATES, Step, of_job
 from funker.jobs.queue.store import FINAL, Job, State, Store, Transition
-from funker.protocol.errors import FunctionError, FunkerError
+from funker.protocol.errors import FunctionError, FunkerError, PayloadTooLarge
 from funker.protocol.messages import JSON, PAUSE, RESUME_NOW, Error, Result
-from funker.protocol.retry_policy import CallPolicy, backoff_delay
+from funker.protocol.retry_policy import BACKOFF_MAX_S, CallPolicy, backoff_delay
 from funker.spec.parse.values import MAX_WAIT_S, SpecError, parse_duration
 from funker.spec.policies.schedule import Schedule
 
-#: Limit on the total size of a job's step results, because each call loads them in one message.
+#: Limit on the total size of a job's step results and signals. The step protocol and earlier
+#: runtimes load them in one message.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
+#: Maximum number of a job's steps, sleeps, waits and children.
+MAX_STEPS = 200_000
 
 
 class StepRefused(FunkerError):
@@ -85,7 +91,12 @@ def begin(
 
 
 def scheduled(step: Step, until: float | str, now: float) -> Step:
-    """Return a new step with the time at which it is due. Raises `SpecError`."""
+    """Return a new step with the time at which it is due. Raises `StepRefused` or `SpecError`."""
+    if step.position > MAX_STEPS:
+        raise StepRefused(
+            f"the step {step.name!r} can't begin: a job may have {MAX_STEPS:,} steps, sleeps, "
+            "waits and children. Divide the work among child jobs, or continue in a new job"
+        )
     if step.state != State.WAITING:
         return step
     return step._replace(until=_resolve_time(until, now) if step.kind in ("sleep", "wait") else now)
@@ -126,28 +137,23 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
     # The lock keeps the child from finishing unnoticed before this step is committed.
     if (child := store.locked(step.child)) and child.state not in FINAL:
         return step._replace(until=None)
-    if (child := store.get(step.child)) is None:
+    if success := result_sizes.child_success(store, step.job, step.name, step.child):
+        return step._replace(**success)
+    if child is None:
         return _failed(step, {"message": f"the job {step.child} has been removed"})
-    step = step._replace(until=child.ended_at)
-    if isinstance(outcome := serialize.outcome(child, child), Error):
-        failure = {"message": f"the job {child.id} is {child.state}: {outcome.message}"}
-        return _failed(step, failure | {"exception_type": outcome.exception_type})
-    if excess := _size_error(store, step, child.answer or b""):
-        return _failed(step, {"message": f"the job {child.id} is done, but {excess}"})
-    return step._replace(
-        state=State.DONE, answer=child.answer, answer_type=child.answer_type, ended_at=step.until
-    )
+    error = serialize.outcome(child, child)
+    assert isinstance(error, Error)
+    failure: dict[str, Any] = {
+        "message": f"the job {child.id} is {child.state}: {error.message}",
+        "exception_type": error.exception_type,
+    }
+    if child.state == State.LOST:
+        failure["is_lost"] = True
+    return _failed(step._replace(until=child.ended_at), failure)
 
 
 def _failed(step: Step, failure: Mapping[str, Any]) -> Step:
     return step._replace(state=State.DEAD, error=json.dumps(failure), ended_at=step.until)
-
-
-def _size_error(store: Store, step: Step, result: bytes) -> str:
-    """Return why the result doesn't fit into the job, or ""."""
-    if (size := step_rows.result_bytes(store, step.job) + len(result)) <= MAX_RESULT_BYTES:
-        return ""
-    return f"the job's step results would total {size} bytes, the limit is {MAX_RESULT_BYTES}"
 
 
 def _position(store: Store, step: Step, passed: int | None) -> int:
@@ -168,13 +174,15 @@ def _position(store: Store, step: Step, passed: int | None) -> int:
 
 def _resolve_time(until: float | str, now: float) -> float:
     """Resolve a duration, timestamp or cron expression to a Unix time. Raises `SpecError`."""
+    if isinstance(until, int | float) and -math.inf < until < 0:
+        return now  # like a time that has passed
     with contextlib.suppress(SpecError):
         return now + parse_duration(until, max_s=MAX_WAIT_S)
     with contextlib.suppress(ValueError, OverflowError):
         return datetime.fromisoformat(str(until)).timestamp()
     with contextlib.suppress(SpecError):
         return Schedule(str(until)).after(now) or now
-    hint = 'Write "2d", a time, or "CRON_TZ=Europe/Berlin 0 9 * * 1-5".'
+    hint = 'Write a duration of up to 50 years like "2d", a time, or a schedule like "0 9 * * 1-5".'
     raise SpecError("until", f"{until!r} is not a duration, time or schedule", hint=hint)
 
 
@@ -200,9 +208,13 @@ def complete(
     if is_overdue and job.state not in FINAL:  # the job just hasn't resumed yet
         step = step_rows.put(store, stored, finish_due(store, step))
     # A cancelled step's function may return all the same.
-    if step.state in FINAL_STEP_STATES and (step.kind, step.state) != ("step", State.CANCELLED):
+    lacks_result = step.is_result_omitted or (step.kind, step.state) == ("step", State.CANCELLED)
+    if step.state in FINAL_STEP_STATES and not lacks_result:
         return step, False
-    if message := _size_error(store, step, body):
+    if (total := result_sizes.total(store, job.id) + len(body)) > MAX_RESULT_BYTES:
+        message = (
+            f"the job's step results would total {total} bytes, the limit is {MAX_RESULT_BYTES}"
+        )
         if step.state != State.RUNNING:
             raise SpecError("value", message, hint="Send a reference to the data instead.")
         failure = {"message": f"{message}. Return a reference to the data", "has_run": True}
@@ -210,7 +222,7 @@ def complete(
     if step.state == State.WAITING:
         store.wake_paused(job.id, now)
     done = step._replace(answer=body, answer_type=content_type, error="", ended_at=now)
-    return step_rows.put(store, stored, done._replace(state=State.DONE)), True
+    return step_rows.put(store, stored, done._replace(state=State.DONE, step_bytes=total)), True
 
 
 def fail(
@@ -234,7 +246,8 @@ def fail(
     if is_final or step.failures > step.option("retries", job.retries or 0):
         return step_rows.put(store, stored, step._replace(state=State.DEAD, ended_at=now))
     backoff_s = step.option("backoff", INITIAL_BACKOFF_S)
-    until = now + backoff_delay(f"{job.id}:{name}", step.failures, backoff_s)
+    delay_s = backoff_delay(f"{job.id}:{name}", step.failures, backoff_s)
+    until = now + delay_s * max(backoff_s / BACKOFF_MAX_S, 1.0)  # a longer backoff is its own cap
     return step_rows.put(store, stored, step._replace(state=State.WAITING, until=until))
 
 
@@ -248,11 +261,12 @@ def after_call(
     if isinstance(outcome, Result) and outcome.content_type != PAUSE:
         return retries.after_call(job, outcome, now)
     is_cancelled = store.is_cancel_requested(job.id)  # locks the job's row
-    job_steps = of_job(store, job.id)
+    job_steps = of_job(store, job.id, with_results=False)
     defaults = with_defaults(job, policy)
     if not is_cancelled and (unstored := [step for step in job_steps if step.unstored_reason]):
         return _needs_result(job, unstored[0])
     if isinstance(outcome, Result):
+        job_steps = _assign_groups(store, job_steps, outcome.body or b"")
         progress = _suspension(job, job_steps, outcome.body or b"", now)
     else:
         running = [step for step in job_steps if step.state == State.RUNNING]
@@ -268,9 +282,25 @@ def after_call(
             open_step=next((step.name for step in unsafe or running), ""),
         )
     ended = retries.after_call(job, outcome, now, cancel_requested=is_cancelled, progress=progress)
+    if isinstance(outcome, Error) and _is_oversized_result(outcome):
+        return _with_oversized_result(ended, outcome)
     if ended.state == State.DEAD and (name := _interrupted_step(defaults, job_steps)):
         return _with_interrupted_step(ended, job, name)
     return ended
+
+
+def _is_oversized_result(error: Error) -> bool:
+    # The code alone would also match an input that is too large.
+    return error.code == PayloadTooLarge.code and error.message.startswith("the result has ")
+
+
+def _with_oversized_result(ended: Transition, outcome: Error) -> Transition:
+    """Mark the job as `lost`, like one whose step has run, so that no bulk retry repeats it."""
+    explanation = {
+        "message": f"the job has run, but {outcome.message}",
+        "hint": "Return a reference to the data.",
+    }
+    return ended._replace(state=State.LOST, error={**(ended.error or {}), **explanation})
 
 
 def _interrupted_step(job: Job, job_steps: list[Step]) -> str:
@@ -304,20 +334,49 @@ def _needs_result(job: Job, step: Step) -> Transition:
     return Transition(State.LOST, failures=job.failures + 1, error=error)
 
 
+def _assign_groups(store: Store, job_steps: list[Step], body: bytes) -> list[Step]:
+    """Record how a suspended handler waits for each child whose outcome it hasn't seen."""
+    groups = child_waits.read_groups(body)
+    return [
+        step_rows.put(store, step, step._replace(wait_group=groups.get(step.name, "")))
+        if step.kind == "child" and not step.sequence
+        else step
+        for step in job_steps
+    ]
+
+
 def _suspension(job: Job, job_steps: list[Step], body: bytes, now: float) -> Progress:
     """Return when to resume a job whose result has the suspension content type."""
     if not (awaited := _suspending_steps(job, job_steps, body)):
         return NO_STEPS
     waiting = [step for step in awaited if step.state == State.WAITING]
-    # A signal may have arrived since the handler suspended the job.
-    if len(waiting) < len(awaited) or body == RESUME_NOW.encode():
+    open_children = [step for step in waiting if step.kind == "child" and step.until is None]
+    open_groups = {step.wait_group for step in open_children}
+
+    def due_at(step: Step) -> float | None:
+        if step.kind != "child":
+            # A signal may have arrived since the handler suspended the job.
+            return step.until if step.state == State.WAITING else now
+        if step.state == State.WAITING and step.until is None:
+            return None
+        return child_waits.resume_at(
+            step.wait_group,
+            now,
+            has_succeeded=step.state == State.DONE,
+            is_group_open=step.wait_group in open_groups,
+            open_children=len(open_children),
+            started_at=job.started_at,
+        )
+
+    times = [at for at in map(due_at, awaited) if at is not None]
+    if not waiting or body == RESUME_NOW.encode():
         resume_at = now
     else:
-        resume_at = min(step.until or now + MAX_WAIT_S for step in waiting)
+        resume_at = min(times, default=now + MAX_WAIT_S)
     return Progress(
         paused_until=resume_at,
         awaits=next((step.name for step in waiting if step.kind == "wait"), ""),
-        open_children=sum(step.kind == "child" for step in waiting),
+        open_children=len(open_children),
     )
 
 
@@ -334,11 +393,12 @@ def _suspending_steps(job: Job, job_steps: list[Step], body: bytes) -> list[Step
         has_ended_since = step.ended_at is not None and step.ended_at >= (job.started_at or 0.0)
         return step.attempt == job.attempt or has_ended_since
 
+    def is_open(step: Step) -> bool:
+        # A child's end may be dated before this call began, and yet be stored after its load.
+        is_unseen = step.kind == "child" and not step.sequence
+        return step.state == State.WAITING or (is_unseen and step.state in FINAL_STEP_STATES)
+
     names = set(body.decode(errors="replace").split("\n"))
     begun = [step for step in job_steps if step.kind]
-    named = [
-        step
-        for step in begun
-        if step.name in names and (step.state == State.WAITING or is_of_call(step))
-    ]
+    named = [step for step in begun if step.name in names and (is_open(step) or is_of_call(step))]
     return named or [*filter(is_of_call, begun)]

@@ -51,7 +51,7 @@ Ids = Annotated[list[str] | None, typer.Argument(metavar="ID", help="The jobs.")
 FunctionFilter = Annotated[
     str,
     typer.Option(
-        "--function", metavar="NAME", help="Select all failed jobs of this function instead."
+        "--function", metavar="NAME", help="Select all dead jobs of this function instead."
     ),
 ]
 
@@ -307,15 +307,57 @@ def result(
 @app.command()
 def cancel(
     ctx: typer.Context,
-    id: Id,
+    id: Annotated[
+        str | None, typer.Argument(metavar="ID", help="The job: its id, or its idempotency key.")
+    ] = None,
+    function: Annotated[
+        str,
+        typer.Option(
+            "--function",
+            metavar="NAME",
+            help="Cancel all waiting and running jobs of this function instead, and print their "
+            "number.",
+        ),
+    ] = "",
+    children: Annotated[
+        bool, typer.Option("--children", help="Also cancel child jobs, and theirs.")
+    ] = False,
+    yes: options.Yes = False,
     router: options.Router = None,
     format: options.BareOutput = None,
     json: options.Json = False,
 ) -> None:
     """Cancel a job, even if it is running. Prints its state."""
     output_format = options.resolve_format(format, json, default=Format.NAME)
-    job = send_request(ctx, router, jobs_api.cancel(resolve_job_id(ctx, router, id)))
-    output.data(render_one(job, output_format, key="state"))
+    if (id is None) == (not function):
+        raise UsageError(
+            "name either a job or a function", hint="Give an id, or `--function NAME`."
+        )
+    reply: Mapping[str, Any]
+    if id is None:
+        reply = _cancel_all(ctx, router, function, children=children, yes=yes)
+    else:
+        request = jobs_api.cancel(resolve_job_id(ctx, router, id), children=children)
+        reply = send_request(ctx, router, request)
+    if children:
+        output.note(f"Cancelled child jobs: {reply.get('cancelled_children', 0)}.")
+    output.data(render_one(reply, output_format, key="cancelled" if id is None else "state"))
+
+
+def _cancel_all(
+    ctx: typer.Context, router: str | None, name: str, *, children: bool, yes: bool
+) -> jobs_admin_api.Cancelled:
+    def unfinished(function: str) -> tuple[str, int] | None:
+        counts = send_request(ctx, router, jobs_admin_api.count(function=function))
+        count = counts["waiting"] + counts["running"]
+        return (function, count) if count else None
+
+    if (selected := _with_name_fallback(ctx, router, name, unfinished)) is None:
+        return {"cancelled": 0}
+    function, count = selected
+    prompt = f"Cancel {count} unfinished job{'s' * (count > 1)} of {function}"
+    output.confirm(f"{prompt}, with all child jobs" if children else prompt, yes=yes)
+    return send_request(ctx, router, jobs_admin_api.cancel_all(function, children=children))
 
 
 @app.command()
@@ -336,6 +378,13 @@ def retry(
             output.note(
                 f"Jobs whose key no longer exists now run with your permissions: {taken_over}."
             )
+        if function and not job_ids:
+            counts = send_request(ctx, router, jobs_admin_api.count(function=function))
+            if lost := counts["lost"]:
+                output.warn(
+                    f"lost jobs aren't retried in bulk, because they may have run: {lost}. Check "
+                    f"them with `funker jobs ls {function} --state lost`, and retry them by id"
+                )
         return result["retried"]
 
     _apply_to_jobs(ctx, router, ids or [], function, retry_jobs)

@@ -29,8 +29,13 @@ def steps(
     json: options.Json = False,
 ) -> None:
     """List a job's workflow steps, and what it is waiting for."""
+    from funker.client.jobs import Job
+
     output_format = options.resolve_format(format, json, default=Format.TABLE)
-    job_steps = send_request(ctx, router, jobs_api.steps(resolve_job_id(ctx, router, id)))
+    job = Job(
+        resolve_job_id(ctx, router, id), ask=lambda request: send_request(ctx, router, request)
+    )
+    job_steps = job.steps()
     rows = [_row(step) for step in job_steps] if output_format is Format.TABLE else job_steps
     columns = {
         "STEP": "name",
@@ -81,9 +86,20 @@ def _row(step: Mapping[str, Any]) -> dict[str, Any]:
     )
     text = dumps(step["value"], ensure_ascii=False) if "value" in step else step.get("content_type")
     text = step["failure"].get("message", "").partition("\n")[0] if "failure" in step else text
+    is_timed = step["state"] == "waiting" and until is not None
+    text = step.get("omitted", text)
     return {
         **step,
+        "state": _state(step),
         "took": milliseconds(1000 * max(ended - begun, 0)) if ended else None,
-        "due": f"in {age(max(until - time.time(), 0))}" if step["state"] == "waiting" else None,
+        "due": f"in {age(max(until - time.time(), 0))}" if is_timed else None,
         "answer": text and text[:_MAX_RESULT_LENGTH],
     }
+
+
+def _state(step: Mapping[str, Any]) -> str:
+    if step.get("failure", {}).get("has_run"):
+        return "has run"
+    if not step.get("may_have_run"):
+        return str(step["state"])
+    return "may have run" if step["state"] == "running" else f"{step['state']}: may have run"

@@ -10,7 +10,7 @@ const TEXT_TYPE = 'text/plain; charset=utf-8'
 const HTML_TYPE = 'text/html; charset=utf-8'
 const BYTES_TYPE = 'application/octet-stream'
 const PAUSE_TYPE = 'text/vnd.funker.pause'
-const WORKFLOW_FUNCTIONS = ['step', 'sleep', 'waitFor', 'startChild']
+const WORKFLOW_FUNCTIONS = ['step', 'sleep', 'waitFor', 'startChild', 'startChildren']
 /** Prefixes that identify text as HTML, as in codec/results.py. */
 const HTML_PREFIX = /^\s*<(!doctype html|html|head|title|body|h1|div|table)[>\s]/i
 const STRING_OR_LONG = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.eE+-])-?\d{16,}(?![\d.eE])/g

@@ -4,6 +4,7 @@
  */
 
 import {permanentError} from './errors.mjs'
+import {FifoMap, SortedQueue} from './queues.mjs'
 
 const GENERATED_NAME = /^sleep( after .*| \(\d+\))?$/s
 
@@ -11,7 +12,7 @@ const hasOutcome = (entry) => ['done', 'dead', 'cancelled'].includes(entry.state
 const hasEffect = (entry) => (entry.kind === 'wait' ? entry.sequence > 0 || entry.state === 'done' || entry.is_awaited : entry.kind === 'step')
 const isUnordered = (operation) => operation.isSkipped || operation.entry.begun_after === null
 const byOutcomeOrder = ({entry: a}, {entry: b}) => (a.sequence || 2 ** 31) - (b.sequence || 2 ** 31) || a.ended_at - b.ended_at
-const byName = (entries) => new Map(entries.map((entry) => [entry.name, entry]))
+const byName = (entries) => new FifoMap(entries.map((entry) => [entry.name, entry]))
 const dueAt = (entry, now) => (entry.due_in === null ? Infinity : now + 1000 * entry.due_in)
 const diverged = (message) => permanentError('ReplayDiverged', message)
 
@@ -19,14 +20,17 @@ const diverged = (message) => permanentError('ReplayDiverged', message)
 export class Replay {
   reached = new Map()
   open = new Map()
+  timed = new Map()
   seen = []
   #jobId
   #entries = new Map()
   #earlySignals = new Set()
-  #expected = new Map()
+  #expected = new FifoMap()
   #missing = new Map()
-  #blockers = new Map()
+  #blockers = new FifoMap()
   #finished = new Map()
+  #orderedOutcomes = new SortedQueue(byOutcomeOrder)
+  #unorderedOutcomes = new SortedQueue(byOutcomeOrder)
   #unbegun = new Map()
   #lastSequence = 0
   #passed = 0
@@ -44,7 +48,7 @@ export class Replay {
     const ordered = [...this.#entries.values()].filter((entry) => entry.begun_after !== null)
     this.#expected = byName(ordered.filter((entry) => entry.sequence).sort((a, b) => a.sequence - b.sequence))
     this.#missing = byName(ordered.sort((a, b) => a.begun_after - b.begun_after || a.position - b.position))
-    this.#blockers = new Map(this.#missing)
+    this.#blockers = new FifoMap(this.#missing)
     this.reached.forEach((operation) => this.#attach(operation))
   }
 
@@ -58,11 +62,12 @@ export class Replay {
     const entry = this.#entries.get(name)
     Object.assign(operation, {begunAfter: this.#lastSequence, passed: this.#passed, entry, dueAt: entry?.dueAt ?? Infinity})
     this.open.set(name, operation)
+    if (operation.kind !== 'child') this.timed.set(name, operation)
     this.#unbegun.set(name, operation)
     this.#missing.delete(name)
     this.#blockers.delete(name)
     if (!entry || entry.may_rerun) return
-    if (hasOutcome(entry) && !this.#expected.has(name)) this.#finished.set(name, operation)
+    if (hasOutcome(entry) && !this.#expected.has(name)) this.#finish(operation)
     if (hasOutcome(entry) || (entry.kind !== 'step' && entry.begun_after !== null)) this.#unbegun.delete(name)
   }
 
@@ -72,11 +77,17 @@ export class Replay {
     Object.assign(operation, {entry, dueAt: dueAt(entry, now)})
     if (hasOutcome(entry)) {
       this.#unbegun.delete(entry.name)
-      this.#finished.set(entry.name, operation)
+      this.#finish(operation)
     } else if (entry.kind === 'step' && entry.state === 'waiting') {
       this.#unbegun.set(entry.name, operation)
     }
     return operation
+  }
+
+  #finish(operation) {
+    this.#finished.set(operation.name, operation)
+    const outcomes = isUnordered(operation) ? this.#unorderedOutcomes : this.#orderedOutcomes
+    outcomes.add({operation, entry: operation.entry})
   }
 
   get isLive() {
@@ -93,26 +104,29 @@ export class Replay {
   }
 
   #nextOutcome() {
-    const {isLive} = this
-    const [first] = [...this.#finished.values()].filter((each) => isLive || isUnordered(each)).sort(byOutcomeOrder)
-    return first ?? (this.#blocker() ? undefined : this.open.get(this.#nextExpected()?.name))
+    const queues = this.isLive ? [this.#unorderedOutcomes, this.#orderedOutcomes] : [this.#unorderedOutcomes]
+    const firsts = queues.map((queue) => queue.first(({operation}) => this.#finished.has(operation.name)))
+    const [first] = firsts.filter(Boolean).sort(byOutcomeOrder)
+    return first?.operation ?? (this.#blocker() ? undefined : this.open.get(this.#nextExpected()?.name))
   }
 
   #nextExpected() {
-    for (const [name, entry] of this.#expected) {
-      const isIgnored = this.#missing.has(name) && !this.#blockers.has(name)
-      if (!isIgnored && !entry.may_rerun) return entry
+    const isNext = ({name, may_rerun: mayRerun}) => !mayRerun && !(this.#missing.has(name) && !this.#blockers.has(name))
+    const first = this.#expected.first()
+    if (!first || isNext(first)) return first
+    for (const entry of this.#expected.values()) {
+      if (isNext(entry)) return entry
     }
     return undefined
   }
 
   #blocker() {
-    const [first] = this.#blockers.values()
+    const first = this.#blockers.first()
     return first?.begun_after >= this.#nextExpected()?.sequence ? undefined : first
   }
 
   #close({name}) {
-    for (const operations of [this.open, this.#finished, this.#unbegun, this.#expected]) operations.delete(name)
+    for (const operations of [this.open, this.timed, this.#finished, this.#unbegun, this.#expected]) operations.delete(name)
   }
 
   #record(operation) {

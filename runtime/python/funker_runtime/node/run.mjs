@@ -5,6 +5,7 @@ import {setImmediate as settle, setTimeout as delay} from 'node:timers/promises'
 
 import {unwatched} from './activity.mjs'
 import {sendBlocking} from './blocking_request.mjs'
+import {pauseBody} from './child_waits.mjs'
 import {permanentError} from './errors.mjs'
 import {Patches} from './patches.mjs'
 import {Replay} from './replay.mjs'
@@ -23,7 +24,7 @@ export async function sendRequest({callId, jobId, signal}, fields) {
   const {FUNKER_URL: url, FUNKER_TOKEN: token} = process.env
   if (!url) throw permanentError('Error', 'steps in JavaScript need the gateway: `funker up --http 8080`')
   const headers = {authorization: `Bearer ${token}`, 'content-type': 'application/json', 'x-parent-call-id': callId}
-  const request = {method: 'POST', headers, body: JSON.stringify({...(fields.do !== 'submit' && {id: jobId}), ...fields})}
+  const request = {method: 'POST', headers, body: JSON.stringify({...(!fields.do.startsWith('submit') && {id: jobId}), ...fields})}
   for (;; await delay(RETRY_DELAY_MS, null, {signal})) {
     const response = await fetch(`${url}/function/funker.jobs`, request).catch(() => null)
     const reply = await response?.json().catch(() => null)
@@ -40,6 +41,7 @@ export class Run {
   #activity
   #replay
   /** Undefined until the journal is loaded. */
+  #hasPages = true // undefined omits the field, which earlier controllers refuse
   #patches
   #token = randomUUID()
   #handoffAt
@@ -89,7 +91,7 @@ export class Run {
   /** Returns a patch's answer. After an error no step begins, even if the handler catches it. */
   patched(name) {
     try {
-      if (!this.#patches) this.#takeJournal(sendBlocking(this.#call, this.#loadRequest()))
+      if (!this.#patches) this.#loadBlocking()
       return this.#patches.answer(name, this.#replay.isLive)
     } catch (error) {
       this.#stop(error)
@@ -110,6 +112,12 @@ export class Run {
     this.#notify()
   }
 
+  /** Ends the call with an error that the handler can't catch, once no step is running. */
+  stop(error) {
+    this.#stop(error)
+    this.#notify()
+  }
+
   #stop(error) {
     this.#error ??= error
     this.#isDraining = true
@@ -125,11 +133,46 @@ export class Run {
   }
 
   async #load() {
-    if (!this.#patches) this.#takeJournal(await this.#send(this.#loadRequest()))
+    if (this.#patches) return
+    const pages = this.#loadPages()
+    let {value, done} = pages.next()
+    while (!done) ({value, done} = await this.#send(value).then((page) => pages.next(page), (error) => pages.throw(error)))
+    this.#takeJournal(value)
   }
 
-  #loadRequest() {
-    return {do: 'journal', run: this.#token, load: true}
+  #loadBlocking() {
+    const pages = this.#loadPages()
+    let {value, done} = pages.next()
+    while (!done) {
+      let page
+      try {
+        page = sendBlocking(this.#call, value)
+      } catch (error) {
+        ({value, done} = pages.throw(error))
+        continue
+      }
+      ({value, done} = pages.next(page))
+    }
+    this.#takeJournal(value)
+  }
+
+  /** Yields the requests that load the journal, takes their replies, and returns the journal. */
+  * #loadPages() {
+    const request = {do: 'journal', run: this.#token, load: true}
+    let page
+    try {
+      page = yield {...request, after: ''}
+    } catch (error) {
+      if (!error.message.includes('after: no such setting')) throw error
+      this.#hasPages = undefined
+      return yield request // needed until 0.3: earlier controllers have no pages
+    }
+    const {steps} = page
+    while (page.next) {
+      page = yield {...request, after: page.next}
+      steps.push(...page.steps)
+    }
+    return {...page, steps}
   }
 
   #takeJournal({steps, patches}) {
@@ -158,7 +201,9 @@ export class Run {
     const isWaiting = replay.open.size > 0 && this.#running.size === 0
     if (isWaiting && (now >= this.#deadline || this.#activity.isIdle(this.#deadline))) {
       if (!replay.isLive) return replay.unblock()
-      return replay.seen.length ? this.#exchange([]) : this.#suspend([...replay.open.keys()].join('\n'))
+      if (replay.seen.length) return this.#exchange([])
+      // A branch that is still active may be about to wait for any child.
+      return this.#suspend(now >= this.#deadline ? [...replay.open.keys()].join('\n') : pauseBody([...replay.open.values()]))
     }
     return this.#waitForChange(Math.min(pollAt - now, isWaiting ? IDLE_CHECK_INTERVAL_MS : POLL_INTERVAL_MS))
   }
@@ -170,9 +215,9 @@ export class Run {
   }
 
   #nextPoll() {
-    let pollAt = Infinity
-    for (const operation of this.#replay.open.values()) {
-      if (!this.#running.has(operation)) pollAt = Math.min(pollAt, operation.dueAt, this.#polledAt + POLL_INTERVAL_MS)
+    let pollAt = this.#replay.open.size > this.#running.size ? this.#polledAt + POLL_INTERVAL_MS : Infinity
+    for (const operation of this.#replay.timed.values()) {
+      if (!this.#running.has(operation)) pollAt = Math.min(pollAt, operation.dueAt)
     }
     return Math.max(pollAt, this.#polledAt + IDLE_CHECK_INTERVAL_MS)
   }
@@ -186,7 +231,7 @@ export class Run {
 
   async #exchange(begin) {
     const patches = this.#patches?.takeUnrecorded()
-    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin, patches})
+    const {steps} = await this.#send({do: 'journal', run: this.#token, seen: this.#replay.seen.splice(0), begin, patches, has_pages: this.#hasPages})
     this.#polledAt = Date.now()
     for (const entry of steps) {
       const operation = this.#replay.update(entry, this.#polledAt)

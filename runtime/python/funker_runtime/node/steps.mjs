@@ -3,11 +3,18 @@
 import {AsyncLocalStorage, AsyncResource} from 'node:async_hooks'
 
 import {Activity, unwatched} from './activity.mjs'
+import {submitFields} from './child_options.mjs'
+import {trackCombinators, trackWaits} from './child_waits.mjs'
 import {describe, permanentError} from './errors.mjs'
 import {Run, sendRequest} from './run.mjs'
 
 /** Minimum interval between progress updates. */
 const PROGRESS_INTERVAL_MS = 200
+/** sdk/child_jobs.py explains these. */
+const MAX_BATCH_NAME_LENGTH = 200
+const BATCH_SIZE = 100
+/** The size of the inputs in one request of `startChildren`, in characters. A larger input is sent alone. */
+const MAX_BATCH_LENGTH = 256 * 1024
 /** The name of the step that is running in this context. */
 const currentStep = new AsyncLocalStorage()
 
@@ -23,17 +30,44 @@ const awaitableLater = (operation) => (...parameters) => {
   return promise
 }
 
-/** A replacer for JSON.stringify that reports objects such as Map and Response, which become {}. */
-const warnOfLostContent = (name) => (_, value) => {
-  const type = value?.[Symbol.toStringTag]
-  if (type && typeof value === 'object' && !Object.keys(value).length) {
-    console.warn(`funker: the step '${name}' returns a ${type}, which is stored as {}. Return JSON values`)
+/** Describes how JSON changes a value, given what its `toJSON` has returned. Returns undefined if it doesn't. */
+function changeOf(original, converted) {
+  const type = typeof original
+  if (type === 'undefined' || type === 'function' || type === 'symbol') return `each ${type} value is dropped, or becomes null`
+  if (type === 'number' && !Number.isFinite(original)) return `${original} becomes null`
+  if (type !== 'object' || original === null) return undefined
+  const isPlain = [Object.prototype, Array.prototype, null].includes(Object.getPrototypeOf(original))
+  if (isPlain && original === converted) return undefined
+  const name = original.constructor?.name || 'object'
+  if (typeof converted !== 'object' || converted === null) return `each ${name} becomes ${converted === null ? 'null' : `a ${typeof converted}`}`
+  return `each ${name} becomes ${Object.keys(converted).length ? 'a plain object' : '{}'}`
+}
+
+/** Returns a replacer for JSON.stringify that reports the changes to a step's result. */
+const reportChanges = (name, warnOnce) => function replacer(key, converted) {
+  const change = changeOf(this[key], converted)
+  if (change) warnOnce(change, `the result of the step '${name}' is stored as JSON, so ${change}, also in the first run. Return JSON values`)
+  return converted
+}
+
+/** Splits the requests of `startChildren`, so that each part fits into a request. */
+function splitBySize(jobs) {
+  const parts = [[]]
+  let length = 0
+  for (const job of jobs) {
+    const jobLength = JSON.stringify(job).length
+    if (length && length + jobLength > MAX_BATCH_LENGTH) {
+      parts.push([])
+      length = 0
+    }
+    parts.at(-1).push(job)
+    length += jobLength
   }
-  return value
+  return parts
 }
 
 /** Runs a step's function, and returns its `value` or its `failure`. */
-async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
+async function outcomeOf(name, work, {scope, timeoutS, noRetry = [], warnOnce}) {
   const controller = new AbortController()
   let timer
   let value
@@ -52,7 +86,7 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = []}) {
     clearTimeout(timer)
   }
   try {
-    return {value: JSON.parse(JSON.stringify(value ?? null, warnOfLostContent(name)))}
+    return {value: JSON.parse(JSON.stringify(value ?? null, reportChanges(name, warnOnce)))}
   } catch (error) {
     return {failure: {message: `its result isn't a JSON value (${error.message})`, permanent: true, has_run: true}}
   }
@@ -73,6 +107,7 @@ function resultOf(name, {failure, value, body, content_type: contentType}) {
 export function workflowOf(call) {
   const activity = new Activity()
   const run = call.jobId ? new Run(call, activity) : undefined
+  const warnedTopics = new Set()
   let previousStep
   let progressSentAt = 0
   let delayedProgress // the timer of an update that came too early
@@ -81,26 +116,69 @@ export function workflowOf(call) {
     if (!run || currentStep.getStore()) throw permanentError('Error', `only a job can ${action}, and not within a step`)
   }
 
-  async function step(name, work, {noRetry, ...options} = {}) {
+  function warnOnce(topic, text) {
+    if (!warnedTopics.has(topic)) console.warn(`funker: ${text}`)
+    warnedTopics.add(topic)
+  }
+
+  function warnOfUnknown(action, options) {
+    for (const option of Object.keys(options)) warnOnce(`${action} ${option}`, `${action} has no option ${option}, and ignores it`)
+  }
+
+  function submittedId({id, warnings = []}) {
+    for (const text of warnings) warnOnce(text, text)
+    return id
+  }
+
+  function stopJob(message) {
+    run.stop(permanentError('Error', message))
+    return never()
+  }
+
+  function reachChild(name, id) {
+    const operation = {name: `result of ${name}`, kind: 'child', fields: {child: id}}
+    const ended = run.reach(operation)
+    trackCombinators()
+    const result = awaitableLater(async () => {
+      const entry = await ended
+      return entry.omitted ? stopJob(entry.omitted) : resultOf(operation.name, entry)
+    })
+    return {id, result: () => trackWaits(result(), operation)}
+  }
+
+  async function step(name, work, {no_retry: noRetryAlias, noRetry: classes = noRetryAlias, ...options} = {}) {
     if (run?.isClosed) await never()
     const scope = call.jobId || call.callId
     if (currentStep.getStore()) return work({signal: new AbortController().signal, idempotencyKey: `${scope}:${currentStep.getStore()}`})
-    if (!run) return resultOf(name, await outcomeOf(name, work, {scope}))
+    if (!run) return resultOf(name, await outcomeOf(name, work, {scope, warnOnce}))
     previousStep = name
+    const noRetry = [classes ?? []].flat().filter((type) => type?.prototype)
+    if (noRetry.length < [classes ?? []].flat().length) warnOnce('noRetry', `noRetry of the step '${name}' needs error classes`)
+    for (const [option, value] of Object.entries(options)) {
+      if (value == null) delete options[option]
+      else if (typeof value === 'number' && !Number.isFinite(value)) options[option] = String(value) // JSON would send null
+    }
     // Bound, so that the function runs in the context of the branch that has reached the step.
-    const execute = AsyncResource.bind((timeoutS) => unwatched(() => outcomeOf(name, work, {scope, timeoutS, noRetry})))
+    const execute = AsyncResource.bind((timeoutS) => {
+      if (1000 * timeoutS > call.timeoutMs) {
+        warnOnce('timeout', `the step '${name}' has a timeout of ${timeoutS}s, but its call ends after ${call.timeoutMs / 1000}s. Raise the function's \`--timeout\``)
+      }
+      return unwatched(() => outcomeOf(name, work, {scope, timeoutS, noRetry, warnOnce}))
+    })
     return resultOf(name, await run.reach({name, kind: 'step', fields: {options}, execute}))
   }
 
   const steps = {
     step,
-    async sleep(until, {name} = {}) {
+    async sleep(until, {name, ...unknown} = {}) {
       requireJob('sleep')
+      warnOfUnknown('sleep', unknown)
       const generatedName = previousStep ? `sleep after ${previousStep}`.slice(0, 240) : 'sleep'
       await run.reach({name: name || generatedName, kind: 'sleep', fields: {until}, isUnnamed: !name})
     },
-    async waitFor(name, {within} = {}) {
+    async waitFor(name, {within, ...unknown} = {}) {
       requireJob('wait')
+      warnOfUnknown('waitFor', unknown)
       if (within == null) throw permanentError('TypeError', `waitFor('${name}') needs a time limit, such as {within: '14d'}`)
       previousStep = name
       const entry = await run.reach({name, kind: 'wait', fields: {until: within}})
@@ -109,11 +187,33 @@ export function workflowOf(call) {
     },
     async startChild(name, functionName, value = {}, options = {}) {
       requireJob('start a child job')
+      const fields = submitFields(options)
       const submit = ({idempotencyKey}) =>
-        sendRequest(call, {do: 'submit', function: functionName, value, idempotency_key: idempotencyKey, ...options}).then(({id}) => id)
-      const id = await step(name, submit, {idempotent: true})
-      const ended = run.reach({name: `result of ${name}`, kind: 'child', fields: {child: id}})
-      return {id, result: awaitableLater(async () => resultOf(`result of ${name}`, await ended))}
+        sendRequest(call, {do: 'submit', function: functionName, value, ...fields, idempotency_key: fields.idempotency_key || idempotencyKey}).then(submittedId)
+      return reachChild(name, await step(name, submit, {idempotent: true}))
+    },
+    async startChildren(name, functionName, values, options = {}) {
+      requireJob('start a child job')
+      if (name.length > MAX_BATCH_NAME_LENGTH) throw permanentError('RangeError', `the name of child jobs has more than ${MAX_BATCH_NAME_LENGTH} characters`)
+      const fields = submitFields(options)
+      if (fields.idempotency_key) throw permanentError('TypeError', "children can't share an idempotencyKey. Use startChild")
+      const inputs = [...values]
+      const children = []
+      for (let start = 0; start < inputs.length; start += BATCH_SIZE) {
+        const batch = inputs.slice(start, start + BATCH_SIZE)
+        const submit = async ({idempotencyKey}) => {
+          const jobs = batch.map((value, number) => ({function: functionName, value, ...fields, idempotency_key: `${idempotencyKey}:${number}`}))
+          const submitted = []
+          for (const part of splitBySize(jobs)) submitted.push(...await sendRequest(call, {do: 'submit_many', jobs: part}))
+          return submitted.map(submittedId)
+        }
+        const ids = await step(`${name} from ${start}`, submit, {idempotent: true})
+        if (ids.length !== batch.length) {
+          await stopJob(`the step '${name} from ${start}' has started ${ids.length} children, but this replay has ${batch.length} values for it. Read changing data in a step`)
+        }
+        children.push(...ids.map((id, number) => reachChild(`${name} ${start + number}`, id)))
+      }
+      return children
     },
     patched: (name) => run.patched(name),
     async progress(fraction, text = '') {
@@ -131,7 +231,7 @@ export function workflowOf(call) {
   }
 
   if (run) {
-    for (const name of ['step', 'waitFor', 'startChild']) steps[name] = awaitableLater(steps[name])
+    for (const name of ['step', 'waitFor', 'startChild', 'startChildren']) steps[name] = awaitableLater(steps[name])
   }
 
   async function runJob(handler, {hasSteps, hasPatches, isStreamed}) {

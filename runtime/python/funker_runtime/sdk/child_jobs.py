@@ -2,22 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Sequence
+import contextlib
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, cast
 
-from funker.client import functions
+from funker.client import functions, jobs, jobs_api
 from funker.client.call_encoding import NOTHING
+from funker.client.caller_settings import max_body
 from funker.client.functions import Function, Submission
 from funker.client.jobs import Job
-from funker.protocol.errors import FunctionError
+from funker.protocol.errors import FunctionError, FunkerError
 from funker_runtime.sdk import steps
 from funker_runtime.workflow import flows
+from funker_runtime.workflow.child_waits import ChildWait, awaiting_task
 from funker_runtime.workflow.flows import Call, Flow, Wait, drive, drive_async
 from funker_runtime.workflow.replay import Operation
 from funker_runtime.workflow.run import Run
 
 #: Leaves room for prefixes in the 255 characters of a step's name and of an idempotency key.
 MAX_NAME_LENGTH = 220
+#: The same for `start_children`, which appends numbers.
+MAX_BATCH_NAME_LENGTH = 200
+#: The number of children that one step of `start_children` submits. Journals depend on it.
+BATCH_SIZE = 100
+#: Allowance for the options of one job in a request, in bytes.
+OPTIONS_BYTES = 4096
 
 
 class ChildJob(Job):
@@ -38,7 +48,8 @@ class ChildJob(Job):
         return drive_async(self._result_flow()).__await__()
 
     def _result_flow(self) -> Flow:
-        yield from _first_flow([self])
+        with _waiting(self._run, ChildWait([self._operation], task=awaiting_task())):
+            yield from _first_flow([self])
         return (yield from steps.result_flow(self._run, self._operation))
 
 
@@ -56,6 +67,19 @@ def start_child(
     return cast("ChildJob", drive(_start_flow(name, function, value, kwargs)))
 
 
+def start_children(
+    name: str, function: str | Function | Submission, values: Iterable[Any], /
+) -> list[ChildJob]:
+    """Submit a job for each value exactly once, in batches. Faster than `start_child` in a loop.
+
+        children = funker.start_children("resize", "resize", [{"image": url} for url in urls])
+
+    A mapping is passed as keyword arguments, and any other value as the only argument. Each replay
+    must pass the same values in the same order.
+    """
+    return cast("list[ChildJob]", drive(_start_many_flow(name, function, [*values])))
+
+
 def wait_all(children: Iterable[ChildJob], /) -> list[Any]:
     """Suspend the job until all children have ended, and return their results in the same order.
 
@@ -66,7 +90,7 @@ def wait_all(children: Iterable[ChildJob], /) -> list[Any]:
 
 def wait_any(children: Iterable[ChildJob], /) -> ChildJob:
     """Suspend the job until one of the children has ended, and return the one that ended first."""
-    return cast("ChildJob", drive(_first_flow([*children])))
+    return cast("ChildJob", drive(_any_flow([*children])))
 
 
 async def start_child_async(
@@ -76,6 +100,13 @@ async def start_child_async(
     return cast("ChildJob", await drive_async(_start_flow(name, function, value, kwargs)))
 
 
+async def start_children_async(
+    name: str, function: str | Function | Submission, values: Iterable[Any], /
+) -> list[ChildJob]:
+    """See `funker.start_children`."""
+    return cast("list[ChildJob]", await drive_async(_start_many_flow(name, function, [*values])))
+
+
 async def wait_all_async(children: Iterable[ChildJob], /) -> list[Any]:
     """See `funker.wait_all`."""
     return cast("list[Any]", await drive_async(_all_flow([*children])))
@@ -83,7 +114,7 @@ async def wait_all_async(children: Iterable[ChildJob], /) -> list[Any]:
 
 async def wait_any_async(children: Iterable[ChildJob], /) -> ChildJob:
     """See `funker.wait_any`."""
-    return cast("ChildJob", await drive_async(_first_flow([*children])))
+    return cast("ChildJob", await drive_async(_any_flow([*children])))
 
 
 def _start_flow(
@@ -92,36 +123,113 @@ def _start_flow(
     run: Run = yield from steps.workflow_flow("start a child job")
     if len(name) > MAX_NAME_LENGTH:
         raise ValueError(f"the name of a child job has more than {MAX_NAME_LENGTH} characters")
-    target = functions.function(function) if isinstance(function, str) else function
-    submission = target if isinstance(target, Submission) else target.later()
+    submission = _submission(function)
 
     def submit() -> str:
         key = submission.options.get("idempotency_key") or steps.idempotency_key()
-        keyed = submission._replace(options={**submission.options, "idempotency_key": key})
-        return keyed.submit(value, **kwargs).id
+        return _with_key(submission, key).submit(value, **kwargs).id
 
-    policy = steps.Step(name, retries=5, idempotent=True, no_retry=(TypeError, FunctionError))
-    id = yield from steps.step_flow(policy, Call(submit, is_blocking=True))
+    id = yield from steps.step_flow(_submit_policy(name), Call(submit, is_blocking=True))
+    return _reach(run, name, id)
+
+
+def _start_many_flow(name: str, function: str | Function | Submission, values: list[Any]) -> Flow:
+    run: Run = yield from steps.workflow_flow("start a child job")
+    if len(name) > MAX_BATCH_NAME_LENGTH:
+        raise ValueError(f"the name of child jobs has more than {MAX_BATCH_NAME_LENGTH} characters")
+    submission = _submission(function)
+    if submission.options.get("idempotency_key"):
+        raise TypeError("children can't share an idempotency_key. Use `funker.start_child`")
+    children = []
+    for start in range(0, len(values), BATCH_SIZE):
+        batch = values[start : start + BATCH_SIZE]
+        step_name = f"{name} from {start}"
+        call = Call(partial(_submit_batch, submission, batch), is_blocking=True)
+        ids = yield from steps.step_flow(_submit_policy(step_name), call)
+        if len(ids) != len(batch):
+            message = (
+                f"the step {step_name!r} has started {len(ids)} children, but this replay has "
+                f"{len(batch)} values for it. Read changing data in a step"
+            )
+            yield from steps.stop_flow(run, FunkerError(message))
+        children += [_reach(run, f"{name} {number}", id) for number, id in enumerate(ids, start)]
+    return children
+
+
+def _submit_batch(submission: Submission, values: list[Any]) -> list[str]:
+    """Submit the jobs of one step in as few requests as their size allows, and return their IDs."""
+    groups: list[list[Any]] = [[]]
+    size = 0
+    for number, value in enumerate(values):
+        request = _with_key(submission, f"{steps.idempotency_key()}:{number}")._request(value, {})
+        request_size = len(request["body"]) + OPTIONS_BYTES
+        if groups[-1] and size + request_size > max_body():
+            groups.append([])
+            size = 0
+        groups[-1].append(request)
+        size += request_size
+    replies = [jobs.send_jobs_request(jobs_api.submit_many(group)) for group in groups]
+    return [jobs.submitted(job).id for reply in replies for job in reply]
+
+
+def _submission(function: str | Function | Submission) -> Submission:
+    target = functions.function(function) if isinstance(function, str) else function
+    return target if isinstance(target, Submission) else target.later()
+
+
+def _with_key(submission: Submission, key: str) -> Submission:
+    return submission._replace(options={**submission.options, "idempotency_key": key})
+
+
+def _submit_policy(name: str) -> steps.Step:
+    return steps.Step(name, retries=5, idempotent=True, no_retry=(TypeError, FunctionError))
+
+
+def _reach(run: Run, name: str, id: str) -> ChildJob:
     # Reached at once, so that the outcome is kept even if the workflow asks for it weeks later.
     operation = Operation(f"result of {name}", "child", child=id)
     run.reach(operation)
     return ChildJob(id, run, operation)
 
 
-def _first_flow(children: Sequence[ChildJob]) -> Flow:
-    run: Run = yield from steps.workflow_flow("wait for a child job")
+@contextlib.contextmanager
+def _waiting(run: Run, wait: ChildWait) -> Iterator[None]:
+    run.child_waits[id(wait)] = wait
+    try:
+        yield
+    finally:
+        del run.child_waits[id(wait)]
+
+
+def _operations(children: Sequence[ChildJob]) -> list[Operation]:
     if not children or not all(isinstance(child, ChildJob) for child in children):
         raise TypeError("expected one or more jobs from `funker.start_child`")
-    yield Wait(run, [child._operation for child in children])
+    return [child._operation for child in children]
+
+
+def _first_flow(children: Sequence[ChildJob]) -> Flow:
+    """Return the child that ends first. The caller must be `_waiting` for the children."""
+    run: Run = yield from steps.workflow_flow("wait for a child job")
+    yield Wait(run, _operations(children))
     if run.is_closed:
         flows.unwind(run)
     ended = [child for child in children if child._operation.is_delivered]
     return min(ended, key=lambda child: (child._operation.entry or {})["sequence"])
 
 
+def _any_flow(children: Sequence[ChildJob]) -> Flow:
+    run: Run = yield from steps.workflow_flow("wait for a child job")
+    with _waiting(run, ChildWait(_operations(children))):
+        return (yield from _first_flow(children))
+
+
 def _all_flow(children: Sequence[ChildJob]) -> Flow:
-    for child in children:
-        yield from _first_flow([child])
+    if not children:
+        return []
+    run: Run = yield from steps.workflow_flow("wait for a child job")
+    with _waiting(run, ChildWait(_operations(children), needs_all=True)):
+        for child in children:
+            yield from _first_flow([child])
     results = []
     for child in children:
         results.append((yield from steps.result_flow(child._run, child._operation)))  # noqa: PERF401

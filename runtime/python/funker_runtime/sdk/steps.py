@@ -20,9 +20,10 @@ from weakref import WeakKeyDictionary
 from funker.client import call_context, jobs_api
 from funker.client.call_encoding import decode_value
 from funker.protocol.errors import CallError, FunctionError, FunkerError
+from funker.protocol.messages import STEP_VALUE
 from funker_runtime.codec import error_report
 from funker_runtime.codec.errors import permanent
-from funker_runtime.sdk import step_values
+from funker_runtime.sdk import json_changes, step_values
 from funker_runtime.sdk.throttle import Throttle
 from funker_runtime.workflow import flows
 from funker_runtime.workflow import run as workflow_run
@@ -60,9 +61,10 @@ class Step(NamedTuple):
         funker.step(funker.Step("charge", retries=5, no_retry=CardDeclined), charge, order)
 
     - `retries`: how often to retry the step after an exception. Defaults to the job's retries.
-    - `backoff`: the delay before the first retry is at most this, and doubles with each retry.
+    - `backoff`: the delay before the first retry is at most this. That bound doubles with each
+      retry, up to a minute, or up to `backoff` if that is longer.
     - `timeout`: how long each attempt may run. A coroutine is cancelled. An ordinary function runs
-      in a thread, which is abandoned.
+      in a thread, which is abandoned. The call's timeout applies, too.
     - `idempotent`: the step may run again after a crash or a timeout. Defaults to the job's option.
     - `no_retry`: the exception classes that fail the step at once.
     """
@@ -179,6 +181,11 @@ def step_flow(name: str | Step, call: Call) -> Flow:
         for option in ("retries", "backoff", "timeout", "idempotent")
         if (value := getattr(policy, option)) is not None
     }
+    try:
+        _is_final(Exception(), policy)
+    except TypeError:
+        run.warn_once("no_retry", f"`no_retry` of the step {policy.name!r} needs exception classes")
+        policy = policy._replace(no_retry=())
     operation = Operation(policy.name, "step", options=options)
     run.reach(operation)
     outcome = None
@@ -189,6 +196,12 @@ def step_flow(name: str | Step, call: Call) -> Flow:
                 break
             assert operation.entry is not None
             timed_call = call._replace(run=run, timeout_s=operation.entry["timeout"])
+            if (timed_call.timeout_s or 0.0) > run.timeout_s:
+                run.warn_once(
+                    "timeout",
+                    f"the step {policy.name!r} has a timeout of {timed_call.timeout_s:g}s, but its "
+                    f"call ends after {run.timeout_s:g}s. Raise the function's `--timeout`",
+                )
             try:
                 outcome = yield from _outcome(policy, timed_call)
             except BaseException:
@@ -198,6 +211,11 @@ def step_flow(name: str | Step, call: Call) -> Flow:
         run.cancel(operation)
         raise
     return (yield from result_flow(run, operation))
+
+
+def _is_final(error: Exception, policy: Step) -> bool:
+    classes = policy.no_retry
+    return isinstance(error, tuple(classes) if isinstance(classes, list | set) else classes)
 
 
 def _outcome(policy: Step, call: Call) -> Flow:
@@ -211,7 +229,7 @@ def _outcome(policy: Step, call: Call) -> Flow:
             "failure": {"message": message, "exception_type": "TimeoutError", "timed_out": True}
         }
     except Exception as error:  # noqa: BLE001 - a step can raise anything
-        is_final = {"permanent": True} if isinstance(error, policy.no_retry) else {}
+        is_final = {"permanent": True} if _is_final(error, policy) else {}
         return {"failure": error_report.describe(error) | is_final}
     finally:
         _current_step.reset(token)
@@ -225,6 +243,12 @@ def _outcome(policy: Step, call: Call) -> Flow:
         message = f"its result can't be stored: {error.message}. {error.hint}".strip(". ")
         failure = {"message": message, "exception_type": "TypeError", "permanent": True}
         return {"failure": failure | {"has_run": True}}
+    if call.run and content_type != STEP_VALUE and (change := json_changes.first_change(returned)):
+        call.run.warn_once(
+            change,
+            f"the result of the step {policy.name!r} is stored as JSON, so {change}, also in the "
+            "first run. Return JSON values",
+        )
     return {"content_type": content_type, "body": body}
 
 
@@ -267,12 +291,19 @@ def result_flow(run: Run, operation: Operation) -> Flow:
         raise _step_failed(operation.name, entry["failure"])
     if "value" in entry:
         return entry["value"]
-    try:
-        decode = step_values.decode if operation.kind == "step" else decode_value
-        return decode(entry["content_type"], b64decode(entry["body"]))
-    except FunkerError as error:  # the step hasn't failed, so the handler must not react
-        message = f"the result of the step {operation.name!r} can't be read: {error.message}"
-        run.stop(FunkerError(f"{message}. {error.hint}".strip()))
+    if not (message := entry.get("omitted")):
+        try:
+            decode = step_values.decode if operation.kind == "step" else decode_value
+            return decode(entry["content_type"], b64decode(entry["body"]))
+        except FunkerError as error:
+            message = f"the result of the step {operation.name!r} can't be read: {error.message}"
+            message = f"{message}. {error.hint}".strip()
+    yield from stop_flow(run, FunkerError(message))  # the step hasn't failed
+
+
+def stop_flow(run: Run, error: FunkerError) -> Flow:
+    """End the call with an error that the handler can't catch."""
+    run.stop(error)
     yield Wait(run, [])
     flows.unwind(run)
 

@@ -3,6 +3,7 @@
 replay          decides which outcome the handler sees next, and which steps may begin
 patches         decides the answers of `funker.patched`
 run             one execution of a handler: talks to the job service, and suspends the job
+child_waits     tells the job service which children a suspended handler waits for
 flows           runs the logic of an operation in a thread or in a task
 branches        whether the handler's threads can make progress
 tasks           whether the handler's asyncio tasks can make progress

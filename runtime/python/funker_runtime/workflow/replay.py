@@ -5,8 +5,11 @@ node/replay.mjs has the same rules, and docs/internals/workflows.md explains the
 
 from __future__ import annotations
 
+import heapq
+import itertools
 import math
 import re
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -46,15 +49,24 @@ class Operation:
         self.is_cancelled = False
 
 
+#: An operation with its `_outcome_order`, and its place in the order of arrival.
+_Outcome = tuple[tuple[float, float], int, Operation]
+
+
 class Replay:
-    """The state of one run of a handler. Not thread-safe."""
+    """The state of one run of a handler. Not thread-safe.
+
+    Queues are `OrderedDict`s, because iterating over a `dict` also visits its deleted items.
+    """
 
     def __init__(self, job_id: str) -> None:
         self._job_id = job_id
         #: All operations that the handler has reached, by the names that it gave them.
         self.reached: dict[str, Operation] = {}
         #: The operations that are neither delivered nor cancelled.
-        self.open: dict[str, Operation] = {}
+        self.open: dict[str, Operation] = OrderedDict()
+        #: Those of them that may have a `due_at`. A child job has none.
+        self.timed: dict[str, Operation] = OrderedDict()
         #: Name, sequence number and cancellation of the outcomes that aren't recorded yet.
         self.seen: list[tuple[str, int, bool]] = []
         self._entries: dict[str, Entry] = {}
@@ -67,8 +79,11 @@ class Replay:
         self._blockers: dict[str, Entry] = {}
         #: Open operations with an outcome that has no place in the recorded order.
         self._finished: dict[str, Operation] = {}
+        #: Heaps of the finished operations, by `_is_unordered`. They may have outdated items.
+        self._outcomes: dict[bool, list[_Outcome]] = {False: [], True: []}
+        self._arrivals = itertools.count()
         #: Open operations that need a request to begin, now or after a backoff.
-        self._unbegun: dict[str, Operation] = {}
+        self._unbegun: dict[str, Operation] = OrderedDict()
         self._last_sequence = 0
         self._passed = 0
 
@@ -84,10 +99,10 @@ class Replay:
                 self._early_signals.add(entry["name"])
         ordered = [entry for entry in self._entries.values() if entry["begun_after"] is not None]
         ordered.sort(key=lambda entry: entry["sequence"])
-        self._expected = {entry["name"]: entry for entry in ordered if entry["sequence"]}
+        self._expected = OrderedDict((each["name"], each) for each in ordered if each["sequence"])
         ordered.sort(key=lambda entry: (entry["begun_after"], entry["position"]))
-        self._missing = {entry["name"]: entry for entry in ordered}
-        self._blockers = dict(self._missing)
+        self._missing = OrderedDict((entry["name"], entry) for entry in ordered)
+        self._blockers = OrderedDict(self._missing)
         for operation in self.reached.values():
             self._attach(operation)
             if operation.is_cancelled:
@@ -102,6 +117,8 @@ class Replay:
         operation.begun_after = self._last_sequence
         operation.passed = self._passed
         self.open[name] = self._unbegun[name] = operation
+        if operation.kind != "child":
+            self.timed[name] = operation
         self._missing.pop(name, None)
         self._blockers.pop(name, None)
         if (entry := self._entries.get(name)) is None:
@@ -113,7 +130,7 @@ class Replay:
         if _has_outcome(entry):
             del self._unbegun[name]
             if name not in self._expected and not entry["is_cancelled"]:
-                self._finished[name] = operation
+                self._finish(operation)
         elif entry["kind"] != "step" and entry["begun_after"] is not None:
             del self._unbegun[name]
 
@@ -125,10 +142,15 @@ class Replay:
         operation.due_at = math.inf if entry["due_in"] is None else now + entry["due_in"]
         if _has_outcome(entry):
             self._unbegun.pop(operation.name, None)
-            self._finished[operation.name] = operation
+            self._finish(operation)
         elif (entry["kind"], entry["state"]) == ("step", "waiting"):
             self._unbegun[operation.name] = operation
         return operation
+
+    def _finish(self, operation: Operation) -> None:
+        self._finished[operation.name] = operation
+        outcome = (_outcome_order(operation), next(self._arrivals), operation)
+        heapq.heappush(self._outcomes[_is_unordered(operation)], outcome)
 
     @property
     def is_live(self) -> bool:
@@ -154,9 +176,12 @@ class Replay:
         return operation
 
     def _next_outcome(self) -> Operation | None:
-        is_live = self.is_live
-        if ready := [each for each in self._finished.values() if is_live or _is_unordered(each)]:
-            return min(ready, key=_outcome_order)
+        heaps = [*self._outcomes.values()] if self.is_live else [self._outcomes[True]]
+        for heap in heaps:
+            while heap and heap[0][2].name not in self._finished:
+                heapq.heappop(heap)
+        if firsts := [heap[0] for heap in heaps if heap]:
+            return min(firsts)[2]
         expected = self._next_expected()
         if expected is None or expected["is_cancelled"] or self._blocker():
             return None
@@ -187,7 +212,7 @@ class Replay:
             self._record(operation)
 
     def _close(self, operation: Operation) -> None:
-        for operations in (self.open, self._finished, self._unbegun, self._expected):
+        for operations in (self.open, self.timed, self._finished, self._unbegun, self._expected):
             operations.pop(operation.name, None)
 
     def _record(self, operation: Operation) -> None:

@@ -31,6 +31,7 @@ from funker_runtime.codec.errors import permanent
 from funker_runtime.invocation import handler, worker_link
 from funker_runtime.settings import call_timeout_ms
 from funker_runtime.workflow.branches import Branches, call_in_loop
+from funker_runtime.workflow.child_waits import ChildWait, pause_body
 from funker_runtime.workflow.patches import Patches
 from funker_runtime.workflow.replay import Entry, Operation, Replay
 
@@ -63,7 +64,9 @@ class Run:
         self.job_id: str = job.call["job"]
         self.token = os.urandom(8).hex()
         self.branches = Branches(job)
-        timeout_s = call_timeout_ms(job.call) / 1000
+        #: The branches' current waits for children, by `id`.
+        self.child_waits: dict[int, ChildWait] = {}
+        self.timeout_s = timeout_s = call_timeout_ms(job.call) / 1000
         self._handoff_at = job.started_at + job.call.get("handoff_s", timeout_s * HANDOFF_FRACTION)
         self._deadline = job.started_at + timeout_s * FORCED_SUSPENSION_FRACTION
         self._replay = Replay(self.job_id)
@@ -85,8 +88,10 @@ class Run:
         self._polled_at = 0.0
         #: Once the handler has failed or must stop, only the running steps may still finish.
         self._is_draining = False
+        self._has_pages = True
         self._error: FunkerError | None = None
         self._closed = threading.Event()
+        self._warned_topics: set[str] = set()
 
     @property
     def is_closed(self) -> bool:
@@ -202,6 +207,13 @@ class Run:
             with contextlib.suppress(KeyError, ValueError):
                 self._waiters[operation].remove(wake)
 
+    def warn_once(self, topic: str, text: str) -> None:
+        """Write a warning to the log, unless this call has had one on the topic."""
+        if topic not in self._warned_topics:
+            self._warned_topics.add(topic)
+            with contextlib.suppress(OSError, ValueError):
+                print(f"warning: {text}.", file=sys.stderr, flush=True)
+
     def take_turn(self, operation: Operation) -> bool:
         """Return whether the caller must now run the step's function."""
         with self._changed:
@@ -316,11 +328,22 @@ class Run:
             self.job.task.cancel()
 
     def _load(self) -> None:
-        journal = self._request(jobs_api.load_journal(self.job_id, run=self.token))
+        try:
+            page = self._request(jobs_api.load_journal(self.job_id, run=self.token, after=""))
+        except FunkerError as error:
+            if "after: no such setting" not in error.message:
+                raise
+            # Needed until 0.3: earlier controllers have no pages.
+            self._has_pages = False
+            page = self._request(jobs_api.load_journal(self.job_id, run=self.token))
+        entries = page["steps"]
+        while after := page.get("next"):
+            page = self._request(jobs_api.load_journal(self.job_id, run=self.token, after=after))
+            entries += page["steps"]
         with self._changed:
             self._polled_at = time.monotonic()
-            self._replay.load(journal["steps"], self._polled_at)
-            self._patches = Patches(journal.get("patches"))
+            self._replay.load(entries, self._polled_at)
+            self._patches = Patches(page.get("patches"))
         self._load_ended.set()
 
     def _advance(self) -> None:
@@ -348,9 +371,8 @@ class Run:
                 return
             may_send = replay.is_live and self._error is None
             has_cancelled = replay.has_cancelled
-            poll_at = (
-                self._next_poll() if may_send and not (is_draining or is_handoff) else math.inf
-            )
+            may_poll = may_send and not (begin or is_draining or is_handoff)
+            poll_at = self._next_poll() if may_poll else math.inf
             is_waiting = bool(replay.open) and not self._running
             is_ending = (is_draining or is_handoff) and not self._running
         if begin or now >= poll_at or (may_send and has_cancelled):
@@ -365,9 +387,10 @@ class Run:
                 self._changed.wait_for(lambda: self._version != version, timeout_s)
 
     def _next_poll(self) -> float:
-        waiting = [each for each in self._replay.open.values() if each not in self._running]
-        interval_end = self._polled_at + POLL_INTERVAL_S if waiting else math.inf
-        first_due = min((operation.due_at for operation in waiting), default=math.inf)
+        is_waiting = any(each not in self._running for each in self._replay.open.values())
+        interval_end = self._polled_at + POLL_INTERVAL_S if is_waiting else math.inf
+        timed = (each for each in self._replay.timed.values() if each not in self._running)
+        first_due = min((operation.due_at for operation in timed), default=math.inf)
         return min(interval_end, max(first_due, self._polled_at + IDLE_CHECK_INTERVAL_S))
 
     def _exchange(self, begin: list[dict[str, Any]]) -> None:
@@ -376,7 +399,12 @@ class Run:
             seen, self._replay.seen = self._replay.seen, []
             patches = self._patches.take_unrecorded() if self._patches else None
         request = jobs_api.update_journal(
-            self.job_id, run=self.token, seen=seen, begin=begin, patches=patches
+            self.job_id,
+            has_pages=self._has_pages,
+            run=self.token,
+            seen=seen,
+            begin=begin,
+            patches=patches,
         )
         entries = self._request(request, is_optional=True)["steps"]
         with self._changed:
@@ -395,12 +423,17 @@ class Run:
             if not self._replay.is_live:
                 self._replay.unblock()
                 return
-            names = "\n".join(self._replay.open)
+            is_forced = time.monotonic() >= self._deadline
+            operations = self._replay.open
+            if is_forced:  # an active branch may be about to wait for any child
+                body = "\n".join(operations)
+            else:
+                body = pause_body(operations.values(), [*self.child_waits.values()])
             is_recorded = not self._replay.seen
         if not is_recorded:
             self._exchange([])
             return
-        if time.monotonic() >= self._deadline:
+        if is_forced:
             _warn(
                 "code outside of steps kept it from being suspended until now. Move it into steps"
             )
@@ -409,7 +442,7 @@ class Run:
                 "an asyncio timeout or sleep outlasts the call, and restarts when the job resumes. "
                 "Use `funker.aio.sleep`, or `within=` of `wait_for`"
             )
-        self._end(names)
+        self._end(body)
 
     def _end(self, suspended_on: str | None) -> None:
         """Close the run. Suspends the job if `suspended_on` has the body of a pause."""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from funker.jobs.queue import journal, serialize, step_rows, steps
+from funker.jobs.queue.children import child_waits, result_sizes
 from funker.jobs.queue.journal import Reached, Seen
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
-from funker.protocol.messages import Error
+from funker.protocol.messages import JSON, Error
 from tests.unit.jobs.queue.test_steps import LOST, NOW, answer, end, job, take  # noqa: F401
 from tests.unit.jobs.queue.test_store import begun
 
@@ -82,3 +83,118 @@ def test_steps_without_a_journal_get_the_order_of_their_positions(store: Store, 
         step.name: (step.begun_after, step.sequence) for step in step_rows.of_job(store, job.id)
     }
     assert order == {"charge": (0, 1), "in a branch": (None, 0), "approved": (1, 0)}
+
+
+def start_children(store: Store, parent: Job, count: int) -> list[Job]:
+    children = store.begin(store.add([NewJob("part", parent="1d" * 16)] * count, NOW), NOW, {})
+    reached = [Reached(str(n), "child", 0, child=child.id) for n, child in enumerate(children)]
+    journal.update(store, parent, NOW, "a", [], reached)
+    return children
+
+
+def succeed(store: Store, child: Job, body: bytes = b"7") -> None:
+    store.end(child, Transition(State.DONE, answer=body, answer_type=JSON), NOW)
+
+
+def test_a_group_resumes_its_parent_with_its_last_child(store: Store, job: Job) -> None:  # noqa: F811
+    first, last, _ = start_children(store, job, 3)
+    end(store, job, '0\n1\n2\n\t{"version": 1, "groups": ["all:0", "all:0", "none"]}')
+    succeed(store, first)
+    assert serialize.describe(store.get(job.id))["says"] == "waits for 2 child jobs"
+    assert store.get(job.id).due_at > NOW + 86400
+    succeed(store, last)
+    assert store.get(job.id).due_at == NOW
+
+
+@pytest.mark.parametrize("groups", ["", "\n\t{", '\n\t{"version": 2}', "\n\t[]"])
+def test_children_without_a_group_share_a_replay(store: Store, job: Job, groups: str) -> None:  # noqa: F811
+    first, _, _ = start_children(store, job, 3)
+    end(store, job, f"0\n1\n2{groups}")
+    succeed(store, first)
+    assert store.get(job.id).due_at == NOW + 2 * child_waits.DELAY_PER_OPEN_CHILD_S
+
+
+def test_a_child_whose_result_is_too_large_is_done(store: Store, job: Job, monkeypatch) -> None:  # noqa: F811
+    monkeypatch.setattr(result_sizes, "MAX_CHILD_RESULT_BYTES", 3)
+    for child in start_children(store, job, 2):
+        succeed(store, child, b"12")
+    first, second = (step_rows.find(store, job.id, name).to_json() for name in "01")
+    assert (first["value"], second["state"]) == (12, "done")
+    assert "would total 4 bytes, the limit is 3" in second["omitted"]
+    assert answer(store, job, "1", b"5")
+    assert step_rows.find(store, job.id, "1").to_json()["value"] == 5
+
+
+def test_pages_have_each_step_once(store: Store, job: Job) -> None:  # noqa: F811
+    for child in start_children(store, job, 5):
+        succeed(store, child, bytes(step_rows.PAGE_BYTES // 3))
+    pages, after = [], ""
+    while after or not pages:
+        page, after = journal.load_page(store, job, NOW, "b", after)
+        pages.append(sorted(step.name for step in page))
+    assert pages == [["0", "1"], ["2", "3"], ["4"]]
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_runtime_without_pages_gets_the_results_that_fit(
+    store: Store,
+    job: Job,  # noqa: F811
+    is_running: bool,
+) -> None:
+    *large, small = start_children(store, job, 8)
+    for child in large:
+        succeed(store, child, bytes(steps.MAX_RESULT_BYTES // 3))
+    succeed(store, small)
+    seen = []
+    while is_running and (news := journal.update(store, job, NOW, "a", seen, [], has_pages=False)):
+        assert all(step.state == State.DEAD for step in news if step.name in "3456")
+        seen += [Seen(step.name, n) for n, step in enumerate(news, len(seen) + 1)]
+    loaded = sorted(journal.load(store, job, NOW, "b"), key=lambda step: step.name)
+    assert [step.state for step in loaded] == [State.DONE] * 3 + [State.DEAD] * 4 + [State.DONE]
+    assert sum(len(step.answer or b"") for step in loaded) <= steps.MAX_RESULT_BYTES
+    assert "is done, but" in loaded[3].error
+
+
+def test_the_number_of_steps_is_limited(store: Store, job: Job, monkeypatch) -> None:  # noqa: F811
+    monkeypatch.setattr(steps, "MAX_STEPS", 2)
+    start_children(store, job, 2)
+    with pytest.raises(steps.StepRefused, match="'third' can't begin: a job may have 2 steps"):
+        journal.update(store, job, NOW, "a", [], [Reached("third", "step", 0)])
+
+
+def test_the_cost_of_a_step_is_independent_of_the_steps_before_it(tmp_path) -> None:
+    """Counts the instructions of SQLite's virtual machine."""
+    store = Store(str(tmp_path / "jobs.db"))
+    with store.transaction() as connection:
+        (parent,) = store.begin(store.add([NewJob("whole")], NOW), NOW, {})
+        instructions = []
+        connection.connection.set_progress_handler(lambda: instructions.append(1), 1)
+        costs = []
+        for number in range(1, 200):
+            (id,) = store.add([NewJob("part")], NOW)
+            instructions.clear()
+            seen = [Seen(str(number - 1), number - 1)] if number > 1 else []
+            reached = [Reached(str(number), "step", 0), Reached(id, "child", 0, child=id)]
+            journal.update(store, parent, NOW, "a", seen, reached)
+            answer(store, parent, str(number))
+            costs.append(len(instructions))
+    store.close()
+    assert costs[-1] < 1.1 * costs[5]
+
+
+@pytest.mark.parametrize("backoff_s", [600, 86400])
+def test_a_long_backoff_is_not_capped(store: Store, job: Job, backoff_s: int) -> None:  # noqa: F811
+    names = [str(number) for number in range(20)]
+    options = {"retries": 1, "backoff": backoff_s}
+    reached = [Reached(name, "step", 0, options=options) for name in names]
+    journal.update(store, job, NOW, "a", [], reached)
+    failed = [steps.fail(store, job, NOW, name=name, run="a", failure={}) for name in names]
+    assert backoff_s / 4 < max(step.until for step in failed) - NOW < backoff_s
+
+
+@pytest.mark.parametrize(("part", "state"), [("result", State.LOST), ("body", State.DEAD)])
+def test_a_job_whose_result_is_too_large_has_run(store: Store, job: Job, part, state) -> None:  # noqa: F811
+    message = f"the {part} has 9 bytes, the limit is 8"
+    ended = end(store, job, Error(code="payload_too_large", message=message))
+    assert ended.state == state
+    assert ("the job has run, but" in ended.error) == (state == State.LOST)

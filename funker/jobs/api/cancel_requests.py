@@ -1,0 +1,135 @@
+"""The `funker.jobs` requests that cancel jobs."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+
+from pydantic import Field
+
+from funker.jobs.api.context import (
+    JobsContext,
+    JobsRequest,
+    NoSuchJob,
+    SingleJobRequest,
+    in_batches,
+)
+from funker.jobs.queue import callbacks, descendants, serialize
+from funker.jobs.queue.store import FINAL, State, Store, Transition
+from funker.protocol.messages import Call
+
+#: How long a cancel request waits for running jobs to stop.
+CANCEL_TIMEOUT_S = 5.0
+
+
+class Cancel(SingleJobRequest):
+    """Cancel a job, and return its status.
+
+    With `children`, also cancels its descendants, and counts them in `cancelled_children`.
+    """
+
+    do = "cancel"
+    children: bool = False
+
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        job = await jobs.find(self.id, call.caller)
+        deadline = time.monotonic() + CANCEL_TIMEOUT_S
+        await _cancel(jobs, [job.id], deadline)
+        counts = {}
+        if self.children:
+            counts["cancelled_children"] = await _cancel_descendants(jobs, [job.id], deadline)
+        return serialize.describe(await jobs.find(job.id, call.caller)) | counts
+
+
+class CancelAll(JobsRequest):
+    """Cancel a function's unfinished jobs, and return how many were `cancelled`.
+
+    `children` is as in `Cancel`.
+    """
+
+    do = "cancel_all"
+    function: str = Field(min_length=1)
+    children: bool = False
+
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
+
+        def unfinished(store: Store) -> list[str]:
+            # Waiting jobs first, or they would start in place of the cancelled running ones. They
+            # are read again, because another process may have suspended a job in the meantime.
+            states = (State.WAITING, State.RUNNING, State.WAITING)
+            ids = (id for state in states for id in store.ids(self.function, state, caller=caller))
+            return [*dict.fromkeys(ids)]
+
+        ids = await jobs.store_thread.run(unfinished)
+        deadline = time.monotonic() + CANCEL_TIMEOUT_S
+        counts = {"cancelled": await _cancel(jobs, ids, deadline)}
+        if self.children:
+            counts["cancelled_children"] = await _cancel_descendants(jobs, ids, deadline)
+        return counts
+
+
+class CancelWaiting(JobsRequest):
+    """Cancel all waiting jobs of removed functions, without sending callbacks."""
+
+    do = "cancel_waiting"
+    functions: tuple[str, ...] = Field(max_length=1000)
+
+    async def handle(self, jobs: JobsContext, call: Call) -> object:
+        caller = None if await jobs.can_access_all(call.caller) else call.caller
+
+        def cancel(store: Store) -> list[str]:
+            ids = [
+                id
+                for function in self.functions
+                for id in store.ids(function, State.WAITING, caller=caller)
+            ]
+            return [id for id in ids if store.cancel(id, time.time())]
+
+        for id in (cancelled := await jobs.store_thread.run(cancel)):
+            jobs.runner.notify_ended(id)
+        return {"cancelled": len(cancelled)}
+
+
+async def _cancel_descendants(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int:
+    """Cancel one generation after the other, so that no parent reacts to a cancelled child."""
+    count = 0
+    known = set(ids)
+    while ids:
+        batches = await in_batches(jobs, ids, descendants.children_of)
+        ids = [*dict.fromkeys(id for batch in batches for id in batch if id not in known)]
+        known.update(ids)
+        count += await _cancel(jobs, ids, deadline)
+    return count
+
+
+async def _cancel(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int:
+    """Cancel jobs, wait until the running ones have stopped, and return how many were unfinished.
+
+    `deadline` limits the wait, by the monotonic clock.
+    """
+
+    def cancel(store: Store, batch: Sequence[str]) -> dict[str, bool]:
+        """Return for each unfinished job whether it was waiting."""
+        now = time.time()
+        was_waiting = {}
+        for job in map(store.locked, batch):
+            if job is not None and job.state not in FINAL:
+                was_waiting[job.id] = store.cancel(job.id, now)
+                if was_waiting[job.id]:
+                    store.add(callbacks.create(job, Transition(State.CANCELLED), now), now)
+        return was_waiting
+
+    cancelled = [item for batch in await in_batches(jobs, ids, cancel) for item in batch.items()]
+    for id, was_waiting in cancelled:
+        if was_waiting:
+            jobs.runner.notify_ended(id)
+        else:
+            jobs.runner.cancel(id)
+    jobs.runner.wake()
+    for id, was_waiting in cancelled:
+        if not was_waiting and (wait_s := deadline - time.monotonic()) > 0:
+            with contextlib.suppress(NoSuchJob):
+                await jobs.wait_until_finished(id, "", wait_s)
+    return len(cancelled)

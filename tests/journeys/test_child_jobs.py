@@ -1,0 +1,164 @@
+"""Workflows with many children, in Python and JavaScript, on real processes."""
+
+from __future__ import annotations
+
+import pytest
+
+import funker
+from tests.waiting import until
+
+PATIENCE_S = 90
+PART = """
+import time
+def handle(number, nap=0, size=0, fails=False):
+    time.sleep(nap)
+    if fails:
+        raise ValueError("broken")
+    return bytes(size) if size else number
+"""
+PYTHON = """
+import asyncio, funker
+
+def parts(count, **fields):
+    return [{"number": number, **fields} for number in range(count)]
+
+async def handle(do, count=0, **fields):
+    start = funker.aio.start_children
+    if do == "values":
+        for number in range(3):
+            await funker.aio.step(f"pair {number}", tuple, [1, 2])
+        await funker.aio.step(funker.Step("slow", timeout="9d"), int)
+        return await funker.aio.sleep(-3)
+    if do == "tree":
+        target = "python" if count else funker.function("part").later(delay="1d")
+        value = {"do": "tree", "count": count - 1} if count else {"number": 0}
+        return await funker.aio.wait_all(await start("sub", target, [value, value]))
+    if do == "fails":
+        never = await funker.aio.start_child("never", funker.function("part").later(delay="1d"))
+        broken = await funker.aio.start_child("broken", "part", number=0, nap=0.5, fails=True)
+        try:
+            return await asyncio.gather(never, broken)
+        except funker.StepFailed:
+            return "caught"
+    children = await start("part", "part", parts(count, **fields))
+    ended = funker.aio.wait_all(children) if do == "settled" else asyncio.gather(*children)
+    results = await ended
+    return [len(result) if isinstance(result, bytes) else result for result in results]
+"""
+JAVASCRIPT = """
+import {setTimeout as delay} from 'node:timers/promises'
+
+export default async ({do: action, count, ...fields}, {step, sleep, startChild, startChildren}) => {
+  if (action === 'values') {
+    for (const number of [0, 1, 2]) await step(`${number}`, () => [Buffer.from('a'), new Date()])
+    await step('slow', () => {}, {timeout: '9d'})
+    return sleep(-3)
+  }
+  if (action === 'abandons') {
+    const charge = step('charge', () => delay(1500, 'pay_1'))
+    const reserve = step('reserve', () => { throw new Error('sold out') })
+    return Promise.all([reserve, charge]).catch(() => 'declined')
+  }
+  if (action === 'fails') {
+    const never = await startChild('never', 'part', {}, {delay: '1d', concurrencyKey: 7})
+    const broken = await startChild('broken', 'part', {number: 0, nap: 0.5, fails: true})
+    return Promise.all([never.result(), broken.result()]).catch(() => 'caught')
+  }
+  const inputs = Array.from({length: count}, (_, number) => ({number, ...fields}))
+  const children = await startChildren('part', 'part', inputs)
+  if (action === 'shared') {
+    const results = children.map((child) => child.result())
+    const never = await startChild('never', 'part', {}, {delay: '1d'})
+    return Promise.race([results[0], Promise.all([...results, never.result()])])
+  }
+  const results = action === 'settled'
+    ? (await Promise.allSettled(children.map((child) => child.result()))).map(({value}) => value)
+    : await Promise.all(children.map((child) => child.result()))
+  return results.map((result) => result.length ?? result)
+}
+"""
+languages = pytest.mark.parametrize("language", ["python", "javascript"])
+
+
+@pytest.fixture(scope="module")
+def home(local_home):
+    sources = {
+        "part": local_home.write(PART, "part"),
+        "python": local_home.write(PYTHON, "python"),
+        "javascript": local_home.sources / "javascript",
+    }
+    sources["javascript"].mkdir()
+    (sources["javascript"] / "handler.mjs").write_text(JAVASCRIPT)
+    for name, source in sources.items():
+        local_home.funker.ok("deploy", source, name, "--isolation", "none", "--replicas", "1")
+    return local_home
+
+
+@languages
+@pytest.mark.parametrize("do", ["settled", "gathered"])
+def test_a_parent_resumes_once_for_all_its_children(home, language, do) -> None:
+    job = funker.submit(language, do=do, count=6, nap=0.2)
+    assert job.result(PATIENCE_S) == [*range(6)]
+    assert job.status()["attempt"] <= 2
+
+
+@languages
+def test_a_failed_child_ends_a_wait_that_fails_fast(home, language) -> None:
+    assert funker.submit(language, do="fails").result(PATIENCE_S) == "caught"
+
+
+def test_a_promise_with_two_subscribers_resumes_the_job_for_either(home) -> None:
+    assert funker.submit("javascript", do="shared", count=2, nap=0.5).result(PATIENCE_S) == 0
+
+
+@languages
+def test_a_parent_gets_results_that_exceed_one_response(home, language) -> None:
+    job = funker.submit(language, do="gathered", count=101, size=250_000)
+    assert job.result(PATIENCE_S) == [250_000] * 101
+    listed = job.steps()
+    assert [step["state"] for step in listed] == ["done"] * 103
+    assert any("omitted" in step for step in listed)
+
+
+@languages
+def test_changed_values_and_timeouts_beyond_the_call_get_one_warning(home, language) -> None:
+    funker.submit(language, do="values").result(PATIENCE_S)
+
+    def log() -> str:
+        logs = home.funker.ok("logs", language)
+        return logs.stdout + logs.stderr
+
+    until(lambda: "the step 'slow' has a timeout of 777600s" in log(), "the warning")
+    changes = ["tuple"] if language == "python" else ["Buffer", "Date"]
+    assert [log().count(f"each {name} becomes") for name in changes] == [1] * len(changes)
+
+
+def test_a_step_that_outlives_its_job_is_shown_as_run(home) -> None:
+    job = funker.submit("javascript", do="abandons")
+    assert job.result(PATIENCE_S) == "declined"
+
+    def charge():
+        (step,) = (step for step in job.steps() if step["name"] == "charge")
+        assert step["state"] in ("abandoned", "done")
+        return step.get("value")
+
+    until(lambda: charge() == "pay_1", "the late result")
+
+
+def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(home) -> None:
+    def waiting(function: str) -> int:
+        return funker.call("funker.jobs", do="count", function=function)["waiting"]
+
+    home.funker.ok("jobs", "cancel", "--function", "part", "-y")
+    alone, with_children = (funker.submit("python", do="tree", count=1) for _ in range(2))
+    until(lambda: (waiting("part"), waiting("python")) == (8, 6), "both trees")
+    assert "cancelled_children" not in alone.cancel()
+    assert with_children.cancel(children=True)["cancelled_children"] == 6
+    assert (waiting("part"), waiting("python")) == (4, 2)
+
+    refused = home.funker("jobs", "cancel", "--function", "python")
+    assert "Cancel 2 unfinished jobs of python" in refused.stderr
+    assert waiting("python") == 2
+    cancelled = home.funker.ok("jobs", "cancel", "--function", "python", "--children", "-y")
+    assert cancelled.stdout.strip() == "2"
+    assert (waiting("part"), waiting("python")) == (0, 0)
