@@ -17,7 +17,7 @@ from typing import Any
 
 from benchmarks.report import Report, at_most_times, main, percentile
 from funker.jobs.db.schema import jobs
-from funker.jobs.queue.store import NewJob, State, Store, Transition
+from funker.jobs.queue.store import DueJob, NewJob, State, Store, Transition
 from tests.postgres import programs, server
 
 FEW = 1_000
@@ -85,16 +85,20 @@ def _measured(store: Store, number: int, now: float) -> Medians:
     def submit() -> object:
         return store.add([NewJob("add", bytes(INPUT))], now)
 
+    def heads(limit: int) -> dict[str, list[DueJob]]:
+        # A function without room has one candidate.
+        return store.heads(now, lambda function: 1 if function == "busy" else limit)
+
     def run() -> None:
         """Find a due job, begin it and store its answer, in three transactions."""
-        (due,) = store.due(now, limit=1, saturated=["busy"])
+        (due,) = heads(1)["add"]
         (job,) = store.begin([due.id], now, {})
         store.end(job, Transition(State.DONE, answer=bytes(ANSWER)), now)
 
     work: dict[str, Callable[[], object]] = {
         "submit a job": submit,
         "begin and end a job": run,
-        "look for jobs that are due": lambda: store.due(now, limit=512, saturated=["busy"]),
+        "look for jobs that are due": lambda: heads(64),
         "get a job": lambda: store.get(random.choice(ids)),
         "list the latest": store.ls,
         "list a function's dead": lambda: store.ls(function="f7", state=State.DEAD),

@@ -8,7 +8,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from functools import partial
 
 import docker
@@ -17,6 +16,7 @@ import pytest
 
 from tests.command_line import FUNKER, Funker
 from tests.journeys.test_upgrade import machine, of_release, swarm, written
+from tests.journeys.waiting_workflows import ORDER, Order
 from tests.postgres import programs, server
 from tests.releases import WITHOUT_ROLLOUT_RECORDS, unpacked
 from tests.waiting import until
@@ -26,16 +26,6 @@ __all__ = ["machine", "swarm"]
 PASSWORD = "hunter2"
 UP = ("--backend", "local", "up", "--http", "off")
 UNREACHABLE = f"postgresql://funker:{PASSWORD}@/jobs?host=/nonexistent"
-#: Waits for a signal, and for a child that waits for another.
-ORDER = """
-import time, funker
-def handle(is_child=False):
-    charged_at = funker.step("charge", time.time)
-    if is_child:
-        return funker.wait_for("packed", within="1h")
-    child = funker.start_child("pack", "order", is_child=True)
-    return [charged_at, funker.wait_for("approval", within="1h"), child.result()]
-"""
 SLOW = """
 import pathlib, time
 def handle(directory):
@@ -45,28 +35,6 @@ def handle(directory):
         time.sleep(0.05)
     return "ended"
 """
-
-
-class Order:
-    """A workflow that has charged, and waits. `funker` runs a command that must succeed."""
-
-    def __init__(self, funker):
-        self.id = funker("submit", "order").stdout.strip()
-
-        def waiting():
-            jobs = json.loads(funker("jobs", "ls", "--state", "waiting", "--json").stdout)
-            by_signal = {job["awaits"]: job["id"] for job in jobs}
-            return by_signal.get("approval") == self.id and by_signal.get("packed")
-
-        self.child = until(waiting, "both waits")
-        self.charged_by = time.time()
-
-    def finish(self, funker):
-        funker("jobs", "answer", self.id, "approval", '"ann"')
-        funker("jobs", "answer", self.child, "packed", '"bob"')
-        charged_at, *signals = funker("jobs", "result", self.id).json
-        assert charged_at < self.charged_by, "the step ran again"
-        assert signals == ["ann", "bob"]
 
 
 def job_ids(funker):
@@ -99,7 +67,7 @@ def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, t
     order = Order(before)
 
     moved = funker(*UP, "--move-jobs", env={"FUNKER_STORE": database})
-    assert "moved 2 jobs (2 unfinished)" in said(moved)
+    assert "moved 4 jobs (3 unfinished)" in said(moved)
     order.finish(funker)
     assert PASSWORD not in machine.state.agent_log.read_text()
 
@@ -107,7 +75,7 @@ def test_workflows_of_the_last_release_finish_in_postgresql(machine, database, t
     program = "from funker.jobs.queue.store import Store; import sys, time; s = Store(sys.argv[1]);"
     program += "print(s.due(time.time() + 1e6, limit=9, saturated=()), s.restart(sys.argv[2:], 0))"
     released = subprocess.run(
-        [sys.executable, "-c", program, machine.state.jobs, order.id, order.child],
+        [sys.executable, "-c", program, machine.state.jobs, *order.ids],
         cwd=tmp_path, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert released.stdout == "[] 0\n" or "and this program knows" in released.stderr
@@ -231,34 +199,34 @@ def test_a_swarm_moves_its_jobs_to_postgresql_and_back(swarm, tmp_path):
         funker("up")
         funker("deploy", written(ORDER, tmp_path / "order"), "--isolation", "process")
         order = Order(funker)
-        both = {order.id, order.child}
+        ids = order.ids
 
         def store_secrets():
             return [each.name for each in client.secrets.list() if "store" in each.name]
 
         failed = run("up", "--move-jobs", env={"FUNKER_STORE": UNREACHABLE}, timeout=600)
         assert "can't move the jobs: no connection" in said(failed)
-        assert (job_ids(funker), store_secrets()) == (both, [])
+        assert (job_ids(funker), store_secrets()) == (ids, [])
 
         moved = funker("up", "--move-jobs", env={"FUNKER_STORE": url})
-        assert "moved 2 jobs (2 unfinished)" in said(moved)
-        assert job_ids(funker) == both
+        assert "moved 4 jobs (3 unfinished)" in said(moved)
+        assert job_ids(funker) == ids
         visible = [client.api.services(), client.api.secrets(), client.api.configs()]
         assert PASSWORD not in json.dumps(visible)
 
         kill_while_moving(url, ["up", "--move-jobs"], {**swarm, "FUNKER_STORE": ""})
         assert "a move of the jobs was interrupted" in said(funker("up"))
-        assert job_ids(funker) == both
+        assert job_ids(funker) == ids
 
         funker("down", "-y")
         client.api.remove_secret("funker-store")
-        assert "2 unfinished jobs will stay behind in postgresql" in said(funker("up"))
-        assert "moved 2 jobs (2 unfinished)" in said(funker("up", "--move-jobs"))
+        assert "3 unfinished jobs will stay behind in postgresql" in said(funker("up"))
+        assert "moved 4 jobs (3 unfinished)" in said(funker("up", "--move-jobs"))
         assert store_secrets() == []
 
         funker("down", "-y")
         client.api.create_secret("funker-store", url.encode())
-        assert "2 unfinished jobs will stay behind in /var/lib" in said(funker("up"))
+        assert "3 unfinished jobs will stay behind in /var/lib" in said(funker("up"))
         assert "moved 0 jobs" in said(funker("up", "--move-jobs", env={"FUNKER_STORE": ""}))
         assert store_secrets() == []
         order.finish(funker)

@@ -19,8 +19,8 @@ from funker.spec.canary import weight_of
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
 from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
-from tests.journeys import waiting_workflows
 from tests.journeys.access import App
+from tests.journeys.waiting_workflows import ORDER, Order
 from tests.ports import free_port
 from tests.releases import FIRST, PREVIOUS, RELEASES, WITHOUT_ROLLOUT_RECORDS, unpacked
 from tests.waiting import until
@@ -135,11 +135,12 @@ def test_workflows_that_wait_for_children_go_on(machine: Machine, tmp_path: Path
     environ = {**machine.environ, "FUNKER_BACKEND": "local", "FUNKER_HTTP": "off"}
     before = partial(of_release, unpacked(WITHOUT_ROLLOUT_RECORDS, tmp_path), environ)
     before("up")
-    workflow = waiting_workflows.leave_waiting(machine, before)
+    before("deploy", machine.write(ORDER, "order"), "--isolation", "process")
+    order = Order(before)
 
     machine.funker.ok("--backend", "local", "up", "--http", "off")
 
-    waiting_workflows.finish(machine, workflow)
+    order.finish(machine.funker.ok)
 
 
 @pytest.fixture

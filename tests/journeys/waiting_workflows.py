@@ -1,17 +1,13 @@
-"""Workflows that an earlier release leaves waiting, with steps, children and signals."""
+"""A workflow that is left waiting, with a step, children and signals, while the system changes."""
 
 from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable
-from typing import NamedTuple
 
-from tests.command_line import Finished
-from tests.integration.local.conftest import Machine
 from tests.waiting import until
 
-HANDLER = """
+ORDER = """
 import time, funker
 def handle(part=None):
     if part is not None:
@@ -23,34 +19,32 @@ def handle(part=None):
 """
 
 
-class WaitingWorkflow(NamedTuple):
-    id: str
-    #: The children that wait for a signal.
-    children: list[str]
-    left_at: float
+class Order:
+    """A job of the function `order` that waits for two of its three children.
+
+    `funker` runs a command that must succeed.
+    """
+
+    def __init__(self, funker):
+        self.id = funker("submit", "order").stdout.strip()
+        funker("jobs", "signal", self.id, "early", "1")
+        expected = ["", "waits for 2 child jobs", "waits for go", "waits for go"]
+        until(lambda: sorted(_activities(funker).values()) == expected, "the waits")
+        self._activities = _activities(funker)
+        self.ids = {*self._activities}
+        self._charged_by = time.time()
+
+    def finish(self, funker):
+        """Send the remaining signals, and check the result."""
+        for id, activity in self._activities.items():
+            if activity == "waits for go":
+                funker("jobs", "signal", id, "go", "slow")
+        funker("jobs", "signal", self.id, "approval", "true")
+        charged_at, *results = funker("jobs", "result", self.id).json
+        assert charged_at < self._charged_by, "the step ran again"
+        assert results == [1, ["quick", "slow", "slow"], True]
+        assert {*_activities(funker)} == self.ids, "a child was started again"
 
 
-def leave_waiting(machine: Machine, run: Callable[..., Finished]) -> WaitingWorkflow:
-    """Start a workflow with the command line `run`, and return once it waits for its children."""
-    run("deploy", machine.write(HANDLER, "order"), "--isolation", "process")
-    id = run("submit", "order").stdout.strip()
-    run("jobs", "signal", id, "early", "1")
-
-    def activities() -> dict[str, str]:
-        return {job["id"]: job["says"] for job in json.loads(run("jobs", "ls", "--json").stdout)}
-
-    expected = ["", "waits for 2 child jobs", "waits for go", "waits for go"]
-    until(lambda: sorted(activities().values()) == expected, "the waits")
-    children = [child for child, says in activities().items() if says == "waits for go"]
-    return WaitingWorkflow(id, children, time.time())
-
-
-def finish(machine: Machine, workflow: WaitingWorkflow) -> None:
-    """Send the remaining signals with the current release, and check the result."""
-    for child in workflow.children:
-        machine.funker.ok("jobs", "signal", child, "go", "slow")
-    machine.funker.ok("jobs", "signal", workflow.id, "approval", "true")
-    charged_at, *results = machine.funker.ok("jobs", "result", workflow.id).json
-    assert charged_at < workflow.left_at, "the step ran again"
-    assert results == [1, ["quick", "slow", "slow"], True]
-    assert len(machine.funker.ok("jobs", "ls", "--json").json) == 4, "a child was started again"
+def _activities(funker):
+    return {job["id"]: job["says"] for job in json.loads(funker("jobs", "ls", "--json").stdout)}

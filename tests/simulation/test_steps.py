@@ -15,6 +15,7 @@ from funker.jobs.queue.children import child_waits
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.messages import JSON, PAUSE, Error, Result
 from funker.protocol.retry_policy import REPLICA_LOST_MAX_ATTEMPTS
+from tests.due_jobs import due_jobs
 
 NAMES = [f"step {number}" for number in range(8)]
 
@@ -53,11 +54,9 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(seed: int, tmp_p
     chance, store, ran, now = random.Random(seed), Store(str(tmp_path / "jobs.db")), Counter(), 0.0
     with store.transaction():
         ids, calls, given_up = store.add([NewJob("order")] * 12, now), {}, []
-        while calls or store.next_due() or store.due(now, limit=1, saturated=()):
+        while calls or store.next_due() or due_jobs(store, now, limit=1):
             now += 5
-            for job in store.begin(
-                [each.id for each in store.due(now, limit=4, saturated=())], now, {}
-            ):
+            for job in store.begin([each.id for each in due_jobs(store, now, limit=4)], now, {}):
                 calls[job] = handler(store, job, now, str(chance.random()), ran)
             if given_up and chance.random() < 0.1:
                 next(chance.choice(given_up), None)

@@ -302,12 +302,6 @@ class Store(Database):
         rows = self.execute(_select_head, of_function=function, limit=limit) if limit else []
         return [DueJob(*row) for row in rows]
 
-    def due(self, now: float, *, limit: int, saturated: Collection[str]) -> list[DueJob]:
-        """Return the due jobs in queue order, except those of the `saturated` functions."""
-        heads = self.heads(now, lambda function: 0 if function in saturated else limit)
-        due = [job for head in heads.values() for job in head]
-        return sorted(due, key=lambda job: (-job.priority, job.due_at))[:limit]
-
     def count_due(self, function: str, limit: int) -> int:
         """Count a function's due jobs, up to `limit`."""
         return int(self.execute(_count_due, of_function=function, limit=limit)[0][0])

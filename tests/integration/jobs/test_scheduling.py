@@ -1,5 +1,7 @@
 """Fairness, priorities and scaling for jobs, with real processes."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import funker
@@ -71,3 +73,22 @@ def test_a_backlog_scales_a_function_from_zero_and_fills_its_slots(up, place):
     for job in jobs:
         job.result(timeout=PATIENCE)
     assert len(starts(place)) == 90
+
+
+def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(up, place):
+    up.deploy(GATED, "index", isolation="none", replicas=1, slots=1)
+    with ThreadPoolExecutor() as threads:
+        threads.submit(funker.call, "index", place=str(place), label="call", gate="open")
+        try:
+            until(lambda: starts(place), "the blocking call")
+            first = submit(place, "index", "first", debounce="page")
+            until(lambda: first.status()["state"] == "running", "the job's call")
+            (call,) = funker.call("funker.jobs", do="inspect", id=first.id)["calls"]
+            with up.backend.controller() as router:
+                until(lambda: router.query("call", id=call["id"]), "the call in the queue")
+            second = submit(place, "index", "second", debounce="page")
+            until(lambda: first.status()["state"] == "cancelled", "the cancellation")
+        finally:
+            (place / "open").touch()
+    second.result(timeout=PATIENCE)
+    assert starts(place) == ["call", "second"]

@@ -25,6 +25,7 @@ from funker.protocol.grants.message_stream import MessageReader, pack
 from funker.protocol.messages import JSON, Busy, Call, Message, Result
 from tests import releases
 from tests.integration.jobs.test_jobs import place, runs
+from tests.integration.jobs.test_scheduling import GATED
 from tests.integration.local.conftest import PATIENCE, Machine
 from tests.ports import free_port
 from tests.waiting import until
@@ -162,16 +163,26 @@ def test_a_ticket_has_only_the_rights_of_its_key(
 def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
     up: Machine, place: Path
 ) -> None:
-    up.deploy("def handle():\n    pass", replicas=0)  # its calls stay in the router's queue
-    call = build_jobs_call(jobs_api.submit("add", b"{}", JSON, debounce="page"))
-    assert isinstance(send_with_new_ticket(call), Result)
-    attempts = until(lambda: up.call("funker.jobs", do="inspect", id=call.id)["calls"], "the call")
-    with up.backend.controller() as router:
-        until(lambda: router.query("call", id=attempts[0]["id"]), "the call in the queue")
+    up.deploy(GATED, isolation="none", replicas=1, slots=1)
+    with ThreadPoolExecutor() as threads:
+        # Behind a call that isn't a job, one job waits in the router's queue.
+        blocker = threads.submit(funker.call, "add", place=str(place), label="call", gate="open")
+        try:
+            until((place / "starts").exists, "the blocking call")
+            body = json.dumps({"place": str(place), "label": "job"}).encode()
+            call = build_jobs_call(jobs_api.submit("add", body, JSON, debounce="page"))
+            assert isinstance(send_with_new_ticket(call), Result)
+            calls = until(
+                lambda: up.call("funker.jobs", do="inspect", id=call.id)["calls"], "the call"
+            )
+            with up.backend.controller() as router:
+                until(lambda: router.query("call", id=calls[0]["id"]), "the call in the queue")
 
-    assert json.loads(pool.transport().run(call).body) == {"id": call.id}
+            assert json.loads(pool.transport().run(call).body) == {"id": call.id}
+        finally:
+            (place / "open").touch()
+        blocker.result()
 
-    up.backend.scale("add", 1)
     assert funker.Job(call.id).result(PATIENCE) is None  # it hasn't debounced itself
     assert len(up.call("funker.jobs", do="ls", function="add")) == 1
 

@@ -40,8 +40,8 @@ export class Run {
   #call
   #activity
   #replay
-  /** Undefined until the journal is loaded. */
   #hasPages = true // undefined omits the field, which earlier controllers refuse
+  /** Undefined until the journal is loaded. */
   #patches
   #token = randomUUID()
   #handoffAt
@@ -165,7 +165,7 @@ export class Run {
     } catch (error) {
       if (!error.message.includes('after: no such setting')) throw error
       this.#hasPages = undefined
-      return yield request // needed until 0.3: earlier controllers have no pages
+      return yield request // controllers up to 711148d have no pages
     }
     const {steps} = page
     while (page.next) {

@@ -333,7 +333,7 @@ class Run:
         except FunkerError as error:
             if "after: no such setting" not in error.message:
                 raise
-            # Needed until 0.3: earlier controllers have no pages.
+            # Controllers up to 711148d have no pages.
             self._has_pages = False
             page = self._request(jobs_api.load_journal(self.job_id, run=self.token))
         entries = page["steps"]

@@ -11,6 +11,7 @@ import pytest
 from funker.jobs.db.database import BadStore
 from funker.jobs.db.schema import NewerStore
 from funker.jobs.queue.store import NewJob, State, Store
+from tests.due_jobs import due_jobs
 
 NOW = 1_000_000.0
 #: A store of the first version.
@@ -54,7 +55,7 @@ def test_a_store_of_the_first_version_is_migrated_with_its_jobs(file: Path) -> N
     for _ in range(2):
         store = Store(str(file))
         assert store.claim_running() == {"r": False}
-        assert [due.id for due in store.due(NOW, limit=9, saturated=())] == ["w"]
+        assert [due.id for due in due_jobs(store, NOW, limit=9)] == ["w"]
         assert store.get_metadata("schedule:report") == '["@hourly", 7]'
         assert store.trim("", 10_000) == 2 * (1024 + 2)
         store.close()

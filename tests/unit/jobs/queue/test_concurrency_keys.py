@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from funker.jobs.queue.store import NewJob, State, Store, Transition
+from tests.due_jobs import due_jobs
 from tests.unit.jobs.queue.test_store import NOW, begun
 
 
@@ -42,9 +43,9 @@ def test_a_debounced_job_replaces_only_the_callers_jobs_that_have_not_begun(stor
 def test_a_higher_priority_takes_the_place_of_an_admitted_job_that_has_not_started(store):
     job = NewJob("add", share="acme", at_once=2)
     running, admitted, held = (store.add([job], NOW + n)[0] for n in range(3))
-    store.due(NOW + 3, limit=9, saturated=())
+    due_jobs(store, NOW + 3, limit=9)
     store.begin([running], NOW + 3, {})
     (urgent,) = store.add([job._replace(priority=1)], NOW + 4)
     for expected in (urgent, admitted, held):
-        assert [due.id for due in store.due(NOW + 5, limit=9, saturated=())] == [expected]
+        assert [due.id for due in due_jobs(store, NOW + 5, limit=9)] == [expected]
         store.cancel(expected, NOW + 5)

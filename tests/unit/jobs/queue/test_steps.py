@@ -14,6 +14,7 @@ from funker.jobs.queue.store import Job, NewJob, State, Store
 from funker.protocol.messages import JSON, PAUSE, Error, Result
 from funker.protocol.retry_policy import CallPolicy
 from funker.spec import SpecError
+from tests.due_jobs import due_jobs
 from tests.unit.jobs.queue.test_store import begun
 
 NOW = datetime(2027, 1, 1, 12, tzinfo=UTC).timestamp()
@@ -110,7 +111,7 @@ def test_a_new_process_wakes_no_sleeper(store: Store, job: Job, place: str) -> N
     end(store, job, "nap")
     after = Store(place)
     after.limit_retry_delays(NOW)
-    assert (after.due(NOW + 3600, limit=10, saturated=()), after.next_due()) == (
+    assert (due_jobs(after, NOW + 3600, limit=10), after.next_due()) == (
         [],
         NOW + 14 * 86400,
     )

@@ -11,6 +11,7 @@ import pytest
 from funker.jobs.queue.scheduling import expiry
 from funker.jobs.queue.store import Job, NewJob, State, Store, Transition
 from funker.protocol.errors import QueueFull
+from tests.due_jobs import due_jobs
 
 NOW = 1_000_000.0
 ROUTERS = {"0e" * 16: 7}
@@ -19,7 +20,7 @@ ROUTERS = {"0e" * 16: 7}
 def begun(
     store: Store, now: float = NOW, *, limit: int = 10, busy: Sequence[str] = ()
 ) -> list[Job]:
-    due = store.due(now, limit=limit, saturated=busy)
+    due = due_jobs(store, now, limit=limit, saturated=busy)
     return store.begin([each.id for each in due], now, ROUTERS)
 
 
@@ -183,7 +184,7 @@ def test_a_caller_s_oldest_finished_jobs_are_removed_first(store: Store) -> None
 @pytest.mark.parametrize(
     ("work", "index"),
     [
-        (lambda store: store.due(NOW, limit=1, saturated=()), "jobs_later"),
+        (lambda store: due_jobs(store, NOW, limit=1), "jobs_later"),
         (Store.next_due, "jobs_later"),
         (lambda store: expiry.expire(store, NOW), "jobs_expiring"),
         (lambda store: store._head("add", 9), "jobs_turn"),

@@ -1,4 +1,4 @@
-"""An expired job fails without a call, wherever it waits."""
+"""Deadlines and priorities apply to a job wherever it waits."""
 
 import json
 
@@ -19,24 +19,24 @@ def begin(store, now, slots=9, **options):
 
 
 def after_a_call(transition):
-    def add(store):
-        (job,) = store.begin(store.add([JOB], NOW), NOW, {})
+    def add(store, new):
+        (job,) = store.begin(store.add([new], NOW), NOW, {})
         store.end(job, transition, NOW)
         return job.id
 
     return add
 
 
-def behind_a_key(store):
-    keyed = JOB._replace(share="acme", at_once=1)
+def behind_a_key(store, new):
+    keyed = new._replace(share="acme", at_once=1)
     store.add([keyed._replace(expires_at=None)], NOW)
     begin(store, NOW)
     return store.add([keyed], NOW)[0]
 
 
 WAITS = {
-    "backlog": lambda store: store.add([JOB], NOW)[0],
-    "delay": lambda store: store.add([JOB._replace(due_at=NOW + 999)], NOW)[0],
+    "backlog": lambda store, new: store.add([new], NOW)[0],
+    "delay": lambda store, new: store.add([new._replace(due_at=NOW + 999)], NOW)[0],
     "concurrency key": behind_a_key,
     "backoff": after_a_call(Transition(State.WAITING, due_at=NOW + 5, failures=1)),
     "sleep": after_a_call(Transition(State.WAITING, due_at=DEADLINE, is_paused=True)),
@@ -46,7 +46,7 @@ WAITS = {
 
 @pytest.mark.parametrize("wait", WAITS)
 def test_a_job_fails_at_its_deadline_and_has_its_callback(store, wait):
-    id = WAITS[wait](store)
+    id = WAITS[wait](store, JOB)
     assert begin(store, DEADLINE - 1, slots=0).expired == []
     ended = begin(store, DEADLINE)
     assert (ended.expired, ended.started) == ([id], [])
@@ -55,6 +55,15 @@ def test_a_job_fails_at_its_deadline_and_has_its_callback(store, wait):
     assert json.loads(callback.body)["failure"]["code"] == "deadline_exceeded"
     store.restart([id], DEADLINE + 1)
     assert begin(store, DEADLINE + 1).expired == []
+
+
+@pytest.mark.parametrize("wait", WAITS)
+def test_a_job_with_a_higher_priority_is_next_once_its_wait_is_over(store, wait):
+    id = WAITS[wait](store, NewJob("add", priority=1))
+    store.add([NewJob("add")] * 3, NOW - 1)
+    for job in store.running([*store.claim_running()]):
+        store.end(job, Transition(State.DONE), NOW)
+    assert [job.id for job in begin(store, NOW + 1000, slots=1).started] == [id]
 
 
 def test_no_expired_job_starts_however_many_there_are(store):
