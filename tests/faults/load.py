@@ -29,6 +29,7 @@ import funker
 from funker.client import jobs_api
 from funker.client.events import build_event
 from funker.client.jobs import FINAL, decode_job_result, send_jobs_request
+from funker.client.transport import ticket_policy
 from funker.client.transport.ticketed import Ticketed
 
 #: Letters in a call's text, without the key.
@@ -238,6 +239,8 @@ def record_ticket_use(ledger: int) -> None:
 
     The job service's own count is lost whenever it is killed.
     """
+    # Otherwise the share of requests with a ticket would depend on the machine's speed.
+    ticket_policy.WARM_UP_REQUESTS = 0
     run = Ticketed.run
 
     def recording_run(self: Ticketed, call: Any, routed: Callable[[Any], Any]) -> Any:
