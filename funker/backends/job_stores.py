@@ -22,6 +22,11 @@ DEFAULT = ""
 PROGRAM = "funker.jobs.move"
 #: Format version of a stored `StoreHistory`.
 _FORMAT = 1
+_INTERRUPTED = (
+    "a move of the jobs was interrupted, and they may not be listed or run until it is settled. To "
+    "finish it, repeat `funker up --move-jobs` with the same FUNKER_STORE. Without that variable, "
+    "the command undoes the move"
+)
 
 Action = Literal["inspect", "check", "move"]
 
@@ -108,10 +113,7 @@ def warn_of_jobs_left(stores: JobStores, history: StoreHistory, store: str) -> N
     """Record that the controller now uses `store`, and warn of jobs that stay behind."""
     updated = history.switched_to(store)
     if history.is_moving:
-        report_warning(
-            "a move of the jobs was interrupted, and they may not run until it is finished. "
-            "Repeat `funker up --move-jobs`"
-        )
+        report_warning(_INTERRUPTED)
     if store != history.in_use:
         report = stores.run("inspect", history.in_use, store)
         advice = "To move the jobs to the new store, now or later: `funker up --move-jobs`"
@@ -158,12 +160,18 @@ def move_jobs(stores: JobStores, history: StoreHistory, store: str) -> list[str]
         # The store in use is last, so that it still has its jobs if another one fails.
         for old in sources:
             report_progress(f"moving the jobs of {checks[old].old}")
-            report = stores.run("move", old, store)
+            try:
+                report = stores.run("move", old, store)
+            except KeyboardInterrupt:
+                report_warning(_INTERRUPTED)
+                raise
             if report.error:
                 raise _error(report, "No job is lost. Repeat the command to finish the move.")
             lines.append(_describe_move(report))
         stores.switch(store)
         stores.save(finished)
+    if history.is_moving and store == history.in_use:
+        lines.append("undid the interrupted move: the job store is the same as before it")
     return lines
 
 

@@ -161,6 +161,12 @@ def test_a_killed_command_is_reported_and_can_be_repeated(machine, database):
     assert "warning" not in said(funker(*UP))
     assert job_ids(funker) == {job}
 
+    funker(*UP, env={"FUNKER_STORE": database})  # it has only the original
+    for command in (["cancel", job], ["signal", job, "go"]):
+        refused = machine.funker("jobs", *command)
+        assert refused.code != 0
+        assert "was moved to another job store" in refused.stderr
+
 
 @pytest.mark.release
 def test_a_dump_that_is_loaded_before_the_restore_has_the_jobs(machine, database, tmp_path):

@@ -15,7 +15,7 @@ from funker.jobs.history.collector import CallHistory
 from funker.jobs.queue import anonymous_keys, callbacks
 from funker.jobs.queue.callback_allowlist import AllowedHosts
 from funker.jobs.queue.runner import Runner
-from funker.jobs.queue.store import FINAL, Job, NewJob, Store
+from funker.jobs.queue.store import FINAL, MOVED, Job, NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from funker.jobs.triggers.dispatcher import TriggeredJobs
 from funker.protocol.errors import FunkerError, PayloadTooLarge
@@ -171,6 +171,11 @@ class JobsContext:
         if len(matches) > 1:
             hint = f"Use an id: {', '.join(f'{job.id} ({job.function})' for job in matches[:3])}."
             raise SpecError("id", f"{len(matches)} jobs have the key {id}", hint=hint)
+        if matches[0].state.startswith(MOVED):
+            raise NoSuchJob(
+                f"the job {id} was moved to another job store",
+                hint="`funker up --move-jobs` moves it to the store in use.",
+            )
         return matches[0]
 
     async def can_access_all(self, caller: str) -> bool:

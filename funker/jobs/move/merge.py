@@ -20,7 +20,7 @@ from funker.jobs.db.database import Database
 from funker.jobs.db.schema import HAS_IDEMPOTENCY_KEY, IS_DERIVED, jobs, metadata, notes, runners
 from funker.jobs.history import records, replica_store, rollup_store
 from funker.jobs.move.rows import Row, RowReader
-from funker.jobs.queue.store import FINAL, State
+from funker.jobs.queue.store import FINAL, MOVED, State
 from funker.jobs.triggers import cron
 from funker.spec import SpecError
 from funker.spec.policies.schedule import Schedule
@@ -28,9 +28,6 @@ from funker.spec.policies.schedule import Schedule
 #: Importing these modules adds their tables to `metadata`.
 _TABLE_MODULES = (records, replica_store, rollup_store, sign_in_codes)
 
-#: The state of a moved job is this prefix and its former state. No release runs, retries or
-#: deletes a job in a state that it doesn't know.
-MOVED = "moved:"
 IS_MOVED = jobs.c.state.startswith(MOVED)
 #: The values that take a job out of the queue's indexes, whatever its state.
 NOT_QUEUED = {"is_due": False, "is_held": False}

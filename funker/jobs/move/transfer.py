@@ -23,9 +23,9 @@ import sqlalchemy as sa
 from funker.jobs.db.database import Database
 from funker.jobs.db.schema import jobs, metadata, notes, runners
 from funker.jobs.move import merge
-from funker.jobs.move.merge import IS_MOVED, MOVE_NOTES, MOVED, Counts
+from funker.jobs.move.merge import IS_MOVED, MOVE_NOTES, Counts
 from funker.jobs.move.rows import RowReader
-from funker.jobs.queue.store import LEASE_TTL_S, State
+from funker.jobs.queue.store import LEASE_TTL_S, MOVED, State
 from funker.protocol.errors import FunkerError
 
 #: The source's note about a move that the destination may not have committed. The number is the

@@ -54,6 +54,9 @@ REMOVE_BATCH_SIZE = 500
 SCAN_BATCH_SIZE = 10_000
 #: Estimated size of a job's row in addition to its body and result.
 ROW_OVERHEAD_BYTES = 1024
+#: The state of a moved job is this prefix and its former state. No release runs, retries or
+#: deletes a job in a state that it doesn't know.
+MOVED = "moved:"
 
 
 class State(StrEnum):

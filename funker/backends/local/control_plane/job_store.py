@@ -6,6 +6,7 @@ A store is identified by its file or URL. `job-stores.json` in the state directo
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import json
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from funker.backends.job_stores import DEFAULT, Action, StoreHistory, StoreRepor
 from funker.backends.local.control_plane import lifecycle, saved_settings
 from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.state import NotUnderstood, StateDirectory
+from funker.progress_log import report_progress
 
 _VARIABLES = ("FUNKER_STORE", "FUNKER_STORE_FILE")
 
@@ -40,6 +42,8 @@ class LocalJobStores:
         """Run `lifecycle.up`, and move the jobs first, or warn of them afterwards."""
         history, store = self._history(), self._store_of(self._new)
         changes = []
+        if history.is_moving:
+            self._wait_for_move()
         if store is None:
             if move_jobs:
                 raise ControllerFailed(
@@ -102,6 +106,13 @@ class LocalJobStores:
         settings |= {name: new[name] for name in _VARIABLES if name in new}
         self._saved = replace(self._saved, settings=settings)
         saved_settings.write(self._state, self._saved)
+
+    def _wait_for_move(self) -> None:
+        """Wait for the program of a killed `funker up`, which still has the controller's lock."""
+        if lifecycle.agent_status(self._state) is None:
+            with self._state.translate_errors(), self._state.lock.open("a") as lock:
+                report_progress("waiting for the interrupted move of the jobs to end")
+                fcntl.flock(lock, fcntl.LOCK_EX)
 
     def _history(self) -> StoreHistory:
         # Earlier releases keep no history, and may have left jobs in the default store.
