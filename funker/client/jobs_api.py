@@ -59,7 +59,7 @@ class JobStatus(TypedDict):
     progress: dict[str, Any] | None
     #: What the job is doing, as a sentence for users.
     says: str
-    #: After a cancellation with `children`: the number of descendants that were unfinished.
+    #: After a cancellation with `children`: the number of descendants that were cancelled.
     cancelled_children: NotRequired[int]
 
 

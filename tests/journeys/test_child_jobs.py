@@ -162,3 +162,13 @@ def test_jobs_are_cancelled_with_their_descendants_and_in_bulk(home) -> None:
     cancelled = home.funker.ok("jobs", "cancel", "--function", "python", "--children", "-y")
     assert cancelled.stdout.strip() == "2"
     assert (waiting("part"), waiting("python")) == (0, 0)
+
+
+def test_a_bulk_cancellation_counts_only_the_jobs_that_it_has_cancelled(home) -> None:
+    source = home.write("def handle(): pass", "quick")
+    home.funker.ok("deploy", source, "--isolation", "none", "--replicas", "1")
+    funker.submit("quick").result(PATIENCE_S)
+    funker.call("funker.jobs", do="submit_many", jobs=[{"function": "quick", "value": {}}] * 500)
+    cancelled = funker.call("funker.jobs", do="cancel_all", function="quick")["cancelled"]
+    counts = funker.call("funker.jobs", do="count", function="quick")
+    assert (counts["cancelled"], counts["done"]) == (cancelled, 501 - cancelled)

@@ -105,9 +105,10 @@ async def _cancel_descendants(jobs: JobsContext, ids: Sequence[str], deadline: f
 
 
 async def _cancel(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int:
-    """Cancel jobs, wait until the running ones have stopped, and return how many were unfinished.
+    """Cancel jobs, wait until the running ones have stopped, and return how many were cancelled.
 
-    `deadline` limits the wait, by the monotonic clock.
+    A job that has finished before its cancellation arrived doesn't count. `deadline` limits the
+    wait, by the monotonic clock.
     """
 
     def cancel(store: Store, batch: Sequence[str]) -> dict[str, bool]:
@@ -128,8 +129,15 @@ async def _cancel(jobs: JobsContext, ids: Sequence[str], deadline: float) -> int
         else:
             jobs.runner.cancel(id)
     jobs.runner.wake()
-    for id, was_waiting in cancelled:
-        if not was_waiting and (wait_s := deadline - time.monotonic()) > 0:
+    running = [id for id, was_waiting in cancelled if not was_waiting]
+    for id in running:
+        if (wait_s := deadline - time.monotonic()) > 0:
             with contextlib.suppress(NoSuchJob):
                 await jobs.wait_until_finished(id, "", wait_s)
-    return len(cancelled)
+    return len(cancelled) - sum(await in_batches(jobs, running, _count_finished))
+
+
+def _count_finished(store: Store, ids: Sequence[str]) -> int:
+    """Count the jobs that have ended otherwise than by a cancellation."""
+    states = (job.state for job in map(store.locked, ids) if job is not None)
+    return sum(state in FINAL and state != State.CANCELLED for state in states)
