@@ -18,6 +18,8 @@ from funker.spec.function_url import urls_of
 CLEANUP_TIMEOUT_S = 60.0
 #: Timeout of the request that cancels waiting jobs.
 _CANCEL_TIMEOUT_S = 10.0
+#: Short, because it delays `funker rm` while no job service runs.
+_COUNT_TIMEOUT_S = 1.0
 
 Functions = Mapping[str, FunctionSpec]
 
@@ -76,6 +78,17 @@ def cancel_jobs(backend: Backend, functions: Functions) -> None:
         return
     with contextlib.suppress(FunkerError), backend.controller() as controller:
         controller.run(jobs_admin_api.cancel_waiting(names).call(deadline=_CANCEL_TIMEOUT_S))
+
+
+def count_unfinished_jobs(backend: Backend, names: Collection[str]) -> dict[str, int]:
+    """Return the functions that have unfinished jobs, as far as a job service responds."""
+    counts = {}
+    with contextlib.suppress(FunkerError), backend.controller() as controller:
+        for name in names:
+            request = jobs_admin_api.count(function=name)
+            by_state = request.result(controller.run(request.call(deadline=_COUNT_TIMEOUT_S)))
+            counts[name] = by_state["waiting"] + by_state["running"]
+    return {name: count for name, count in counts.items() if count}
 
 
 def remove(backend: Backend, functions: Functions, *, keep: Collection[str] = ()) -> list[str]:

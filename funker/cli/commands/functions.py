@@ -208,6 +208,8 @@ def remove(
         dict.fromkeys(name if name in labels else backend.find(name).name for name in names)
     )
     warn_if_reopened(full_names, functions)
+    if environment is None:
+        _warn_of_jobs(backend, full_names)
     output.confirm(f"Remove {', '.join(full_names)}", yes=yes)
     contents = deployed_environment.contents_of(backend, environment_functions)
     for warning in (
@@ -232,6 +234,16 @@ def remove(
     if contents:
         backend.prune_contents(contents)
     raise typer.Exit(code)
+
+
+def _warn_of_jobs(backend: Backend, names: Sequence[str]) -> None:
+    from funker.deploy.deployed_environment import count_unfinished_jobs
+
+    for name, count in count_unfinished_jobs(backend, names).items():
+        output.warn(
+            f"{name} has {count} unfinished job{'s' * (count > 1)}. A job fails if it becomes due "
+            f"while {name} doesn't exist. `funker jobs cancel --function {name}` cancels them"
+        )
 
 
 def _remove_by_key(key: str, environment_name: str, session: Session) -> None:

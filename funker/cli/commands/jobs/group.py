@@ -450,8 +450,11 @@ def _apply_to_jobs(
 def _row(job: Mapping[str, Any], *, now: float) -> dict[str, Any]:
     from datetime import datetime
 
+    from funker.spec.parse.values import MAX_WAIT_S
+
     due, created = (datetime.fromisoformat(job[at]).timestamp() for at in ("due_at", "created_at"))
-    is_delayed = job["state"] == "waiting" and due > now
+    # A wait for children has no time limit, which is stored as the longest wait.
+    is_delayed = job["state"] == "waiting" and now < due < created + MAX_WAIT_S
     detail = job.get("says", "")
     state = (
         detail if detail.startswith("can't") else ": ".join(filter(None, (job["state"], detail)))
