@@ -94,8 +94,9 @@ def _replay_sample(
     verdicts: Mapping[str, Verdict] = {}
     if not obstacle:
         total = len(waiting["places"])
-        counted = f"{total}" if waiting["is_complete"] else f"at least {total}"
-        report_progress(f"replaying waiting jobs: {len(sample)} of {counted} places")
+        jobs = sum(place["jobs"] for place in waiting["places"])
+        of = f"{len(sample)} of" if waiting["is_complete"] else f"{len(sample)} of at least"
+        report_progress(f"replaying waiting jobs: {of} {total} places ({of} {jobs} jobs)")
         try:
             verdicts = _replay(backend, spec, [place["id"] for place in sample])
             obstacle = "the version's runtime is from an earlier release, or can't be started"

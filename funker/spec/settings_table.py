@@ -169,8 +169,8 @@ _ROWS = (
         group="Rollout", metavar="COMMAND", label="funker.release-command",
         foreign_names="release", is_text_or_list=True, deployers="set", is_for_production=True),
     Setting("replay_check", "text",
-        "Replay waiting workflows against a new version, and warn if it breaks them (default). "
-        "With `error`, keep the old version unless they are known to replay.",
+        "Replay a sample of waiting workflows against a new version, and warn if it breaks them "
+        "(default). With `error`, keep the old version unless all of the sample replay.",
         group="Rollout", choices=get_args(ReplayCheck), deployers="set"),
 
     Setting("retries", "count",

@@ -27,6 +27,11 @@ def handle(order=0):
         for item in "PLAN".split():
             if item.startswith("wait:"):
                 funker.wait_for(item[5:], within="1d")
+            elif item.startswith("children:"):
+                later = funker.function("part").later(delay="1d")
+                funker.start_children("part", later, [{"letter": each} for each in item[9:]])
+            elif item.startswith("sleep:"):
+                funker.sleep("1d", name=item[6:].replace("_", " "))
             elif item.startswith("run:"):
                 try:
                     eval(item[4:])
@@ -48,11 +53,13 @@ const note = (name) => {
   return name
 }
 
-async function follow({step, waitFor, startChild, patched}) {
+async function follow({step, sleep, waitFor, startChild, startChildren, patched}) {
   const done = []
   for (const item of 'PLAN'.split(' ')) {
     const [kind, name] = item.split(':')
     if (kind === 'wait') await waitFor(name, {within: '1d'})
+    else if (kind === 'children') await startChildren('part', 'part', [...name], {delay: '1d'})
+    else if (kind === 'sleep') await sleep('1d', {name: name.replaceAll('_', ' ')})
     else if (kind === 'run') await eval(name).catch(() => note('caught'))
     else if (kind !== 'patched') done.push(await step(item, () => note(item)))
     else if (patched(name)) done.push(await step(name, () => note(name)))
@@ -178,6 +185,39 @@ def test_a_deploy_warns_exactly_if_the_waiting_job_would_fail(local_home, langua
         approve(local_home, orders[change])
         state = ask(local_home, do="result", id=orders[change], wait=60)["state"]
         assert state == ("dead" if reason else "done"), change
+
+
+#: By the plan that a job waits in: changes, and the reason why they break it, if they do.
+FRAGILE_PLANS = {
+    "children:abc wait:approved": {
+        "children:acb wait:approved": "has started children for other values",
+        "children:ab wait:approved": "has started children for other values",
+        "children:abc wait:approved ship": None,
+    },
+    "reserve charge sleep:": {
+        "reserve sleep:": "the step 'sleep after reserve' is new",
+        "reserve sleep:sleep_after_charge": None,
+    },
+}
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+@pytest.mark.parametrize("plan", FRAGILE_PLANS)
+def test_batches_of_children_and_unnamed_sleeps_are_checked(local_home, language, plan):
+    name = f"fragile-{len(plan)}-{language}"
+    local_home.funker.ok("deploy", local_home.write("def handle(*_, **__): pass", "part"))
+    succeeds_quietly(deploy(local_home, name, plan))
+    job = ask(local_home, do="submit", function=name, value={})["id"]
+    until_job(local_home, job, state="waiting", attempt=2)
+    for changed, reason in FRAGILE_PLANS[plan].items():
+        checked = deploy(local_home, name, changed, "--dry-run", "--replay-check", "error")
+        if reason:
+            assert re.search(f"this version breaks .*{reason}", checked.stderr), checked
+        else:
+            assert "1 of 1 places (1 of 1 jobs)" in checked.stderr, checked
+            assert "this version" not in checked.stderr, checked
+    removed = local_home.funker.ok("rm", name, "-y")
+    assert f"{name} has 1 unfinished job" in removed.stderr
 
 
 SENDERS = {

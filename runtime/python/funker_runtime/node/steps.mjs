@@ -1,6 +1,7 @@
 /** The API for durable workflows, as in sdk/steps.py and sdk/child_jobs.py. */
 
 import {AsyncLocalStorage, AsyncResource} from 'node:async_hooks'
+import {createHash} from 'node:crypto'
 
 import {Activity, unwatched} from './activity.mjs'
 import {submitFields} from './child_options.mjs'
@@ -13,6 +14,7 @@ const PROGRESS_INTERVAL_MS = 200
 /** sdk/child_jobs.py explains these. */
 const MAX_BATCH_NAME_LENGTH = 200
 const BATCH_SIZE = 100
+const DIGEST_LENGTH = 16
 /** The size of the inputs in one request of `startChildren`, in characters. A larger input is sent alone. */
 const MAX_BATCH_LENGTH = 256 * 1024
 /** The name of the step that is running in this context. */
@@ -130,8 +132,8 @@ export function workflowOf(call) {
     return id
   }
 
-  function stopJob(message) {
-    run.stop(permanentError('Error', message))
+  function stopJob(message, type = 'Error') {
+    run.stop(permanentError(type, message))
     return never()
   }
 
@@ -201,15 +203,17 @@ export function workflowOf(call) {
       const children = []
       for (let start = 0; start < inputs.length; start += BATCH_SIZE) {
         const batch = inputs.slice(start, start + BATCH_SIZE)
+        const digest = createHash('sha256').update(JSON.stringify([inputs.length, batch])).digest('hex').slice(0, DIGEST_LENGTH)
         const submit = async ({idempotencyKey}) => {
           const jobs = batch.map((value, number) => ({function: functionName, value, ...fields, idempotency_key: `${idempotencyKey}:${number}`}))
           const submitted = []
           for (const part of splitBySize(jobs)) submitted.push(...await sendRequest(call, {do: 'submit_many', jobs: part}))
-          return submitted.map(submittedId)
+          return {ids: submitted.map(submittedId), digest}
         }
-        const ids = await step(`${name} from ${start}`, submit, {idempotent: true})
-        if (ids.length !== batch.length) {
-          await stopJob(`the step '${name} from ${start}' has started ${ids.length} children, but this replay has ${batch.length} values for it. Read changing data in a step`)
+        const {ids, digest: recorded} = await step(`${name} from ${start}`, submit, {idempotent: true})
+        if (recorded !== digest) { // the results would belong to other values
+          const message = `the step '${name} from ${start}' has started children for other values than this replay has, or in another order`
+          await stopJob(`${message}. Read changing data in a step`, 'ReplayDiverged')
         }
         children.push(...ids.map((id, number) => reachChild(`${name} ${start + number}`, id)))
       }

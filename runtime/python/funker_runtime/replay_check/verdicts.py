@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 from funker.protocol.messages import PAUSE
 
 #: The advice at the end of a `ReplayDiverged` message, which is for a job that has already failed.
-_ADVICE = re.compile(r"\. (Deploy code|Read the time|If the step may) .*", re.DOTALL)
+_ADVICE = re.compile(r"\. (Deploy code|Read the time|Read changing|If the step may) .*", re.DOTALL)
 
 
 class Verdict(NamedTuple):

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
 from funker.client import functions, jobs, jobs_api
-from funker.client.call_encoding import NOTHING
+from funker.client.call_encoding import NOTHING, encode_arguments
 from funker.client.caller_settings import max_body
 from funker.client.functions import Function, Submission
 from funker.client.jobs import Job
-from funker.protocol.errors import FunctionError, FunkerError
+from funker.protocol.errors import FunctionError
 from funker_runtime.sdk import steps
 from funker_runtime.workflow import flows
 from funker_runtime.workflow.child_waits import ChildWait, awaiting_task
 from funker_runtime.workflow.flows import Call, Flow, Wait, drive, drive_async
-from funker_runtime.workflow.replay import Operation
+from funker_runtime.workflow.replay import Operation, ReplayDiverged
 from funker_runtime.workflow.run import Run
 
 #: Leaves room for prefixes in the 255 characters of a step's name and of an idempotency key.
@@ -26,6 +27,8 @@ MAX_NAME_LENGTH = 220
 MAX_BATCH_NAME_LENGTH = 200
 #: The number of children that one step of `start_children` submits. Journals depend on it.
 BATCH_SIZE = 100
+#: Hexadecimal digits of the digest that a step of `start_children` records. Journals depend on it.
+DIGEST_LENGTH = 16
 #: Allowance for the options of one job in a request, in bytes.
 OPTIONS_BYTES = 4096
 
@@ -75,7 +78,7 @@ def start_children(
         children = funker.start_children("resize", "resize", [{"image": url} for url in urls])
 
     A mapping is passed as keyword arguments, and any other value as the only argument. Each replay
-    must pass the same values in the same order.
+    must pass the same values in the same order, or the job stops.
     """
     return cast("list[ChildJob]", drive(_start_many_flow(name, function, [*values])))
 
@@ -144,20 +147,31 @@ def _start_many_flow(name: str, function: str | Function | Submission, values: l
     for start in range(0, len(values), BATCH_SIZE):
         batch = values[start : start + BATCH_SIZE]
         step_name = f"{name} from {start}"
-        call = Call(partial(_submit_batch, submission, batch), is_blocking=True)
-        ids = yield from steps.step_flow(_submit_policy(step_name), call)
-        if len(ids) != len(batch):
+        digest = _digest(batch, len(values))
+        call = Call(partial(_submit_batch, submission, batch, digest), is_blocking=True)
+        started = yield from steps.step_flow(_submit_policy(step_name), call)
+        if started["digest"] != digest:  # the results would belong to other values
             message = (
-                f"the step {step_name!r} has started {len(ids)} children, but this replay has "
-                f"{len(batch)} values for it. Read changing data in a step"
+                f"the step {step_name!r} has started children for other values than this replay "
+                "has, or in another order. Read changing data in a step"
             )
-            yield from steps.stop_flow(run, FunkerError(message))
+            yield from steps.stop_flow(run, ReplayDiverged(message))
+        ids = started["ids"]
         children += [_reach(run, f"{name} {number}", id) for number, id in enumerate(ids, start)]
     return children
 
 
-def _submit_batch(submission: Submission, values: list[Any]) -> list[str]:
-    """Submit the jobs of one step in as few requests as their size allows, and return their IDs."""
+def _digest(batch: list[Any], total: int) -> str:
+    """Identify the values of one step, and the number of values in all steps."""
+    digest = hashlib.sha256(str(total).encode())
+    for value in batch:
+        body = encode_arguments(value)[1]
+        digest.update(b" %d %b" % (len(body), body))
+    return digest.hexdigest()[:DIGEST_LENGTH]
+
+
+def _submit_batch(submission: Submission, values: list[Any], digest: str) -> dict[str, Any]:
+    """Submit the jobs of one step in as few requests as their size allows."""
     groups: list[list[Any]] = [[]]
     size = 0
     for number, value in enumerate(values):
@@ -169,7 +183,7 @@ def _submit_batch(submission: Submission, values: list[Any]) -> list[str]:
         groups[-1].append(request)
         size += request_size
     replies = [jobs.send_jobs_request(jobs_api.submit_many(group)) for group in groups]
-    return [jobs.submitted(job).id for reply in replies for job in reply]
+    return {"ids": [jobs.submitted(job).id for reply in replies for job in reply], "digest": digest}
 
 
 def _submission(function: str | Function | Submission) -> Submission:
