@@ -42,6 +42,7 @@ ARGUMENTS = {
     "fields": DEPLOY_FIELDS,
     "id": "1d" * 16,
     "patches": {"fraud check": True},
+    "requests": [{"function": "add"}],
     "scope": DEPLOY,
     "seen": [("charge", 1, False)],
     "state": "done",
