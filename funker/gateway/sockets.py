@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import resource
 import socket
 
 from funker.protocol.errors import FunkerError
 from funker.spec.parse.values import parse_address
+from funker.util import open_files
 
 #: Limit on unsent bytes in the kernel's send buffer (`TCP_NOTSENT_LOWAT`). By default the kernel
 #: accepts megabytes and then nothing for a minute, which makes a slow client look stalled.
@@ -25,15 +24,7 @@ RESERVED_DESCRIPTORS = 100
 
 def max_connections() -> int:
     """Raise the limit on open files to its maximum, and return how many connections it allows."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        soft = hard
-    return (
-        MAX_CONNECTIONS
-        if soft == resource.RLIM_INFINITY
-        else min(MAX_CONNECTIONS, soft - RESERVED_DESCRIPTORS)
-    )
+    return min(MAX_CONNECTIONS, open_files.raise_limit() - RESERVED_DESCRIPTORS)
 
 
 def open_listener(address: str, field: str = "FUNKER_HTTP") -> socket.socket:

@@ -64,7 +64,7 @@ from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, rou
 from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
 from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 from funker.service.ticket_server import TicketServer
-from funker.util import process_log
+from funker.util import open_files, process_log
 
 log = logging.getLogger(__name__)
 
@@ -209,6 +209,7 @@ class NoStore(FunkerError):
 
 def main() -> None:
     process_log.start("funker-jobs")
+    open_files.raise_limit()  # each client with a ticket takes a descriptor
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     try:

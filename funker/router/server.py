@@ -75,7 +75,7 @@ from funker.router.settings import RouterSettings, settings
 from funker.router.sockets import Listener
 from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
 from funker.telemetry.leased_calls import LEASE_QUERY
-from funker.util import malloc_trim, process_log
+from funker.util import malloc_trim, open_files, process_log
 
 log = logging.getLogger(__name__)
 
@@ -592,6 +592,7 @@ def _on_signals(stop: Callable[[], None]) -> None:
 def main() -> None:
     """Run `python -m funker.router`. See `settings` for its configuration."""
     process_log.start("funker-router")
+    open_files.raise_limit()  # each replica and caller takes a descriptor
     stop_requested = threading.Event()
     _on_signals(stop_requested.set)
     try:

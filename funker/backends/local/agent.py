@@ -17,7 +17,6 @@ import contextlib
 import json
 import logging
 import os
-import resource
 import selectors
 import signal
 import sys
@@ -40,7 +39,7 @@ from funker.backends.local.supervisor import Supervisor
 from funker.images.runtime import program_version
 from funker.protocol.errors import FunkerError
 from funker.spec import FunctionSpec, SpecError
-from funker.util import process_log
+from funker.util import open_files, process_log
 
 log = logging.getLogger("funker.backends.local.agent")  # this module runs as `__main__`
 
@@ -230,9 +229,7 @@ def _signal_descriptor() -> int:
 def main() -> None:
     """Run the agent. Writes `ready` to the descriptor in FUNKER_READY, if set."""
     process_log.start("funker-local")
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(ValueError, OSError):  # each replica takes three descriptors
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard if hard > 0 else soft, hard))
+    open_files.raise_limit()  # each replica takes three descriptors
     ready = os.environ.pop("FUNKER_READY", "")
     parent = os.environ.pop("FUNKER_PARENT", "")
     http = os.environ.pop("FUNKER_HTTP_ADDRESS", "")

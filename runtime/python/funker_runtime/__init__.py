@@ -35,6 +35,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
+from funker.util import open_files
 from funker_runtime.handlers.loader import load
 from funker_runtime.invocation.handler import Handler
 from funker_runtime.isolation import worker
@@ -128,6 +129,7 @@ def _restore_environment() -> None:
 
 
 def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
+    open_files.raise_limit()  # a WebSocket takes four descriptors, and one in the web server
     if snapshot := os.environ.get("FUNKER_COPY_OF"):
         from funker_runtime import scratch_copy
 
