@@ -13,6 +13,7 @@ from typing import Any
 from ruamel.yaml import YAML
 from ruamel.yaml.scalarstring import DoubleQuotedScalarString
 
+from funker.backends.swarm.engine.objects import Resources
 from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_settings import (
     NANO_CPUS_PER_CPU,
@@ -97,9 +98,10 @@ def _service(function: FunctionConfig) -> dict[str, Any]:
         deploy["replicas"] = function.replicas
     if function.constraints:
         deploy["placement"] = {"constraints": [*function.constraints]}
+    requirements = write_resources(function)
     resources = {
-        kind.lower(): _resource_amounts(limits)
-        for kind, limits in write_resources(function).items()
+        "limits": _resource_amounts(requirements.get("Limits", {})),
+        "reservations": _resource_amounts(requirements.get("Reservations", {})),
     }
     if resources := {kind: amounts for kind, amounts in resources.items() if amounts}:
         deploy["resources"] = resources
@@ -171,7 +173,7 @@ def _policies(function: FunctionConfig) -> dict[str, str]:
     }
 
 
-def _resource_amounts(resources: Mapping[str, Any]) -> dict[str, Any]:
+def _resource_amounts(resources: Resources) -> dict[str, Any]:
     """Convert resource limits or reservations from Docker API format to stack file format."""
     amounts: dict[str, Any] = {}
     if cpus := resources.get("NanoCPUs"):

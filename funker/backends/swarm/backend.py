@@ -36,6 +36,7 @@ from funker.backends.swarm.adopted.inventory import list_inventory
 from funker.backends.swarm.adopted.listing import list_adopted, list_swarm
 from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, version_update
 from funker.backends.swarm.rollout.release import remove_releases
@@ -43,13 +44,7 @@ from funker.backends.swarm.services import components, function_keys, logs, plac
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.references import has_client_key, image_config
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    access_of,
-    is_function,
-    spec_of,
-    stack_of,
-)
+from funker.backends.swarm.services.service_reader import access_of, is_function, spec_of, stack_of
 from funker.backends.swarm.services.service_status import (
     deployed_function,
     details_of,

@@ -24,12 +24,12 @@ from funker.backends.swarm import pruning_job
 from funker.backends.swarm.adopted.fleet import AdoptedFleet
 from funker.backends.swarm.control_plane import jobs_node
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.rollout.preflight import remove_abandoned_preflights
 from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
-    Service,
     access_of,
     desired_replicas,
     is_routed,
@@ -89,7 +89,7 @@ class SwarmFleet:
         self._networks: dict[str, str] = {}
         #: The versions of stack functions, by name.
         self._versions: dict[str, StackVersions] = {}
-        self._nodes: list[dict[str, Any]] = []
+        self._nodes: list[Node] = []
         self._next_node_refresh_at = 0.0
         self._observations: dict[str, _Observation] = {}
         self._next_cleanup_at = 0.0

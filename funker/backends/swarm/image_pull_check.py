@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any
 
 from docker.auth import resolve_repository_name
 
 from funker.backends.errors import ImageMissing, Removed
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ServiceSpec, Task, TaskTemplate
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
-from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
+from funker.backends.swarm.services.tasks import error_of, has_no_image, state_of
 from funker.backends.swarm.services.temporary_service import global_job_spec, poll_tasks, running
 from funker.progress_log import report_progress
 
@@ -33,7 +33,7 @@ _PULL_TIMEOUT_S = 600.0
 
 
 def pull_warning(
-    engine: Engine, desired_spec: Mapping[str, Any], *, local_node_id: str, label: str
+    engine: Engine, desired_spec: ServiceSpec, *, local_node_id: str, label: str
 ) -> str:
     """Return a warning about the nodes that can't pull a service's image, or an empty string.
 
@@ -116,7 +116,7 @@ def pull_on_nodes(
         )
 
 
-def nodes_using_registry(template: Mapping[str, Any], tasks: Iterable[Task]) -> set[str]:
+def nodes_using_registry(template: TaskTemplate, tasks: Iterable[Task]) -> set[str]:
     """Return the IDs of the nodes that run an image from the same registry as `template`."""
     registry = _registry(template)
     return {
@@ -126,17 +126,17 @@ def nodes_using_registry(template: Mapping[str, Any], tasks: Iterable[Task]) -> 
     }
 
 
-def _registry(template: Mapping[str, Any]) -> str:
+def _registry(template: TaskTemplate) -> str:
     image = str(template["ContainerSpec"]["Image"])
     return str(resolve_repository_name(image)[0]) if "@" in image else ""
 
 
 def _check_job_spec(
-    desired_spec: Mapping[str, Any], excluded_nodes: Sequence[str], label: str
-) -> dict[str, Any]:
+    desired_spec: ServiceSpec, excluded_nodes: Sequence[str], label: str
+) -> ServiceSpec:
     """Return the spec of a global job that pulls the image on all nodes but `excluded_nodes`."""
     template = desired_spec["TaskTemplate"]
-    placement = dict(template.get("Placement") or {})
+    placement = (template.get("Placement") or {}).copy()
     exclusions = [f"node.id!={node}" for node in excluded_nodes]
     placement["Constraints"] = [*(placement.get("Constraints") or []), *exclusions]
     return global_job_spec(

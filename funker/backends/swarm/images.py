@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any
+from typing import cast
 
 import docker.errors
 from docker.types import LogConfig
@@ -16,8 +16,9 @@ from requests.exceptions import RequestException
 from funker.backends.errors import LOGIN_HINT, BackendError, ImageMissing
 from funker.backends.models import PreparedImage
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ImageDetails, Service
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
-from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.services.service_reader import container_of
 from funker.images import base_images, builder, custom_image, web_image
 from funker.images.builder import Image
 from funker.images.buildx import find_buildx
@@ -92,7 +93,7 @@ def _prepare_custom(
     return replace(_push_if_needed(engine, image, registry, version), user=user)
 
 
-def _own_user(image: Mapping[str, Any]) -> str:
+def _own_user(image: ImageDetails) -> str:
     """Return the `USER` of an image's inspect result, unless replicas get the default user."""
     user = unprivileged_user(image["Config"].get("User") or "")
     return "" if user == unprivileged_user("") else user
@@ -162,14 +163,14 @@ def _runs_without_port(engine: Engine, function: str, reference: str) -> bool:
     return deployed == new and read_port(labels) is None
 
 
-def _inspect(engine: Engine, reference: str, local: Image) -> tuple[Mapping[str, Any], str]:
+def _inspect(engine: Engine, reference: str, local: Image) -> tuple[ImageDetails, str]:
     """Inspect an image. Returns its details and its `pullable_reference`."""
     with engine.errors():
-        details: Mapping[str, Any] = engine.api.inspect_image(local.id)
+        details: ImageDetails = engine.api.inspect_image(local.id)
     return details, pullable_reference(engine, reference, details)
 
 
-def _has_newer(engine: Engine, tag: str, image: Mapping[str, Any]) -> bool:
+def _has_newer(engine: Engine, tag: str, image: ImageDetails) -> bool:
     try:
         with engine.errors():
             newest = engine.api.inspect_distribution(tag)["Descriptor"]["digest"]
@@ -178,7 +179,7 @@ def _has_newer(engine: Engine, tag: str, image: Mapping[str, Any]) -> bool:
     return f"{repository_of(tag)}@{newest}" not in image["RepoDigests"]
 
 
-def pullable_reference(engine: Engine, reference: str, image: Mapping[str, Any]) -> str:
+def pullable_reference(engine: Engine, reference: str, image: ImageDetails) -> str:
     """Return the image's `name@digest` if nodes can pull it, or else an empty string.
 
     `image` is the result of inspecting the image. The containerd image store gives every image such
@@ -232,7 +233,7 @@ def _find(engine: Engine, reference: str) -> Image | None:
     """Return the newest image with this ID or name. The name `add` also finds `funker/add`."""
     if "@sha256:" in reference:
         details = builder.inspect_image(engine.client, reference)
-        return None if details is None else _as_image(details, reference)
+        return None if details is None else _as_image(cast(ImageDetails, details), reference)
     with engine.errors():
         images = engine.api.images()
     reference = familiar_name(reference)
@@ -317,10 +318,10 @@ def _pull(engine: Engine, reference: str) -> Image:
             f"no image {reference} in the engine, nor from its registry: {error.message}",
             hint=f"Check the name. {LOGIN_HINT}",
         ) from error
-    return _as_image(image.attrs, reference)
+    return _as_image(cast(ImageDetails, image.attrs), reference)
 
 
-def _as_image(image: Mapping[str, Any], name: str) -> Image:
+def _as_image(image: ImageDetails, name: str) -> Image:
     return _image(str(image["Id"]), name, image["Config"].get("Labels") or {})
 
 

@@ -10,11 +10,12 @@ import contextlib
 from funker.backends import restarts
 from funker.backends.errors import BackendError, MissingResource
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import Service, is_key
+from funker.backends.swarm.services.service_reader import is_key
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
 from funker.progress_log import report_progress

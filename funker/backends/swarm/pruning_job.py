@@ -8,27 +8,22 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Mapping
-from typing import Any
 
 import docker.errors
 
 from funker.backends.labelled_store import VersionStore
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import FileTarget, Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    constraints_of,
-    container_of,
-    stack_of,
-)
+from funker.backends.swarm.services.service_reader import constraints_of, container_of, stack_of
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
 from funker.backends.swarm.services.temporary_service import (
     ONE_OFF_RESOURCES,
     available_name,
+    container_like,
     global_job_spec,
 )
 from funker.images.unused_images import hashes
@@ -84,7 +79,7 @@ def _jobs(engine: Engine) -> list[Service]:
     return [service for service in services if _belongs_to_job(service["Spec"])]
 
 
-def _belongs_to_job(spec: Mapping[str, Any]) -> bool:
+def _belongs_to_job(spec: ServiceSpec) -> bool:
     """Whether a service or config belongs to the job. Docker's name filter matches by prefix."""
     has_name = re.fullmatch(rf"{NAME}(-\d+)?", spec["Name"]) is not None
     return has_name and STACK_LABEL in (spec.get("Labels") or {})
@@ -95,25 +90,21 @@ def _images_in_use(engine: Engine) -> set[str]:
     return hashes(json.dumps(engine.api.services())) | hashes(versions)
 
 
-def _spec(reconciler: Service, config: str) -> dict[str, Any]:
+def _spec(reconciler: Service, config: str) -> ServiceSpec:
     """Return the job's spec: the reconciler's container without secrets, also on worker nodes."""
     container = container_of(reconciler)
     constraints = constraints_of(reconciler["Spec"])
     variables = [
         variable for variable in container["Env"] if variable.startswith("FUNKER_IMAGES_KEEP=")
     ]
-    file = {"Name": _IN_USE_LIST_PATH, "UID": "0", "GID": "0", "Mode": 0o444}
-    return global_job_spec(
+    file: FileTarget = {"Name": _IN_USE_LIST_PATH, "UID": "0", "GID": "0", "Mode": 0o444}
+    spec = global_job_spec(
         NAME,
         reconciler["Spec"]["Labels"],
         ContainerSpec={
-            "Image": container["Image"],
+            **container_like(container),
             "Command": ["python3", "-m", "funker.images.unused_images"],
             "Env": [*variables, f"FUNKER_NEEDED={_IN_USE_LIST_PATH}"],
-            "User": container["User"],
-            "Init": True,
-            "ReadOnly": True,
-            "CapabilityDrop": container["CapabilityDrop"],
             "Mounts": [mount for mount in container["Mounts"] if mount["Target"] == _SOCKET],
             "Configs": [{"ConfigID": config, "ConfigName": NAME, "File": file}],
         },
@@ -123,5 +114,7 @@ def _spec(reconciler: Service, config: str) -> dict[str, Any]:
             ]
         },
         Resources=ONE_OFF_RESOURCES,
-        LogDriver=reconciler["Spec"]["TaskTemplate"].get("LogDriver"),
     )
+    if log_driver := reconciler["Spec"]["TaskTemplate"].get("LogDriver"):
+        spec["TaskTemplate"]["LogDriver"] = log_driver
+    return spec

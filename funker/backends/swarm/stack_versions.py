@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Sequence
 
-from funker.backends.swarm.services.service_reader import Service, access_of
-from funker.backends.swarm.services.tasks import Task, old_replicas
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
+from funker.backends.swarm.services.service_reader import access_of
+from funker.backends.swarm.services.tasks import old_replicas
 from funker.spec.access import Access
 
 #: Service specs to keep: the current one, and one to roll back to.
 _MAX_SPECS = 2
 
 
-def version_of(spec: Mapping[str, Any]) -> str:
+def version_of(spec: ServiceSpec) -> str:
     """Return a hash of what a service's replicas run."""
     return _hash(spec["TaskTemplate"].get("ContainerSpec"))
 
 
-def template_of(spec: Mapping[str, Any]) -> str:
+def template_of(spec: ServiceSpec) -> str:
     """Return a hash of a service's task template."""
     return _hash(spec["TaskTemplate"])
 
@@ -34,7 +34,7 @@ class StackVersions:
 
     def __init__(self, service: Service) -> None:
         #: Service specs by version. The latest version is last.
-        self.specs: dict[str, dict[str, Any]] = {}
+        self.specs: dict[str, ServiceSpec] = {}
         self._limit: Access | None = None
         if previous := service.get("PreviousSpec"):  # an update may be in progress
             self.specs[version_of(previous)] = previous

@@ -11,9 +11,9 @@ from dataclasses import asdict
 
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout
-from funker.backends.swarm.services.service_reader import Service, labels_of
+from funker.backends.swarm.engine.objects import Service, Task
+from funker.backends.swarm.services.service_reader import labels_of
 from funker.backends.swarm.services.service_status import common_details, service_settings
-from funker.backends.swarm.services.tasks import Task
 from funker.spec.adoption.labels import own_labels
 from funker.spec.adoption.settings import WebSettings
 

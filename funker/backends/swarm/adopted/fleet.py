@@ -17,10 +17,10 @@ from funker.backends.swarm.adopted.listing import SwarmListing, list_swarm, list
 from funker.backends.swarm.adopted.reader import adopted_function, describe, is_locked
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, Releases
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.services.components import component_of, is_adoptable
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import Service, labels_of
-from funker.backends.swarm.services.tasks import Task
+from funker.backends.swarm.services.service_reader import labels_of
 from funker.spec.adoption.labels import ENABLE
 from funker.spec.adoption.service import ServiceDescription
 from funker.spec.adoption.settings import Adoption, read_adoptions

@@ -16,11 +16,12 @@ from funker.backends.swarm.adopted.listing import list_swarm, list_tasks
 from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL, START_TIMEOUT_S
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_controller
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import Service, desired_replicas
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, is_wanted, state_of
+from funker.backends.swarm.services.service_reader import desired_replicas
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, is_wanted, state_of
 from funker.progress_log import report_progress, report_warning
 from funker.protocol.errors import FunkerError
 from funker.protocol.status import RouterStatus

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import PurePosixPath
-from typing import Any
 
 from funker.backends.swarm.adopted.listing import list_swarm
 from funker.backends.swarm.adopted.reader import SwarmLayout, describe
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ImageConfig, Service
 from funker.backends.swarm.services.components import is_adoptable
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.references import image_config
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    container_of,
-    desired_replicas,
-)
+from funker.backends.swarm.services.service_reader import container_of, desired_replicas
 from funker.spec.adoption.inventory import Inventory, InventoryItem
 
 
@@ -53,7 +48,7 @@ def _item(engine: Engine, service: Service, layout: SwarmLayout) -> InventoryIte
     )
 
 
-def _unmounted_volumes(service: Service, image: Mapping[str, Any]) -> tuple[str, ...]:
+def _unmounted_volumes(service: Service, image: ImageConfig) -> tuple[str, ...]:
     """Return the image's volumes without a mount at or below their path.
 
     A mount above doesn't count: Docker still creates an anonymous volume inside it.

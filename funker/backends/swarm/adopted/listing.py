@@ -8,9 +8,10 @@ from typing import NamedTuple
 from funker.backends.models import DeployedFunction
 from funker.backends.swarm.adopted.reader import SwarmLayout, adopted_function, describe
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.services.placement import is_down
-from funker.backends.swarm.services.service_reader import Service, networks_of
-from funker.backends.swarm.services.tasks import Task, mark_orphaned
+from funker.backends.swarm.services.service_reader import networks_of
+from funker.backends.swarm.services.tasks import mark_orphaned
 from funker.spec.adoption.settings import is_adopted, read_adoptions
 
 

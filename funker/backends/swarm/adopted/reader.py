@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 from funker.backends.models import AdoptedService, AdoptedTask, DeployedFunction
+from funker.backends.swarm.engine.objects import ContainerSpec, Network, Node, Service, Task
 from funker.backends.swarm.services import placement
 from funker.backends.swarm.services.components import component_of, is_adoptable
-from funker.backends.swarm.services.network import NETWORK, Network
-from funker.backends.swarm.services.placement import Node
+from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_reader import (
-    Service,
     container_of,
     desired_replicas,
     image_of,
@@ -26,7 +24,6 @@ from funker.backends.swarm.services.service_reader import (
 )
 from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
-    Task,
     crash_loop_reason,
     is_wanted,
     missing_replicas_reason,
@@ -111,7 +108,7 @@ def describe(service: Service, layout: SwarmLayout) -> ServiceDescription:
     return replace(description, labels=labels, container_labels={})
 
 
-def _data_mounts(container: Mapping[str, Any]) -> Iterator[DataMount]:
+def _data_mounts(container: ContainerSpec) -> Iterator[DataMount]:
     for mount in container.get("Mounts") or []:
         if (kind := mount.get("Type", "volume")) == "tmpfs":
             continue

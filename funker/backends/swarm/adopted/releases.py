@@ -12,7 +12,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from funker.backends.models import DeployedFunction
-from funker.backends.swarm.services.service_reader import Service, desired_replicas, labels_of
+from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.services.service_reader import desired_replicas, labels_of
 from funker.protocol.upstreams import PROVIDER_TIMEOUT_S
 from funker.spec.adoption.labels import MIN, PINNED, is_enabled, own_labels
 from funker.spec.adoption.service import ServiceDescription

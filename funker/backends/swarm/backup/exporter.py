@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from funker.backends.controller_settings import without_defaults
 from funker.backends.errors import NoController
@@ -17,11 +17,11 @@ from funker.backends.swarm.backup.extraction import Extractor
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import jobs_node, saved_settings, secrets, stack
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import NETWORK, STACK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import (
-    Service,
     container_of,
     created_at,
     is_function,
@@ -215,7 +215,9 @@ def _add_volumes(
 def _omitted(
     services: Sequence[Service], state: SwarmState, without_images: set[str]
 ) -> Iterator[str]:
-    yield from swarm_state.omitted_mounts([{"Spec": spec} for spec in state.services])
+    yield from swarm_state.omitted_mounts(
+        [{"Spec": cast(ServiceSpec, spec)} for spec in state.services]
+    )
     if "jobs" not in state.volumes:
         yield "the jobs in PostgreSQL"
     if without_images:

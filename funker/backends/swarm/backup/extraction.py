@@ -11,21 +11,27 @@ import inspect
 import tarfile
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from typing import IO, Any
+from typing import IO
 
 import zmq
 
 from funker.backends.swarm.backup import helper
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    MountSpec,
+    NetworkAttachment,
+    Service,
+    Task,
+    TaskTemplate,
+)
 from funker.backends.swarm.services import temporary_service
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
-from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     TERMINAL_STATES,
-    Task,
     error_of,
     state_of,
 )
@@ -54,15 +60,8 @@ class Extractor:
 
     def secrets(self, ids_by_name: Mapping[str, str]) -> Generator[File]:
         """Yield a file for each secret, named after it. Raises `BackupError`."""
-        references = [
-            {
-                "SecretID": id,
-                "SecretName": name,
-                "File": {"Name": name, "UID": "0", "GID": "0", "Mode": 0o444},
-            }
-            for name, id in ids_by_name.items()
-        ]
-        container = {"Command": _SLEEP, "Secrets": references}
+        references = [temporary_service.secret_reference(*item) for item in ids_by_name.items()]
+        container: ContainerSpec = {"Command": _SLEEP, "Secrets": references}
         with self._started(f"{self._prefix}-secrets", self._local_node_id, container) as (_, task):
             yield from self._files(task, "secrets", {}, subject="the secrets")
 
@@ -70,7 +69,9 @@ class Extractor:
         """Yield the files in the volumes of these components, each with the component's name."""
         if not owners:
             return
-        networks = [{"Target": net["Target"]} for net in _template(self._anchor)["Networks"]]
+        networks: list[NetworkAttachment] = [
+            {"Target": net["Target"]} for net in _template(self._anchor)["Networks"]
+        ]
         receiver = self._started(
             f"{self._prefix}-receiver", self._local_node_id, {"Command": _SLEEP}, networks
         )
@@ -110,25 +111,17 @@ class Extractor:
         self,
         name: str,
         node_id: str,
-        container: Mapping[str, Any],
-        networks: Sequence[Mapping[str, str]] = (),
+        container: ContainerSpec,
+        networks: Sequence[NetworkAttachment] = (),
     ) -> Iterator[tuple[str, Task]]:
         """Run a container on a node during the block. Yield its service's name, and its task."""
-        anchor = container_of(self._anchor)
-        inherited = {field: anchor[field] for field in ("Image", "User", "CapabilityDrop")}
-        spec = {
-            "Name": name,
-            "Labels": {STACK_LABEL: STACK},
-            "TaskTemplate": {
-                "ContainerSpec": {**inherited, "Init": True, "ReadOnly": True, **container},
-                "Placement": {"Constraints": [f"node.id=={node_id}"]},
-                "Networks": list(networks),
-                "Resources": temporary_service.ONE_OFF_RESOURCES,
-                "RestartPolicy": {"Condition": "none"},
-            },
-            "Mode": {"Replicated": {"Replicas": 1}},
-            "EndpointSpec": {"Mode": "dnsrr"},
-        }
+        spec = temporary_service.single_task_spec(
+            name,
+            ContainerSpec=temporary_service.container_like(container_of(self._anchor)) | container,
+            Placement={"Constraints": [f"node.id=={node_id}"]},
+            Networks=list(networks),
+            Resources=temporary_service.ONE_OFF_RESOURCES,
+        )
 
         def has_started(tasks: Sequence[Task]) -> bool:
             return any(state_of(task) in ("running", *TERMINAL_STATES) for task in tasks)
@@ -183,8 +176,8 @@ class Extractor:
             )
 
 
-def _template(service: Service) -> dict[str, Any]:
-    template: dict[str, Any] = service["Spec"]["TaskTemplate"]
+def _template(service: Service) -> TaskTemplate:
+    template: TaskTemplate = service["Spec"]["TaskTemplate"]
     return template
 
 
@@ -193,12 +186,12 @@ def _helper(*arguments: str) -> list[str]:
     return ["python3", "-c", source, *arguments]
 
 
-def _sender(owner: Service, component: str, host: str, public_key: str) -> dict[str, Any]:
+def _sender(owner: Service, component: str, host: str, public_key: str) -> ContainerSpec:
     """Return the container spec that sends a component's volume, as the component's own user."""
     container = container_of(owner)
     volume = next(mount for mount in container["Mounts"] if mount["Type"] == "volume")
     # The copy of the job store is made in its volume.
-    mount = {**volume, "Target": helper.VOLUME, "ReadOnly": component != "jobs"}
+    mount: MountSpec = {**volume, "Target": helper.VOLUME, "ReadOnly": component != "jobs"}
     # A key may contain `{{`, which the swarm would expand in a variable, but not in a command.
     command = ["env", f"{helper.KEY_VARIABLE}={public_key}", *_helper("send", host, component)]
     return {"Command": command, "User": container["User"], "Mounts": [mount]}

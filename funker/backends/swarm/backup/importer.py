@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 import docker.auth
 
@@ -19,6 +19,7 @@ from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import builtin_registry, jobs_node, saved_settings
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import NETWORK, ensure_network, parse_subnet
 from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
@@ -216,12 +217,12 @@ def _create_missing(engine: Engine, kind: str, specs: Iterable[Mapping[str, Any]
     existing = _ids(engine, kind)
     for spec in specs:
         if spec["Name"] not in existing:
-            headers = _registry_login(engine, spec) if kind == "services" else {}
+            headers = _registry_login(engine, cast(ServiceSpec, spec)) if kind == "services" else {}
             url = api._url("/{0}/create", kind)
             api._raise_for_status(api._post_json(url, data=spec, headers=headers))
 
 
-def _registry_login(engine: Engine, spec: Mapping[str, Any]) -> dict[str, bytes]:
+def _registry_login(engine: Engine, spec: ServiceSpec) -> dict[str, bytes]:
     """Return the header with this machine's `docker login` for a service's image, if it has one."""
     image = container_of({"Spec": spec})["Image"]
     if image.startswith("sha256:"):

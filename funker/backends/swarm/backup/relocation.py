@@ -12,8 +12,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
-from funker.backends.swarm.services.placement import Node, eligible_nodes, hostname
-from funker.backends.swarm.services.service_reader import constraints_of, container_of
+from funker.backends.swarm.engine.objects import Node, ServiceSpec, TaskTemplate
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.service_reader import constraints_of
 
 _NODE_CONSTRAINT = "node.id=="
 
@@ -48,17 +49,18 @@ class Relocation:
 
     def service(
         self, archived: Mapping[str, Any], ids: Mapping[str, Mapping[str, str]]
-    ) -> dict[str, Any]:
+    ) -> ServiceSpec:
         """Return a service's spec. `ids` has the IDs of each `Secret`, `Config` and `Network`."""
-        spec: dict[str, Any] = json.loads(self._with_new_ids(json.dumps(archived)))
+        spec: ServiceSpec = json.loads(self._with_new_ids(json.dumps(archived)))
         template = spec["TaskTemplate"]
-        for kind in ("Secret", "Config"):
-            for reference in template["ContainerSpec"].get(f"{kind}s") or ():
-                reference[f"{kind}ID"] = ids[kind][reference[f"{kind}Name"]]
+        for secret in template["ContainerSpec"].get("Secrets") or ():
+            secret["SecretID"] = ids["Secret"][secret["SecretName"]]
+        for config in template["ContainerSpec"].get("Configs") or ():
+            config["ConfigID"] = ids["Config"][config["ConfigName"]]
         for attachment in (*(template.get("Networks") or ()), *(spec.get("Networks") or ())):
             name = self._state.networks[attachment["Target"]]["Name"]
             attachment["Target"] = ids["Network"].get(name, name)
-        image = container_of({"Spec": archived})["Image"]
+        image = archived["TaskTemplate"]["ContainerSpec"]["Image"]
         if image.startswith("sha256:") or image in self._state.images:
             self._pin_to_local_node(spec)
         if not eligible_nodes(template, self._nodes):
@@ -71,7 +73,7 @@ class Relocation:
         settings = {name: self._with_new_ids(text) for name, text in self._state.settings.items()}
         settings.pop("FUNKER_DOCKER_SOCKET", None)
         for name in ("FUNKER_PLACEMENT", "FUNKER_JOBS_PLACEMENT", "FUNKER_CADDY_PLACEMENT"):
-            placement = {"Placement": {"Constraints": [settings.get(name, "")]}}
+            placement: TaskTemplate = {"Placement": {"Constraints": [settings.get(name, "")]}}
             if not eligible_nodes(placement, [self._local_node]):
                 constraint = settings.pop(name, "")
                 self.warnings.append(f"{name}={constraint} is dropped: this node doesn't match it")
@@ -93,7 +95,7 @@ class Relocation:
             self.warnings.append(f"--gateways is reduced to {available}, the number of nodes")
         return {**settings, "FUNKER_PAUSED": "1"}
 
-    def _pin_to_local_node(self, spec: dict[str, Any]) -> None:
+    def _pin_to_local_node(self, spec: ServiceSpec) -> None:
         """Pin a service as a deploy does if only this node has the image."""
         constraints = constraints_of(spec)
         others = [text for text in constraints if not text.startswith(_NODE_CONSTRAINT)]

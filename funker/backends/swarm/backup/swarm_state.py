@@ -14,7 +14,9 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, BaseModel
 
 from funker.backends.labelled_store import VERSION_LABEL
-from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.engine.objects import Service
+from funker.backends.swarm.services import service_reader
+from funker.backends.swarm.services.service_reader import container_of
 
 #: The name of the member with the `SwarmState`. It precedes all others.
 STATE_MEMBER = "swarm.json"
@@ -62,11 +64,7 @@ def is_funkers(spec: Mapping[str, Any]) -> bool:
 
 def mounted_names(kind: str, services: Iterable[Service]) -> set[str]:
     """Return the names of the services' secrets or configs. `kind` is `Secret` or `Config`."""
-    return {
-        reference[f"{kind}Name"]
-        for service in services
-        for reference in container_of(service).get(f"{kind}s") or ()
-    }
+    return {name for service in services for name in service_reader.mounted_names(service, kind)}
 
 
 def is_version(config: Mapping[str, Any]) -> bool:
@@ -91,6 +89,6 @@ def omitted_mounts(functions: Sequence[Service]) -> Iterator[str]:
     """Describe the functions' volumes and host paths, whose data a backup leaves out."""
     for service in functions:
         for mount in container_of(service).get("Mounts") or ():
-            kind = {"volume": "volume", "bind": "host path"}.get(mount.get("Type"))
+            kind = {"volume": "volume", "bind": "host path"}.get(mount.get("Type", ""))
             if kind and mount.get("Source"):
                 yield f"the {kind} {mount['Source']} of {service['Spec']['Name']}"

@@ -9,15 +9,21 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    ResourceRequirements,
+    Service,
+    ServiceSpec,
+    Task,
+)
 from funker.backends.swarm.services import components, logs, temporary_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
-from funker.backends.swarm.services.network import NETWORK, STACK, STACK_LABEL, find_network
-from funker.backends.swarm.services.service_reader import Service, stack_of, unix_time, variables_of
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
+from funker.backends.swarm.services.network import NETWORK, STACK, find_network
+from funker.backends.swarm.services.service_reader import stack_of, unix_time, variables_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, error_of, state_of
 from funker.backup.errors import BackupError
 from funker.backup.scheduled import settings
 from funker.backup.scheduled.task import (
@@ -43,7 +49,7 @@ _CONTROLLER_TIMEOUT_S = 120.0
 _SETTLE_TIME_S = 10.0
 #: Interval between checks of a running backup.
 _POLL_INTERVAL_S = 1.0
-_RESOURCES = {"Limits": {"MemoryBytes": 512 * 2**20}}
+_RESOURCES: ResourceRequirements = {"Limits": {"MemoryBytes": 512 * 2**20}}
 
 
 def back_up(engine: Engine, request: Request) -> Backup | None:
@@ -57,9 +63,7 @@ def back_up(engine: Engine, request: Request) -> Backup | None:
         return _run(engine, spec, BACKUP_TIMEOUT_S)
 
 
-def check_access(
-    engine: Engine, reconciler: Mapping[str, Any], login_ids: Mapping[str, str]
-) -> None:
+def check_access(engine: Engine, reconciler: ServiceSpec, login_ids: Mapping[str, str]) -> None:
     """Test the destination in the reconciler's spec. Raises `BackupError` or `BackendError`."""
     _run(engine, _spec(engine, _TEST_NAME, reconciler, login_ids), _START_TIMEOUT_S)
 
@@ -100,27 +104,21 @@ def _wait_for_controller(engine: Engine) -> dict[str, Service]:
 def _spec(
     engine: Engine,
     name: str,
-    reconciler: Mapping[str, Any],
+    reconciler: ServiceSpec,
     secret_ids: Mapping[str, str],
     *arguments: str,
-) -> dict[str, Any]:
+) -> ServiceSpec:
     template = reconciler["TaskTemplate"]
     inherited = template["ContainerSpec"]
     variables = variables_of(reconciler)
     login_name = Path(variables.get(settings.LOGIN_FILE, "")).name
-    container = {
-        **{field: inherited[field] for field in ("Image", "User", "CapabilityDrop")},
+    container: ContainerSpec = {
+        **temporary_service.container_like(inherited),
         "Command": ["python3", "-m", WORKER_MODULE, *arguments],
-        "Init": True,
-        "ReadOnly": True,
         "Env": [*inherited["Env"]],
         "Mounts": [*inherited["Mounts"]],
         "Secrets": [
-            {
-                "SecretID": id,
-                "SecretName": login_name,
-                "File": {"Name": login_name, "UID": "0", "GID": "0", "Mode": 0o400},
-            }
+            temporary_service.secret_reference(login_name, id, mode=0o400)
             for secret_name, id in secret_ids.items()
             if secret_name == login_name
         ],
@@ -131,24 +129,17 @@ def _spec(
         container["CapabilityAdd"] = ["CAP_DAC_OVERRIDE"]  # for a directory of another user
     constraints = [*template["Placement"]["Constraints"], variables.get(PLACEMENT, "")]
     network = find_network(engine.api.networks(), NETWORK)  # missing before the first `up`
-    return {
-        "Name": name,
-        "Labels": {STACK_LABEL: STACK},
-        "TaskTemplate": {
-            "ContainerSpec": container,
-            "Placement": {"Constraints": [*filter(None, constraints)]},
-            "Networks": [{"Target": network["Id"]}] if network else [],
-            "Resources": _RESOURCES,
-            "RestartPolicy": {"Condition": "none"},
-            # The output must be readable, whatever the engine's default log driver is.
-            "LogDriver": LOG_DRIVER,
-        },
-        "Mode": {"Replicated": {"Replicas": 1}},
-        "EndpointSpec": {"Mode": "dnsrr"},
-    }
+    return temporary_service.single_task_spec(
+        name,
+        ContainerSpec=container,
+        Placement={"Constraints": [*filter(None, constraints)]},
+        Networks=[{"Target": network["Id"]}] if network else [],
+        Resources=_RESOURCES,
+        LogDriver=LOG_DRIVER,  # the output must be readable
+    )
 
 
-def _run(engine: Engine, spec: dict[str, Any], timeout_s: float) -> Backup | None:
+def _run(engine: Engine, spec: ServiceSpec, timeout_s: float) -> Backup | None:
     def has_started(tasks: Sequence[Task]) -> bool:
         return _has_ended(tasks) or any(state_of(task) == "running" for task in tasks)
 

@@ -12,6 +12,7 @@ from funker.backends.swarm.control_plane import backup_service, optional_secret
 from funker.backends.swarm.control_plane.backup_service import PLACEMENT
 from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services.service_reader import variables_of
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backup import stored_key
@@ -83,7 +84,7 @@ class BackupSettings:
         name = next(iter(self._secret.ids), "")
         return self._secret.added_to(stack, "reconciler", name, self._login_variable())
 
-    def test(self, reconciler: Mapping[str, Any]) -> list[str]:
+    def test(self, reconciler: ServiceSpec) -> list[str]:
         """Test a given destination or a new login, where backups will run. Raises `BackupError`."""
         if not (self._backups and self._needs_test):
             return []

@@ -15,6 +15,7 @@ from funker import packaged
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import compose, readiness, rolling_update
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.images import reference_for_nodes
 from funker.backends.swarm.services import components, log_rotation
 from funker.backends.swarm.services.network import (
@@ -22,12 +23,7 @@ from funker.backends.swarm.services.network import (
     ensure_network,
     retry_without_removed_networks,
 )
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    constraints_of,
-    container_of,
-    stack_of,
-)
+from funker.backends.swarm.services.service_reader import constraints_of, container_of, stack_of
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S
 from funker.images.languages.language_versions import DEFAULT_BASE
 from funker.progress_log import report_progress

@@ -10,15 +10,15 @@ from __future__ import annotations
 import copy
 import math
 import time
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Collection
 
 from funker.backends.swarm.control_plane import node_hold, readiness
 from funker.backends.swarm.control_plane.update_progress import progress
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.service_reader import Service, desired_replicas
+from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.service_spec import NANOSECONDS, specs_equal
 from funker.backends.swarm.services.tasks import POLL_INTERVAL_S, error_of
 from funker.progress_log import report_progress
@@ -32,18 +32,16 @@ REPLICA_DELAY_S = 120
 _SCHEDULING_TIMEOUT_S = 5.0
 
 
-def write(engine: Engine, service: Service, spec: Mapping[str, Any]) -> None:
+def write(engine: Engine, service: Service, spec: ServiceSpec) -> None:
     """Write a new spec without waiting."""
     services = Services(engine)
     current = services.existing(spec["Name"])["Spec"]
     # The swarm ignores new ports if a task's placement differs from the service's.
     has_new_ports = not specs_equal(spec.get("EndpointSpec"), current.get("EndpointSpec"))
-    services.update(service["ID"], copy.deepcopy(dict(spec)), restart=has_new_ports)
+    services.update(service["ID"], copy.deepcopy(spec), restart=has_new_ports)
 
 
-def update(
-    engine: Engine, service: Service, spec: Mapping[str, Any], nodes: Collection[str]
-) -> None:
+def update(engine: Engine, service: Service, spec: ServiceSpec, nodes: Collection[str]) -> None:
     """Update the service, and wait until all replicas are ready. Raises `ControllerFailed`.
 
     New replicas only start on the nodes with the IDs in `nodes`, or anywhere if that is empty.
@@ -56,7 +54,7 @@ def update(
             write(engine, service, spec)  # without the delay; restarts nothing
 
 
-def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_gated: bool) -> None:
+def _replace(engine: Engine, service: Service, spec: ServiceSpec, *, is_gated: bool) -> None:
     services = Services(engine)
     name = spec["Name"]
     initial_tasks = services.tasks(service)
@@ -100,7 +98,7 @@ def _replace(engine: Engine, service: Service, spec: Mapping[str, Any], *, is_ga
             raise readiness.component_error(engine, service, problem)
 
 
-def _with_delay(spec: Mapping[str, Any], step: int) -> dict[str, Any]:
+def _with_delay(spec: ServiceSpec, step: int) -> ServiceSpec:
     """Add the delay between replicas. It varies by step, as the swarm ignores an unchanged spec."""
     delay = REPLICA_DELAY_S * NANOSECONDS + step
     return {**spec, "UpdateConfig": {**spec["UpdateConfig"], "Delay": delay}}

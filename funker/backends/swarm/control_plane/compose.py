@@ -12,10 +12,26 @@ import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from ruamel.yaml import YAML
 
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    EndpointSpec,
+    MountSpec,
+    NetworkAttachment,
+    PlacementSpec,
+    Port,
+    ResourceRequirements,
+    RestartPolicy,
+    SecretReference,
+    ServiceMode,
+    ServiceSpec,
+    TaskTemplate,
+    UpdateConfig,
+    VolumeOptions,
+)
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_spec import NANOSECONDS
 from funker.spec import SpecError
@@ -54,7 +70,7 @@ def without_logging(stack: File) -> dict[str, Any]:
     return {**stack, "services": services}
 
 
-def service_specs(stack: File, name: str, resource_ids: ResourceIds) -> list[dict[str, Any]]:
+def service_specs(stack: File, name: str, resource_ids: ResourceIds) -> list[ServiceSpec]:
     extensions = [key for key in stack if key.startswith("x-")]
     _check_keys(stack, "services", "networks", "secrets", "volumes", *extensions)
     volumes = {
@@ -67,7 +83,7 @@ def service_specs(stack: File, name: str, resource_ids: ResourceIds) -> list[dic
     ]
 
 
-def specs_by_component(stack: File, name: str) -> dict[str, dict[str, Any]]:
+def specs_by_component(stack: File, name: str) -> dict[str, ServiceSpec]:
     """Return the service specs by component name, with empty IDs for networks and secrets."""
     empty_ids = ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
     return dict(zip(stack["services"], service_specs(stack, name, empty_ids), strict=True))
@@ -127,7 +143,7 @@ def _service(
     stack: str,
     resource_ids: ResourceIds,
     volumes: Mapping[str, File],
-) -> dict[str, Any]:
+) -> ServiceSpec:
     _check_keys(service, *_CONTAINER_KEYS, "networks", "deploy", "ports", "logging")
     deploy = service.get("deploy") or {}
     _check_keys(deploy, "mode", "replicas", "labels", "endpoint_mode", "restart_policy",
@@ -177,8 +193,8 @@ _PRIVILEGES = {"CredentialSpec": None, "NoNewPrivileges": False, "SELinuxContext
 
 def _container(
     service: File, stack: str, secrets: Mapping[str, str], volumes: Mapping[str, File]
-) -> dict[str, Any]:
-    container = {
+) -> ContainerSpec:
+    container: ContainerSpec = {
         "Image": service["image"],
         "Labels": {**(service.get("labels") or {}), STACK_LABEL: stack},
         "Command": list(service.get("entrypoint") or []),
@@ -193,10 +209,10 @@ def _container(
         "Secrets": _secrets(service.get("secrets") or [], secrets),
         "Mounts": [_mount(mount, stack, volumes) for mount in service.get("volumes") or []],
     }
-    return {key: value for key, value in container.items() if value}
+    return cast(ContainerSpec, {key: value for key, value in container.items() if value})
 
 
-def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[dict[str, Any]]:
+def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[SecretReference]:
     """Convert secrets in the short syntax (a name) or the long syntax (`source` and `target`)."""
     files = [
         (entry, entry) if isinstance(entry, str) else (entry["source"], entry["target"])
@@ -212,13 +228,17 @@ def _secrets(entries: Sequence[str | File], ids: Mapping[str, str]) -> list[dict
     ]
 
 
-def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> dict[str, Any]:
+def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> MountSpec:
     _check_keys(mount, "type", "source", "target")
-    fields = {"Type": mount["type"], "Source": mount["source"], "Target": mount["target"]}
+    fields: MountSpec = {
+        "Type": mount["type"],
+        "Source": mount["source"],
+        "Target": mount["target"],
+    }
     if mount["type"] != "volume":
         return fields
     name = f"{stack}_{mount['source']}"
-    options: dict[str, Any] = {"Labels": {STACK_LABEL: stack}}
+    options: VolumeOptions = {"Labels": {STACK_LABEL: stack}}
     if volume := volumes[name]:
         _check_keys(volume, "driver_opts")
         options["DriverConfig"] = {"Options": dict(volume["driver_opts"])}
@@ -227,7 +247,7 @@ def _mount(mount: File, stack: str, volumes: Mapping[str, File]) -> dict[str, An
 
 def _networks(
     short_name: str, networks: File | Sequence[str], network_ids: Mapping[str, str]
-) -> list[dict[str, Any]]:
+) -> list[NetworkAttachment]:
     aliases = {}
     for name in networks:
         network = (networks[name] or {}) if isinstance(networks, Mapping) else {}
@@ -236,34 +256,34 @@ def _networks(
     return [{"Target": network_ids[name], "Aliases": aliases[name]} for name in sorted(aliases)]
 
 
-def _logging(logging: File) -> dict[str, Any]:
+def _logging(logging: File) -> TaskTemplate:
     _check_keys(logging, "driver", "options")
     if not logging:
         return {}
     return {"LogDriver": {"Name": logging["driver"], "Options": dict(logging["options"])}}
 
 
-def _resources(resources: File) -> dict[str, Any]:
+def _resources(resources: File) -> ResourceRequirements:
     _check_keys(resources, "limits")
     limits = resources.get("limits") or {}
     _check_keys(limits, "memory")
     return {"Limits": {"MemoryBytes": parse_size(limits["memory"])}} if limits else {}
 
 
-def _placement(placement: File) -> dict[str, Any]:
+def _placement(placement: File) -> PlacementSpec:
     _check_keys(placement, "constraints", "max_replicas_per_node")
-    fields: dict[str, Any] = {"Constraints": list(placement["constraints"])}
+    fields: PlacementSpec = {"Constraints": list(placement["constraints"])}
     if max_replicas := placement.get("max_replicas_per_node"):
         fields["MaxReplicas"] = int(max_replicas)
     return fields
 
 
-def _restart(policy: File) -> dict[str, Any]:
+def _restart(policy: File) -> RestartPolicy:
     _check_keys(policy, "condition", "delay")
     return {"Condition": policy["condition"], "Delay": _nanoseconds(policy["delay"])}
 
 
-def _update(config: File) -> dict[str, Any]:
+def _update(config: File) -> UpdateConfig:
     _check_keys(config, "order", "failure_action")
     return {
         "Parallelism": 1,
@@ -272,20 +292,20 @@ def _update(config: File) -> dict[str, Any]:
     }
 
 
-def _mode(deploy: File) -> dict[str, Any]:
+def _mode(deploy: File) -> ServiceMode:
     if deploy.get("mode") == "global":
         return {"Global": {}}
     return {"Replicated": {"Replicas": int(deploy.get("replicas", 1))}}
 
 
-def _endpoint(deploy: File, ports: Sequence[File]) -> dict[str, Any]:
-    endpoint: dict[str, Any] = {"Mode": deploy["endpoint_mode"]}
+def _endpoint(deploy: File, ports: Sequence[File]) -> EndpointSpec:
+    endpoint: EndpointSpec = {"Mode": deploy["endpoint_mode"]}
     if ports:
         endpoint["Ports"] = sorted(map(_port, ports), key=lambda port: port["PublishedPort"])
     return endpoint
 
 
-def _port(port: File) -> dict[str, Any]:
+def _port(port: File) -> Port:
     _check_keys(port, "target", "published", "protocol", "mode")
     return {
         "Protocol": port["protocol"],

@@ -10,16 +10,15 @@ removed.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS
 from funker.backends.swarm.adopted.releases import RELEASE_ALL_LABEL
 from funker.backends.swarm.control_plane import proxy_networks
 from funker.backends.swarm.control_plane.jobs_node import CONSTRAINT, in_database
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services.components import BUILTIN_REGISTRY, component_of, published_port
 from funker.backends.swarm.services.service_reader import (
-    Service,
     constraints_of,
     container_of,
     desired_replicas,
@@ -70,9 +69,7 @@ def read_settings(services: Iterable[Service]) -> dict[str, str]:
     return settings
 
 
-def with_operator_changes(
-    desired_spec: dict[str, Any], current: Mapping[str, Any]
-) -> dict[str, Any]:
+def with_operator_changes(desired_spec: ServiceSpec, current: ServiceSpec) -> ServiceSpec:
     """Merge in the labels, networks and replica count that an operator has set on the gateway."""
     template = desired_spec["TaskTemplate"]
     desired_networks = {network["Target"]: network for network in template["Networks"]}

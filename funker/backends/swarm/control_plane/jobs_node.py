@@ -12,7 +12,6 @@ import logging
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from funker.backends.errors import (
     BackendError,
@@ -24,23 +23,18 @@ from funker.backends.errors import (
 from funker.backends.swarm.control_plane import jobs_volumes, node_hold, saved_settings
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, NodeSpec, Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import (
     REGISTRY_HINT,
-    Node,
     eligible_nodes,
     hostname,
     is_down,
     node_state,
 )
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    constraints_of,
-    unix_time,
-    variables_of,
-)
-from funker.backends.swarm.services.tasks import Task, error_of, state_of
+from funker.backends.swarm.services.service_reader import constraints_of, unix_time, variables_of
+from funker.backends.swarm.services.tasks import error_of, state_of
 
 log = logging.getLogger(__name__)
 
@@ -54,8 +48,6 @@ _HAS_RUN_STATES = ("running", "complete", "shutdown", "failed", "orphaned")
 _NO_STORE_EXIT_CODE = 3
 #: A job service that has been running for this long must have found its store.
 _STORE_OPEN_TIME_S = 5.0
-
-Spec = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +79,7 @@ class ClusterState:
     saved_hostname: str = ""
 
 
-def label_node(engine: Engine, specs: Mapping[str, Spec], choice: StoreChoice) -> list[str]:
+def label_node(engine: Engine, specs: Mapping[str, ServiceSpec], choice: StoreChoice) -> list[str]:
     """Label the node whose volume has the job store. Creates an empty store on first use.
 
     `specs` are the controller's service specs by component. Returns a line that names the newly
@@ -134,7 +126,7 @@ def assign(engine: Engine, node: Node) -> None:
     _set_labels(engine, engine.api.nodes(), [node])
 
 
-def node_for_volume(engine: Engine, specs: Mapping[str, Spec], choice: StoreChoice) -> Node:
+def node_for_volume(engine: Engine, specs: Mapping[str, ServiceSpec], choice: StoreChoice) -> Node:
     """Return the node whose volume is to receive jobs from PostgreSQL. Labels no node."""
     nodes: list[Node] = engine.api.nodes()
     local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
@@ -236,7 +228,7 @@ def diagnose(
 
 
 def _read_cluster_state(
-    engine: Engine, specs: Mapping[str, Spec], nodes: Sequence[Node], local_node_id: str
+    engine: Engine, specs: Mapping[str, ServiceSpec], nodes: Sequence[Node], local_node_id: str
 ) -> ClusterState:
     before = Services(engine).named(specs["jobs"]["Name"])
     tasks = sorted(
@@ -262,17 +254,19 @@ def _read_cluster_state(
     )
 
 
-def _eligible_for(specs: Mapping[str, Spec], nodes: Sequence[Node], component: str) -> list[Node]:
+def _eligible_for(
+    specs: Mapping[str, ServiceSpec], nodes: Sequence[Node], component: str
+) -> list[Node]:
     constraints = [*_constraints(specs["jobs"]), *_constraints(specs[component])]
     return eligible_nodes({"Placement": {"Constraints": constraints}}, nodes)
 
 
-def _constraints(spec: Spec) -> list[str]:
+def _constraints(spec: ServiceSpec) -> list[str]:
     automatic = (CONSTRAINT, node_hold.constraint("router"))
     return [constraint for constraint in constraints_of(spec) if constraint not in automatic]
 
 
-def in_database(jobs: Spec) -> bool:
+def in_database(jobs: ServiceSpec) -> bool:
     return bool(variables_of(jobs).keys() & {"FUNKER_STORE", "FUNKER_STORE_FILE"})
 
 
@@ -352,7 +346,7 @@ def _has_jobs_error(nodes: Iterable[Node]) -> BackendError:
     )
 
 
-def _check(jobs: Spec, node: Node, local_node_id: str) -> None:
+def _check(jobs: ServiceSpec, node: Node, local_node_id: str) -> None:
     """Raise an error if the node can't run the job service. Skips a node that is unavailable."""
     if not eligible_nodes({}, [node]):
         return
@@ -381,7 +375,7 @@ def _set_labels(engine: Engine, nodes: Sequence[Node], targets: Sequence[Node]) 
     # Label the new node first, because the swarm stops the service on a node that loses the label.
     for node in sorted(nodes, key=lambda node: node["ID"] not in chosen):
         if _has_label(node) != (node["ID"] in chosen):
-            spec = {**node["Spec"], "Labels": dict(node["Spec"].get("Labels") or {})}
+            spec: NodeSpec = {**node["Spec"], "Labels": dict(node["Spec"].get("Labels") or {})}
             if node["ID"] in chosen:
                 spec["Labels"][LABEL] = _LABEL_VALUE
             else:

@@ -7,14 +7,14 @@ container with the job service's image, user and mounts.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.placement import Node, eligible_nodes, hostname
-from funker.backends.swarm.services.temporary_service import run_on_nodes
+from funker.backends.swarm.engine.objects import ContainerSpec, Node, ServiceSpec
+from funker.backends.swarm.services.placement import eligible_nodes, hostname
+from funker.backends.swarm.services.temporary_service import container_like, run_on_nodes
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that inspects the volumes.
@@ -38,14 +38,14 @@ class JobsVolume:
 
 
 def inspect_all(
-    engine: Engine, jobs: Mapping[str, Any], nodes: Sequence[Node]
+    engine: Engine, jobs: ServiceSpec, nodes: Sequence[Node]
 ) -> dict[str, JobsVolume | None]:
     """Return the store of each node that responded, by node ID. None if a node has no store."""
     report_progress("looking for jobs on all nodes")
     return _run(engine, jobs, eligible_nodes({}, nodes), [])
 
 
-def create_store(engine: Engine, jobs: Mapping[str, Any], node: Node) -> JobsVolume:
+def create_store(engine: Engine, jobs: ServiceSpec, node: Node) -> JobsVolume:
     """Create an empty store on the node, unless it has one."""
     report_progress(f"making the jobs' store on {hostname(node)}")
     if store := _run(engine, jobs, [node], ["--new"]).get(node["ID"]):
@@ -58,15 +58,13 @@ def create_store(engine: Engine, jobs: Mapping[str, Any], node: Node) -> JobsVol
 
 
 def _run(
-    engine: Engine, jobs: Mapping[str, Any], nodes: Sequence[Node], arguments: Sequence[str]
+    engine: Engine, jobs: ServiceSpec, nodes: Sequence[Node], arguments: Sequence[str]
 ) -> dict[str, JobsVolume | None]:
     template = jobs["TaskTemplate"]["ContainerSpec"]
-    copied_fields = ("Image", "User", "CapabilityDrop", "Mounts")
-    container = {
-        **{name: template[name] for name in copied_fields},
+    container: ContainerSpec = {
+        **container_like(template),
         "Command": ["python3", "-m", "funker.jobs.volume", *arguments],
-        "Init": True,
-        "ReadOnly": True,
+        "Mounts": template["Mounts"],
     }
     outputs = run_on_nodes(engine, NAME, container, nodes, labels=jobs["Labels"])
     return {node: _store(node, text) for node, text in outputs.items() if text.startswith("{")}

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-import docker.types
-
 from funker.backends.errors import MissingResource
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ContainerSpec, Node
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.temporary_service import run_on_nodes
+from funker.backends.swarm.services.temporary_service import run_on_nodes, secret_reference
 from funker.protocol.key_files import CLIENT_FILE
 
 #: The label that release 0.1.0 wrote, with the same digest on both secrets.
@@ -53,13 +52,15 @@ def label(engine: Engine, client: Item, router: Item, image: str) -> None:
 
 
 def _router_key(engine: Engine, client: Item, image: str) -> str:
-    container = docker.types.ContainerSpec(
-        image,
-        command=["grep", f"^{_PUBLIC_KEY_FIELD}=", CLIENT_FILE],
-        secrets=[docker.types.SecretReference(client.id, client.name, CLIENT_FILE)],
-    )
+    secret = secret_reference(client.name, client.id)
+    secret["File"]["Name"] = CLIENT_FILE
+    container: ContainerSpec = {
+        "Image": image,
+        "Command": ["grep", f"^{_PUBLIC_KEY_FIELD}=", CLIENT_FILE],
+        "Secrets": [secret],
+    }
     local_node_id = str(engine.api.info()["Swarm"]["NodeID"])
-    nodes = [{"ID": local_node_id}]
+    nodes: list[Node] = [{"ID": local_node_id}]
     labels = {STACK_LABEL: STACK}
     outputs = run_on_nodes(engine, "funker-first-keys", container, nodes, labels=labels)
     printed = outputs.get(local_node_id, "")

@@ -13,15 +13,15 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterator, Sequence
 
 import docker.errors
 
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.placement import Node, eligible_nodes
+from funker.backends.swarm.engine.objects import Node, ServiceSpec, Task
+from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import desired_replicas
-from funker.backends.swarm.services.tasks import Task, state_of
+from funker.backends.swarm.services.tasks import state_of
 
 #: Components whose address is known to clients, or that have a node-local volume.
 COMPONENTS = ("router", "gateway", "caddy", "registry")
@@ -37,7 +37,7 @@ def constraint(component: str) -> str:
 
 
 def choose(
-    spec: Mapping[str, Any],
+    spec: ServiceSpec,
     tasks: Sequence[Task],
     nodes: Sequence[Node],
     port_conflicts: Collection[str],

@@ -11,10 +11,11 @@ from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import optional_secret
 from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ContainerSpec, ServiceSpec, Task
 from funker.backends.swarm.services import logs, temporary_service
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
 from funker.backends.swarm.services.network import NETWORK, STACK, STACK_LABEL, find_network
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, error_of, state_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, error_of, state_of
 from funker.notifications import urls
 from funker.notifications.urls import UrlOption
 from funker.progress_log import report_progress
@@ -54,7 +55,7 @@ class UrlSecrets:
         return dict(stack)
 
     def test(
-        self, engine: Engine, reconciler: Mapping[str, Any], settings: Mapping[str, str]
+        self, engine: Engine, reconciler: ServiceSpec, settings: Mapping[str, str]
     ) -> list[str]:
         """Test the new URLs with the image, placement and network of the reconciler's spec.
 
@@ -82,10 +83,10 @@ class UrlSecrets:
             )
         return check.parse_output(lines[-1].text)
 
-    def _test_spec(self, engine: Engine, reconciler: Mapping[str, Any]) -> dict[str, Any]:
+    def _test_spec(self, engine: Engine, reconciler: ServiceSpec) -> ServiceSpec:
         template = reconciler["TaskTemplate"]
         network = find_network(engine.api.networks(), NETWORK)  # missing before the first `up`
-        container = {
+        container: ContainerSpec = {
             "Image": template["ContainerSpec"]["Image"],
             "Command": ["python3", "-m", "funker.notifications.check"],
             "Env": [

@@ -6,13 +6,13 @@ cut off the services behind the first.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, MutableMapping, Sequence
-from typing import Any
+from collections.abc import MutableMapping, Sequence
 
 from funker.backends.errors import MissingResource, NetworkUnusable
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Network, NetworkAttachment, ServiceSpec
 from funker.backends.swarm.services.components import component_of
-from funker.backends.swarm.services.network import NETWORK, Network, find_network
+from funker.backends.swarm.services.network import NETWORK, find_network
 from funker.progress_log import report_warning
 
 #: The setting with the networks' names, separated by white space.
@@ -63,20 +63,20 @@ def _overlay(networks: Sequence[Network], name: str) -> Network:
     return network
 
 
-def attached(spec: dict[str, Any], network_ids: Sequence[str]) -> dict[str, Any]:
+def attached(spec: ServiceSpec, network_ids: Sequence[str]) -> ServiceSpec:
     """Return the spec with these networks if it is the gateway's, and unchanged otherwise."""
     if not network_ids or component_of({"Spec": spec}) != "gateway":
         return spec
     template = spec["TaskTemplate"]
     # Without aliases: `gateway` may be the name of one of the user's services.
-    networks = [*template["Networks"], *({"Target": network_id} for network_id in network_ids)]
+    added: list[NetworkAttachment] = [{"Target": network_id} for network_id in network_ids]
     return {
         **spec,
         "Labels": {**spec["Labels"], LABEL: " ".join(network_ids)},
-        "TaskTemplate": {**template, "Networks": networks},
+        "TaskTemplate": {**template, "Networks": [*template["Networks"], *added]},
     }
 
 
-def ids_in(spec: Mapping[str, Any]) -> list[str]:
+def ids_in(spec: ServiceSpec) -> list[str]:
     """Return the IDs of the networks that `attached` has added to a spec."""
     return str((spec.get("Labels") or {}).get(LABEL, "")).split()

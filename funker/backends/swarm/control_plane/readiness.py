@@ -10,19 +10,14 @@ from collections.abc import Collection
 from funker.admin import jobs_admin_api
 from funker.backends.errors import BackendError, ControllerFailed, DeployFailed, NoNodeFits
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_controller
 from funker.backends.swarm.rollout.replica_readiness import wait_for_tasks
 from funker.backends.swarm.services import components, logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK
-from funker.backends.swarm.services.service_reader import Service, desired_replicas, variables_of
-from funker.backends.swarm.services.tasks import (
-    POLL_INTERVAL_S,
-    Task,
-    TaskWatch,
-    error_of,
-    state_of,
-)
+from funker.backends.swarm.services.service_reader import desired_replicas, variables_of
+from funker.backends.swarm.services.tasks import POLL_INTERVAL_S, TaskWatch, error_of, state_of
 from funker.client.jobs import build_jobs_call
 from funker.progress_log import report_progress
 from funker.protocol.errors import FunkerError

@@ -12,26 +12,24 @@ import copy
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.control_plane import component_update, jobs_node, node_hold
 from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK, STACK_LABEL
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import (
-    Service,
     constraints_of,
     container_of,
     desired_replicas,
 )
 from funker.progress_log import report_progress
-
-Spec = Mapping[str, Any]
 
 #: The update order. Anchors come early: they prove that the image runs on every node, and no
 #: request depends on them. The gateway is last, because only its restart closes a port that
@@ -42,7 +40,7 @@ _CONTINUE_HINT = "Repeat `funker up` to continue, or remove the services with `f
 _ROLLED_BACK_HINT = "The controller was rolled back, and has its previous version and settings."
 
 
-def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]) -> None:
+def prepare(engine: Engine, specs: Mapping[str, ServiceSpec], before: Sequence[Service]) -> None:
     """Check that the new specs are schedulable, and pre-pull new images on the eligible nodes.
 
     `specs` are keyed by component. Changes no service. Raises `BackendError`.
@@ -64,7 +62,7 @@ def prepare(engine: Engine, specs: Mapping[str, Spec], before: Sequence[Service]
 
 
 def _check_nodes(
-    engine: Engine, spec: Spec, eligible: Sequence[Mapping[str, Any]], current: Service | None
+    engine: Engine, spec: ServiceSpec, eligible: Sequence[Node], current: Service | None
 ) -> None:
     component = components.component_of({"Spec": spec})
     name = spec["Name"]
@@ -102,7 +100,7 @@ class _Step:
 
     #: The service before the update.
     service: Service
-    spec: Spec
+    spec: ServiceSpec
     #: The IDs of the nodes to pin the component to during the update.
     nodes: Collection[str] = ()
     #: The same for a rollback to the previous spec.
@@ -136,7 +134,7 @@ class RollingUpdate:
         return any(step.has_changed_store for step in self._steps)
 
     def apply(
-        self, specs: Sequence[Spec], port_conflicts: Mapping[str, Collection[str]]
+        self, specs: Sequence[ServiceSpec], port_conflicts: Mapping[str, Collection[str]]
     ) -> list[str]:
         """Create missing services, and update the others in order. Returns a line for each change.
 
@@ -151,7 +149,7 @@ class RollingUpdate:
                 self._had_services |= spec["Name"] not in self._created
             else:
                 report_progress(f"creating the service {spec['Name']}")
-                self._services.create(dict(spec))
+                self._services.create(spec)
                 self._created.append(spec["Name"])
                 lines.append(f"created the service {spec['Name']}")
         for component in sorted(running, key=ORDER.index):
@@ -164,7 +162,7 @@ class RollingUpdate:
                 self._services.renew_login(service["ID"], container_of(service)["Image"])
         return lines
 
-    def _update(self, service: Service, spec: Spec, port_conflicts: Collection[str]) -> None:
+    def _update(self, service: Service, spec: ServiceSpec, port_conflicts: Collection[str]) -> None:
         component = components.component_of(service)
         step = _Step(service=service, spec=spec)
         if component in node_hold.COMPONENTS:
@@ -178,7 +176,7 @@ class RollingUpdate:
         self._write(step, spec, step.nodes)
         step.has_succeeded = True
 
-    def _write(self, step: _Step, spec: Spec, nodes: Collection[str]) -> None:
+    def _write(self, step: _Step, spec: ServiceSpec, nodes: Collection[str]) -> None:
         with self._engine.errors():
             if step.is_awaited:
                 service = self._services.existing(spec["Name"])
@@ -243,7 +241,7 @@ class RollingUpdate:
         )
 
 
-def _restorable(service: Service) -> Spec:
+def _restorable(service: Service) -> ServiceSpec:
     """Return the previous spec, adding the `node_hold` constraint that earlier releases lack."""
     spec = copy.deepcopy(service["Spec"])
     component = components.component_of(service)
@@ -256,4 +254,4 @@ def _restorable(service: Service) -> Spec:
             node_hold.constraint(component),
             *constraints[1:],
         ]
-    return spec  # type: ignore[no-any-return]
+    return spec

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Sequence
 
 from funker.backends.errors import ControllerFailed, NameTaken
 from funker.backends.swarm.control_plane import current_settings
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK
 from funker.backends.swarm.services.placement import hostname
-from funker.backends.swarm.services.service_reader import Service, networks_of, stack_of
+from funker.backends.swarm.services.service_reader import networks_of, stack_of
 from funker.backends.swarm.services.service_spec import specs_equal
-from funker.backends.swarm.services.tasks import (
-    TERMINAL_STATES,
-    Task,
-    error_of,
-    is_port_in_use,
-    state_of,
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, error_of, is_port_in_use, state_of
+from funker.backends.swarm.services.temporary_service import (
+    container_like,
+    global_job_spec,
+    poll_tasks,
+    running,
 )
-from funker.backends.swarm.services.temporary_service import global_job_spec, poll_tasks, running
 from funker.progress_log import report_progress
 
 #: The name of the temporary service that checks a port by publishing it.
@@ -34,11 +33,11 @@ _PORT_HINTS = {
 _PORT_CHECK_TIMEOUT_S = 30.0
 
 
-def plan_change(service: Service, desired_spec: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
+def plan_change(service: Service, desired_spec: ServiceSpec) -> tuple[ServiceSpec, str]:
     """Return the spec to write, and a summary of its changes, which is empty if there are none."""
     current = service["Spec"]
     if components.component_of(service) == "gateway":
-        desired_spec = current_settings.with_operator_changes(dict(desired_spec), current)
+        desired_spec = current_settings.with_operator_changes(desired_spec, current)
     return desired_spec, "" if specs_equal(desired_spec, current) else _difference(
         desired_spec, current
     )
@@ -64,7 +63,7 @@ def check_owners(services: Iterable[Service]) -> None:
         )
 
 
-def _difference(desired_spec: Mapping[str, Any], current: Mapping[str, Any]) -> str:
+def _difference(desired_spec: ServiceSpec, current: ServiceSpec) -> str:
     changed = []
     container = desired_spec["TaskTemplate"]["ContainerSpec"]
     before = current["TaskTemplate"].get("ContainerSpec") or {}
@@ -85,7 +84,7 @@ def _difference(desired_spec: Mapping[str, Any], current: Mapping[str, Any]) -> 
 
 
 def check_port(
-    engine: Engine, desired_spec: Mapping[str, Any], current_nodes: Collection[str] = ()
+    engine: Engine, desired_spec: ServiceSpec, current_nodes: Collection[str] = ()
 ) -> set[str]:
     """Return the IDs of the nodes on which a port of this service spec is in use.
 
@@ -119,10 +118,9 @@ def _are_settled(tasks: Sequence[Task]) -> bool:
     )
 
 
-def _port_check_spec(desired_spec: Mapping[str, Any]) -> dict[str, Any]:
+def _port_check_spec(desired_spec: ServiceSpec) -> ServiceSpec:
     template = desired_spec["TaskTemplate"]
-    copied_fields = ("Image", "User", "Init", "ReadOnly", "CapabilityDrop")
-    container = {name: template["ContainerSpec"][name] for name in copied_fields}
+    container = container_like(template["ContainerSpec"])
     spec = global_job_spec(
         _PORT_CHECK_SERVICE,
         desired_spec["Labels"],

@@ -47,6 +47,7 @@ from funker.backends.swarm.control_plane.job_store import worker as job_store_wo
 from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
 from funker.backends.swarm.control_plane.service_writer import check_owners, check_port
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec
 from funker.backends.swarm.images import reference_for_nodes
 from funker.backends.swarm.services import components, log_rotation, placement
 from funker.backends.swarm.services.function_services import Services
@@ -60,7 +61,6 @@ from funker.backends.swarm.services.network import (
     retry_without_removed_networks,
 )
 from funker.backends.swarm.services.service_reader import (
-    Service,
     constraints_of,
     desired_replicas,
     networks_of,
@@ -337,7 +337,7 @@ def _jobs_label_restored(
     engine: Engine,
     update: RollingUpdate,
     before: Iterable[Service],
-    desired_specs: Mapping[str, Any],
+    desired_specs: Mapping[str, ServiceSpec],
 ) -> Iterator[None]:
     """If a switch to PostgreSQL fails, pin the job service to its volume's node again."""
     saved = {
@@ -372,7 +372,7 @@ def previous_settings(engine: Engine, services: Iterable[Service]) -> dict[str, 
 
 
 def _check_ports(
-    engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, Any]
+    engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, ServiceSpec]
 ) -> dict[str, set[str]]:
     """Check the ports that Caddy or an already running component would newly publish.
 
@@ -412,7 +412,7 @@ def _variables(settings: Mapping[str, str], node: str) -> dict[str, str]:
     return variables
 
 
-def _socket(engine: Engine, info: Mapping[str, Any]) -> str:
+def _socket(engine: Engine, info: EngineInfo) -> str:
     """Return the path of the engine's socket on its own host, or else the default path."""
     path = engine.host.removeprefix("unix://")
     # Docker Desktop runs the engine in a virtual machine, where the socket has a different path.
@@ -435,7 +435,7 @@ def _image(engine: Engine, settings: Mapping[str, str]) -> str:
 
 
 def _placement(
-    engine: Engine, image: str, info: Mapping[str, Any], before: Iterable[Service]
+    engine: Engine, image: str, info: EngineInfo, before: Iterable[Service]
 ) -> placement.Placement:
     local_node_id = str(info["Swarm"]["NodeID"])
     pinned = any(
@@ -469,7 +469,7 @@ def _network(
 
 
 def _remove_caddy(
-    engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, Any]
+    engine: Engine, before: Iterable[Service], desired_specs: Mapping[str, ServiceSpec]
 ) -> list[str]:
     """Remove Caddy's service after `--no-https`. The certificates stay in their volume."""
     to_remove = [

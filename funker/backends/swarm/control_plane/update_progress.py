@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Any
 
-from funker.backends.swarm.services.placement import Node, eligible_nodes, node_state
+from funker.backends.swarm.engine.objects import Node, ServiceSpec, Task
+from funker.backends.swarm.services.placement import eligible_nodes, node_state
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import (
     TERMINAL_STATES,
-    Task,
     error_of,
     is_port_in_use,
     is_wanted,
@@ -84,7 +83,7 @@ class Progress:
         return ready == len(self.new) or serving >= self.expected
 
 
-def progress(spec: Mapping[str, Any], tasks: Sequence[Task], nodes: Sequence[Node]) -> Progress:
+def progress(spec: ServiceSpec, tasks: Sequence[Task], nodes: Sequence[Node]) -> Progress:
     """Classify the tasks. `spec` must be the service's spec as the engine returns it."""
     template = spec["TaskTemplate"]
     eligible = {node["ID"] for node in eligible_nodes(template, nodes)}

@@ -13,6 +13,7 @@ import docker.errors
 from funker.backends.errors import BackendError, EngineUnavailable, NotAManager, NotASwarm
 from funker.backends.swarm.engine.connection_pool import share_connections
 from funker.backends.swarm.engine.docker_context import DEFAULT, Endpoint, endpoint
+from funker.backends.swarm.engine.objects import EngineInfo
 from funker.backends.swarm.engine.ssh import Tunnel
 from funker.backends.swarm.engine.tls import EngineTLS
 
@@ -72,10 +73,10 @@ class Engine:
         inherited = {name: value for name, value in environ.items() if name not in unset}
         return inherited | {"DOCKER_CONTEXT": context} | ({"DOCKER_HOST": host} if host else {})
 
-    def require_manager(self) -> dict[str, Any]:
+    def require_manager(self) -> EngineInfo:
         """Return the engine's `info`. Raises `NotASwarm` or `NotAManager`."""
         with self.errors():
-            info: dict[str, Any] = self.api.info()
+            info: EngineInfo = self.api.info()
         swarm = info.get("Swarm") or {}
         match swarm.get("LocalNodeState"):
             case "active" if swarm.get("ControlAvailable"):

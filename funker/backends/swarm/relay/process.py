@@ -22,17 +22,17 @@ from docker.types import LogConfig
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Network, Service
 from funker.backends.swarm.relay.client import RelayClient, RelayStream
 from funker.backends.swarm.services.components import anchors, is_anchor_starting, no_anchor_error
 from funker.backends.swarm.services.network import (
     NETWORK,
-    Network,
     attachable_network_id,
     funker_network_id,
     is_funker_network,
 )
 from funker.backends.swarm.services.references import relay_image
-from funker.backends.swarm.services.service_reader import Service, networks_of, variables_of
+from funker.backends.swarm.services.service_reader import networks_of, variables_of
 
 #: Marks the containers of relays.
 RELAY_LABEL = "funker.relay"

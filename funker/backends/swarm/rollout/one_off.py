@@ -8,21 +8,21 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Sequence
-from typing import Any
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ServiceSpec, Task
 from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL
 from funker.backends.swarm.rollout.release import release_spec
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
-from funker.backends.swarm.services.tasks import TERMINAL_STATES, Task, TaskWatch, state_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, TaskWatch, state_of
 from funker.backends.swarm.services.temporary_service import poll_tasks, running
 from funker.spec.parse.values import MAX_NAME_CHARS
 
 
 def run_python(
-    engine: Engine, desired_spec: dict[str, Any], arguments: Sequence[str], timeout_s: float
+    engine: Engine, desired_spec: ServiceSpec, arguments: Sequence[str], timeout_s: float
 ) -> str:
     """Return the output, whatever the exit status. Raises `BackendError`."""
     function = str(desired_spec["Name"])

@@ -15,22 +15,17 @@ import copy
 import secrets
 import time
 from collections.abc import Callable
-from typing import Any
 
 from funker.backends.errors import BackendError, DeployFailed, Overtaken, Unverified
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES, wait_for_preflight
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import ensure_network
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    networks_of,
-    unix_time,
-    variables_of,
-)
+from funker.backends.swarm.services.service_reader import networks_of, unix_time, variables_of
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
-from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, Task, TaskWatch
+from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
 from funker.backends.swarm.services.temporary_service import running
 from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
@@ -44,7 +39,7 @@ _ABANDONED_AGE_S = 2 * PROGRESS_TIMEOUT_S
 
 def run_preflight(
     engine: Engine,
-    desired_spec: dict[str, Any],
+    desired_spec: ServiceSpec,
     *,
     stable_s: float = 0.0,
     is_of_stack: bool = False,
@@ -81,13 +76,13 @@ def run_preflight(
             raise
 
 
-def _attach(spec: dict[str, Any], network: str) -> None:
+def _attach(spec: ServiceSpec, network: str) -> None:
     if network not in networks_of(spec):
         attached = spec["TaskTemplate"].get("Networks") or []
         spec["TaskTemplate"]["Networks"] = [*attached, {"Target": network}]
 
 
-def preflight_spec(desired_spec: dict[str, Any], nonce: str) -> dict[str, Any]:
+def preflight_spec(desired_spec: ServiceSpec, nonce: str) -> ServiceSpec:
     function = str(desired_spec["Name"])
     name = f"{function[: MAX_NAME_CHARS - len('-trial-') - len(nonce)].rstrip('-_')}-trial-{nonce}"
     template = copy.deepcopy(desired_spec["TaskTemplate"])

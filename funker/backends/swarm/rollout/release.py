@@ -14,22 +14,16 @@ import shlex
 import time
 from collections import deque
 from datetime import datetime
-from typing import Any
 
 from funker.backends.errors import BackendError, ReleaseFailed, Removed
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.rollout.replica_readiness import LOG_TAIL_LINES
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
-from funker.backends.swarm.services.service_reader import Service, unix_time, variables_of
-from funker.backends.swarm.services.tasks import (
-    TERMINAL_STATES,
-    Task,
-    TaskWatch,
-    error_of,
-    state_of,
-)
+from funker.backends.swarm.services.service_reader import unix_time, variables_of
+from funker.backends.swarm.services.tasks import TERMINAL_STATES, TaskWatch, error_of, state_of
 from funker.backends.swarm.services.temporary_service import available_name
 from funker.names.canaries import function_of_canary
 from funker.progress_log import report_progress
@@ -44,7 +38,7 @@ RELEASE_LABEL = "funker.release"
 _POLL_INTERVAL_S = 0.5
 
 
-def run_release(engine: Engine, desired_spec: dict[str, Any], arguments: list[str]) -> None:
+def run_release(engine: Engine, desired_spec: ServiceSpec, arguments: list[str]) -> None:
     """Run the command, and report its output. Raises `ReleaseFailed` or `NoNodeFits`."""
     services = Services(engine)
     spec = release_spec(desired_spec, arguments)
@@ -71,7 +65,7 @@ def run_release(engine: Engine, desired_spec: dict[str, Any], arguments: list[st
         raise ReleaseFailed(function, _describe_failure(task), output_tail="\n".join(output.tail))
 
 
-def release_spec(desired_spec: dict[str, Any], arguments: list[str]) -> dict[str, Any]:
+def release_spec(desired_spec: ServiceSpec, arguments: list[str]) -> ServiceSpec:
     """Return the spec of a service that runs the command instead of the image's entry point."""
     function = str(desired_spec["Name"])
     if is_canary(desired_spec["Labels"]):

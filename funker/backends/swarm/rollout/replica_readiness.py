@@ -21,11 +21,11 @@ from funker.backends.errors import (
     Unverified,
 )
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, Task
 from funker.backends.swarm.relay.process import open_relay
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
-    Service,
     container_of,
     desired_replicas,
     isolation_of,
@@ -35,7 +35,6 @@ from funker.backends.swarm.services.tasks import (
     ACTIVE_STATES,
     POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
-    Task,
     TaskWatch,
     state_of,
 )

@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from typing import Any
+from typing import Final
 
 from funker.backends.errors import BackendError, NoNodeFits, Overtaken
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.health_check import has_health_check, set_health_check
 from funker.backends.swarm.services.service_reader import (
-    Service,
     container_of,
     desired_replicas,
     is_function,
@@ -35,9 +35,7 @@ from funker.spec.labels import stops_first
 class ServiceChange:
     """Creates or updates one service."""
 
-    def __init__(
-        self, engine: Engine, before: Service | None, desired_spec: dict[str, Any]
-    ) -> None:
+    def __init__(self, engine: Engine, before: Service | None, desired_spec: ServiceSpec) -> None:
         """`before` is the service as the caller read it, or None to create the service."""
         self._engine = engine
         self._services = Services(engine)
@@ -149,7 +147,7 @@ class ServiceChange:
 
     def _restore(self, before: Service) -> None:
         is_in_place = self._stops_first and not stack_of(before)
-        overrides = {"UpdateConfig": UPDATE_IN_PLACE} if is_in_place else {}
+        overrides: ServiceSpec = {"UpdateConfig": UPDATE_IN_PLACE} if is_in_place else {}
         self._services.update(before["ID"], before["Spec"] | overrides, is_undo=True)
 
 
@@ -189,4 +187,4 @@ class ServiceEdit(ServiceChange):
 
 
 #: The fields of a service spec that the autoscaler never changes.
-_NON_SCALING_FIELDS = ("Labels", "TaskTemplate")
+_NON_SCALING_FIELDS: Final = ("Labels", "TaskTemplate")

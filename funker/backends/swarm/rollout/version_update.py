@@ -6,7 +6,6 @@ import contextlib
 import copy
 import functools
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any
 
 import docker.errors
 
@@ -23,6 +22,7 @@ from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
 from funker.backends.swarm import image_pull_check
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec
 from funker.backends.swarm.rollout import one_off
 from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, run_preflight
 from funker.backends.swarm.rollout.release import run_release
@@ -34,7 +34,6 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import network_names, retry_without_removed_networks
 from funker.backends.swarm.services.references import check_references, resolve_references
 from funker.backends.swarm.services.service_reader import (
-    Service,
     desired_replicas,
     is_function,
     labels_of,
@@ -160,7 +159,7 @@ class ServiceRollout:
         )
 
     def _apply(
-        self, spec: FunctionSpec, info: dict[str, Any], removed_networks: Collection[str]
+        self, spec: FunctionSpec, info: EngineInfo, removed_networks: Collection[str]
     ) -> tuple[Outcome, bool, tuple[str, ...]]:
         """Apply the spec. Returns the outcome, whether tasks restart, and warnings."""
         desired_spec, warnings = self._desired_spec(spec, info, removed_networks)
@@ -181,7 +180,9 @@ class ServiceRollout:
         ):  # so no task restarts
             desired_spec["TaskTemplate"] = copy.deepcopy(current["TaskTemplate"])
             if not spec.stops_first:
-                desired_spec["UpdateConfig"] = current.get("UpdateConfig")
+                del desired_spec["UpdateConfig"]
+                if update_config := current.get("UpdateConfig"):
+                    desired_spec["UpdateConfig"] = update_config
         if specs_equal(desired_spec, current):
             self._services.renew_login(self._before["ID"], spec.image)
             change.after = self._services.existing(spec.name)
@@ -226,9 +227,7 @@ class ServiceRollout:
         run_release(self._engine, change.desired_spec, self._spec.release_arguments)
         self._needs_release = False
 
-    def _check_image_pull(
-        self, desired_spec: dict[str, Any], info: dict[str, Any]
-    ) -> tuple[str, ...]:
+    def _check_image_pull(self, desired_spec: ServiceSpec, info: EngineInfo) -> tuple[str, ...]:
         """Report and return a warning if some nodes can't pull the image."""
         local_node_id = str(info["Swarm"]["NodeID"])
         warning = image_pull_check.pull_warning(
@@ -239,8 +238,8 @@ class ServiceRollout:
         return (warning,) if warning else ()
 
     def _desired_spec(
-        self, spec: FunctionSpec, info: dict[str, Any], removed_networks: Collection[str]
-    ) -> tuple[dict[str, Any], tuple[str, ...]]:
+        self, spec: FunctionSpec, info: EngineInfo, removed_networks: Collection[str]
+    ) -> tuple[ServiceSpec, tuple[str, ...]]:
         resolved = resolve_references(
             self._engine,
             spec,

@@ -7,8 +7,8 @@ from typing import Any
 
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import EndpointSpec, Service
 from funker.backends.swarm.services.service_reader import (
-    Service,
     container_of,
     is_function,
     labels_of,
@@ -64,7 +64,7 @@ def registry(engine: Engine) -> str:
 
 def ports(service: Service) -> list[int]:
     """Return the published ports."""
-    endpoint: Mapping[str, Any] = service["Spec"].get("EndpointSpec") or {}
+    endpoint: EndpointSpec = service["Spec"].get("EndpointSpec") or {}
     return [int(port["PublishedPort"]) for port in endpoint.get("Ports") or []]
 
 

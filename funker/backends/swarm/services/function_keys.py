@@ -9,12 +9,12 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import time
-from collections.abc import Collection, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Sequence
 
 from funker.backends.errors import BackendError
 from funker.backends.labelled_store import Item, item_name
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services.store import SwarmStore
 from funker.protocol.key_files import make_client_key, parse
 from funker.protocol.key_permissions import Key, function_key
@@ -71,7 +71,7 @@ def label(keys: Sequence[Item]) -> str:
     return ",".join(item.labels[KEY_LABEL] for item in keys)
 
 
-def valid_keys(spec: Mapping[str, Any]) -> list[Key]:
+def valid_keys(spec: ServiceSpec) -> list[Key]:
     """Return the function's valid keys: two during a rotation, none if it uses a shared key."""
     labels = spec.get("Labels") or {}
     public_keys = filter(None, labels.get(KEY_LABEL, "").split(","))

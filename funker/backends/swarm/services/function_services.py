@@ -6,8 +6,7 @@ import copy
 import itertools
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
 
 import docker.auth
 import docker.errors
@@ -15,11 +14,11 @@ import docker.errors
 from funker.backends.access_change import access_after_write
 from funker.backends.errors import BackendError, NameTaken, NoPolicy, NotAFunction, Removed
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
 from funker.backends.swarm.services.components import is_adopted_service
 from funker.backends.swarm.services.network import removed_network_error
-from funker.backends.swarm.services.placement import Node, is_down
+from funker.backends.swarm.services.placement import is_down
 from funker.backends.swarm.services.service_reader import (
-    Service,
     access_of,
     container_of,
     desired_replicas,
@@ -32,7 +31,6 @@ from funker.backends.swarm.services.service_reader import (
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     TERMINAL_STATES,
-    Task,
     dead_slots,
     mark_orphaned,
     state_of,
@@ -136,7 +134,7 @@ class Services:
     def _find_lost_nodes(self) -> None:
         self.lost_nodes = [node for node in self._engine.api.nodes() if is_down(node)]
 
-    def create(self, desired_spec: dict[str, Any]) -> None:
+    def create(self, desired_spec: ServiceSpec) -> None:
         try:
             self._engine.api.create_service(
                 desired_spec["TaskTemplate"],
@@ -157,7 +155,7 @@ class Services:
     def update(
         self,
         service_id: str,
-        desired_spec: dict[str, Any],
+        desired_spec: ServiceSpec,
         *,
         restart: bool = False,
         is_undo: bool = False,
@@ -244,7 +242,7 @@ class Services:
 
         self._edit(service, apply)
 
-    def restore_spec(self, service: Service, spec: Mapping[str, Any]) -> bool:
+    def restore_spec(self, service: Service, spec: ServiceSpec) -> bool:
         """Restore an earlier spec, but keep the replica count, and widen no access.
 
         Returns False if the function was redeployed since `service` was read.
@@ -255,7 +253,7 @@ class Services:
                 return
             force = latest["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
             access = access_of({"Spec": spec}).current.limited_to(access_of(latest).current)
-            latest["Spec"] = {**copy.deepcopy(dict(spec)), "Mode": latest["Spec"]["Mode"]}
+            latest["Spec"] = {**copy.deepcopy(spec), "Mode": latest["Spec"]["Mode"]}
             latest["Spec"]["Labels"] = AccessState(access, access).to_labels(labels_of(latest))
             latest["Spec"]["TaskTemplate"]["ForceUpdate"] = force
 
@@ -454,7 +452,7 @@ def _stacks(services: Iterable[Service]) -> dict[str, str]:
     return {service["Spec"]["Name"]: stack_of(service) for service in services}
 
 
-def _set_replicas(spec: dict[str, Any], replicas: int) -> None:
+def _set_replicas(spec: ServiceSpec, replicas: int) -> None:
     if desired_replicas(spec) is None:
         raise BackendError(
             f"{spec['Name']} has no number of replicas (its mode is "

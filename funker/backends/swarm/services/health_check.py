@@ -9,11 +9,11 @@ and so do replicas that load slowly.
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Healthcheck, Service, ServiceSpec
 from funker.backends.swarm.services.references import image_config
-from funker.backends.swarm.services.service_reader import Service, container_of, isolation_of
+from funker.backends.swarm.services.service_reader import container_of, isolation_of
 from funker.backends.swarm.services.service_spec import NANOSECONDS, NO_HEALTH_CHECK
 from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY
 from funker.images.web_image import has_relocatable_runtime
@@ -29,7 +29,7 @@ _NEVER_S = 86_400
 _START_INTERVAL_MIN_VERSION = [25, 0, 1]
 
 
-def set_health_check(engine: Engine, desired_spec: dict[str, Any], pong: Pong) -> None:
+def set_health_check(engine: Engine, desired_spec: ServiceSpec, pong: Pong) -> None:
     """Set the spec's health check to the one that the pong recommends, or disable it."""
     container = desired_spec["TaskTemplate"]["ContainerSpec"]
     container["Healthcheck"] = NO_HEALTH_CHECK
@@ -44,13 +44,13 @@ def has_health_check(service: Service) -> bool:
     return container_of(service).get("Healthcheck") not in (None, NO_HEALTH_CHECK)
 
 
-def _without_shell(engine: Engine, desired_spec: dict[str, Any]) -> list[str]:
+def _without_shell(engine: Engine, desired_spec: ServiceSpec) -> list[str]:
     """Return a check that needs no shell if the image's runtime bundles Python, or else `[]`."""
     image = image_config(engine, desired_spec)
     return ["CMD", *AWAIT_READY] if has_relocatable_runtime(image) else []
 
 
-def _spec(test: list[str], *, interval_s: int) -> dict[str, Any]:
+def _spec(test: list[str], *, interval_s: int) -> Healthcheck:
     return {
         "Test": test,
         "StartInterval": round(_START_INTERVAL_S * NANOSECONDS),

@@ -10,9 +10,15 @@ import json
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from funker.backends import traefik_labels
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    EndpointSpec,
+    ImageConfig,
+    RestartPolicy,
+    ServiceSpec,
+)
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_reader import (
     container_of,
@@ -66,7 +72,7 @@ class Advice:
     serious: bool = False
 
 
-def advise(spec: Mapping[str, Any]) -> list[Advice]:
+def advise(spec: ServiceSpec) -> list[Advice]:
     template = spec.get("TaskTemplate") or {}
     return [
         *_grace(spec),
@@ -83,7 +89,7 @@ def advise(spec: Mapping[str, Any]) -> list[Advice]:
     ]
 
 
-def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator[Advice]:
+def advise_server(spec: ServiceSpec, image: ImageConfig) -> Iterator[Advice]:
     """Yield the advice for a web server in a stack file.
 
     `image` is the config of the service's image, or empty if it is unknown.
@@ -127,7 +133,7 @@ def advise_server(spec: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator
         )
 
 
-def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[Advice]:
+def advise_joining(spec: ServiceSpec, networks: Collection[str]) -> list[Advice]:
     """Return the advice for a service whose replicas can't join the router.
 
     `networks` are the IDs of the `funker` network.
@@ -157,11 +163,11 @@ def advise_joining(spec: Mapping[str, Any], networks: Collection[str]) -> list[A
     return [Advice(problem, lines)]
 
 
-def _is_in_stack(spec: Mapping[str, Any]) -> bool:
+def _is_in_stack(spec: ServiceSpec) -> bool:
     return bool((spec.get("Labels") or {}).get(STACK_LABEL))
 
 
-def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
+def _grace(spec: ServiceSpec) -> Iterator[Advice]:
     required = max_call_duration(spec) + STOP_GRACE_S
     grace = grace_period_of(spec)
     if grace < required:
@@ -173,7 +179,7 @@ def _grace(spec: Mapping[str, Any]) -> Iterator[Advice]:
         )
 
 
-def _restart(policy: Mapping[str, Any]) -> Iterator[Advice]:
+def _restart(policy: RestartPolicy) -> Iterator[Advice]:
     condition = policy.get("Condition") or "any"
     delay = policy.get("Delay")
     seconds = _DEFAULT_RESTART_DELAY_S if delay is None else delay / NANOSECONDS
@@ -193,7 +199,7 @@ def _restart(policy: Mapping[str, Any]) -> Iterator[Advice]:
     )
 
 
-def _endpoint(endpoint: Mapping[str, Any]) -> Iterator[Advice]:
+def _endpoint(endpoint: EndpointSpec) -> Iterator[Advice]:
     if (endpoint.get("Mode") or "vip") != "dnsrr":
         yield Advice(
             "endpoint mode is vip: callers of any name but `tasks.NAME` reach busy replicas",
@@ -201,7 +207,7 @@ def _endpoint(endpoint: Mapping[str, Any]) -> Iterator[Advice]:
         )
 
 
-def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
+def _update(spec: ServiceSpec) -> Iterator[Advice]:
     update = spec.get("UpdateConfig") or {}
     if specs_equal(update, UPDATE_IN_PLACE):
         return  # chosen because the swarm lacks the capacity for two versions
@@ -238,7 +244,7 @@ def _update(spec: Mapping[str, Any]) -> Iterator[Advice]:
         )
 
 
-def _entrypoint(spec: Mapping[str, Any]) -> Iterator[Advice]:
+def _entrypoint(spec: ServiceSpec) -> Iterator[Advice]:
     container = container_of({"Spec": spec})
     if not container.get("Command"):  # the API's name for `entrypoint:`
         return
@@ -254,7 +260,7 @@ def _entrypoint(spec: Mapping[str, Any]) -> Iterator[Advice]:
     )
 
 
-def _default_maximum(spec: Mapping[str, Any]) -> Iterator[Advice]:
+def _default_maximum(spec: ServiceSpec) -> Iterator[Advice]:
     labels = spec.get("Labels") or {}
     if _MAX_LABEL in labels or not (mounts := _writable_mounts(spec)):
         return
@@ -268,7 +274,7 @@ def _default_maximum(spec: Mapping[str, Any]) -> Iterator[Advice]:
         )
 
 
-def _may_lock_data(spec: Mapping[str, Any]) -> bool:
+def _may_lock_data(spec: ServiceSpec) -> bool:
     """Whether a web server has data that, by its settings, replicas aren't known to share."""
     labels = spec.get("Labels") or {}
     if read_port(labels) is None or not _writable_mounts(spec):
@@ -278,7 +284,7 @@ def _may_lock_data(spec: Mapping[str, Any]) -> bool:
     return (scale.max if _MAX_LABEL in labels else scale.min) <= 1
 
 
-def _writable_mounts(spec: Mapping[str, Any]) -> list[str]:
+def _writable_mounts(spec: ServiceSpec) -> list[str]:
     """Return the targets of the writable mounts that replicas share. A tmpfs has no source."""
     mounts = container_of({"Spec": spec}).get("Mounts") or []
     return [
@@ -286,7 +292,7 @@ def _writable_mounts(spec: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def _container(container: Mapping[str, Any]) -> Iterator[Advice]:
+def _container(container: ContainerSpec) -> Iterator[Advice]:
     image = str(container.get("Image") or "")
     if "sha256:" not in image:
         yield Advice(
@@ -295,7 +301,7 @@ def _container(container: Mapping[str, Any]) -> Iterator[Advice]:
         )
 
 
-def _health(container: Mapping[str, Any], isolation: str) -> Iterator[Advice]:
+def _health(container: ContainerSpec, isolation: str) -> Iterator[Advice]:
     test = (container.get("Healthcheck") or {}).get("Test") or ["NONE"]
     is_readiness_check = "funker-ready" in test[-1]  # set by a deploy, as recommended by a replica
     if test != ["NONE"] and isolation == "container" and not is_readiness_check:
@@ -305,7 +311,7 @@ def _health(container: Mapping[str, Any], isolation: str) -> Iterator[Advice]:
         )
 
 
-def _names(spec: Mapping[str, Any]) -> Iterator[Advice]:
+def _names(spec: ServiceSpec) -> Iterator[Advice]:
     environment = variables_of(spec)
     aliases = network_aliases(spec)
     declared = {alias.strip() for alias in environment.get("FUNKER_ALIASES", "").split(",")}
@@ -330,7 +336,7 @@ def _traefik(labels: Mapping[str, str]) -> Iterator[Advice]:
         yield Advice(problem, f"# {traefik_labels.FIX}", serious=True)
 
 
-def _schedule(spec: Mapping[str, Any]) -> Iterator[Advice]:
+def _schedule(spec: ServiceSpec) -> Iterator[Advice]:
     if not _is_in_stack(spec):  # `funker deploy` prints these warnings itself
         return
     for warning in schedule_warnings(read_policies(spec["Labels"]).triggers.schedule):

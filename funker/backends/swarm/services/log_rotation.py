@@ -10,11 +10,11 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Mapping
-from typing import Any
 
 import docker.errors
 
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Driver, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.service_reader import container_of, variables_of
@@ -22,7 +22,7 @@ from funker.backends.swarm.services.service_reader import container_of, variable
 #: The setting of `funker up --no-log-rotation`, which sets it to 0.
 VARIABLE = "FUNKER_LOG_ROTATION"
 #: Keeps the last 20 to 30 MB of a container's log. The stack files have the same values.
-LOG_DRIVER: Mapping[str, Any] = {
+LOG_DRIVER: Driver = {
     "Name": "json-file",
     "Options": {"max-file": "3", "max-size": "10m"},
 }
@@ -31,7 +31,7 @@ _PROBE_LABEL = "funker.log-probe"
 _MAX_PROBED_IMAGES = 3
 
 
-def apply(engine: Engine, spec: dict[str, Any]) -> None:
+def apply(engine: Engine, spec: ServiceSpec) -> None:
     """Add the log driver to a function's service spec, unless it has one or shouldn't get one."""
     template = spec["TaskTemplate"]
     image = container_of({"Spec": spec})["Image"]

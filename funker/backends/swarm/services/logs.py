@@ -18,6 +18,7 @@ import requests
 from funker.backends.log_lines import parse_structured_line
 from funker.backends.models import LogLine
 from funker.backends.swarm.engine.client import API_TIMEOUT_S, Engine
+from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.services.service_reader import container_of
 
 _TASK_ID_KEY = "com.docker.swarm.task.id"
@@ -28,7 +29,7 @@ _SYSTEM_ERROR_STREAM = 3
 
 def read(
     engine: Engine,
-    service: dict[str, Any],
+    service: Service,
     *,
     follow: bool,
     tail: int | None,
@@ -51,7 +52,7 @@ def read(
     yield from lines if tail is None else lines[max(0, len(lines) - tail) :]
 
 
-def tail(engine: Engine, service: dict[str, Any], lines: int) -> str:
+def tail(engine: Engine, service: Service, lines: int) -> str:
     read_lines = read(engine, service, follow=False, tail=lines, since=None)
     return "\n".join(line.text for line in read_lines if line.task)
 
@@ -105,7 +106,7 @@ def parse(stream: int, data: bytes, names: _TaskNames) -> LogLine:
 class _TaskNames:
     """Caches the display names of tasks and nodes."""
 
-    def __init__(self, engine: Engine, service: dict[str, Any]) -> None:
+    def __init__(self, engine: Engine, service: Service) -> None:
         #: The service's ID.
         self.service: str = service["ID"]
         self._name: str = service["Spec"]["Name"]

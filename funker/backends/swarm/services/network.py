@@ -10,13 +10,14 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import docker.errors
 from docker.types import IPAMConfig, IPAMPool
 
 from funker.backends.errors import NetworkUnusable, SubnetClash
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Network
 from funker.backends.swarm.services.placement import hostname
 from funker.progress_log import report_progress
 from funker.spec import SpecError
@@ -33,7 +34,6 @@ STACK_LABEL = "com.docker.stack.namespace"
 #: Alternative subnets to suggest when the requested one overlaps with another.
 _CANDIDATE_SUBNETS = [f"10.{second}.0.0/16" for second in (*range(213, 255), *range(100, 213))]
 
-Network = dict[str, Any]
 T = TypeVar("T")
 
 

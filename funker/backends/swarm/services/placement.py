@@ -7,15 +7,13 @@ results in the same service.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from funker.backends.errors import ImageMissing, NoNodeFits
+from funker.backends.swarm.engine.objects import Node, Platform, Task, TaskTemplate
 from funker.spec import FunctionSpec, Mount
 from funker.spec.attachments import is_shared_volume
-
-Node = Mapping[str, Any]
 
 #: The error hint for an image that exists on only one node.
 REGISTRY_HINT = (
@@ -82,7 +80,7 @@ def node_local_volumes(mounts: Iterable[Mount]) -> list[str]:
     ]
 
 
-def last_node(tasks: Iterable[Mapping[str, Any]], nodes: Sequence[Node]) -> str:
+def last_node(tasks: Iterable[Task], nodes: Sequence[Node]) -> str:
     """Return the hostname of the node with the most recent of `tasks`, or an empty string."""
     names = {str(node["ID"]): hostname(node) for node in nodes}
     placed = [task for task in tasks if task.get("NodeID") in names]
@@ -127,12 +125,12 @@ def fits(spec: FunctionSpec, node: Node) -> bool:
     return all(_satisfies(constraint, node) for constraint in spec.constraints)
 
 
-def eligible_nodes(template: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
+def eligible_nodes(template: TaskTemplate, nodes: Sequence[Node]) -> list[Node]:
     """Return the nodes that are available and satisfy the task template's placement."""
     return [node for node in matching_nodes(template, nodes) if node_state(node) == "ready"]
 
 
-def matching_nodes(template: Mapping[str, Any], nodes: Iterable[Node]) -> list[Node]:
+def matching_nodes(template: TaskTemplate, nodes: Iterable[Node]) -> list[Node]:
     """Return the nodes that satisfy the task template's placement, available or not."""
     placement = template.get("Placement") or {}
     platforms = placement.get("Platforms") or []
@@ -144,7 +142,7 @@ def matching_nodes(template: Mapping[str, Any], nodes: Iterable[Node]) -> list[N
     ]
 
 
-def cores(template: Mapping[str, Any], nodes: Sequence[Node]) -> int:
+def cores(template: TaskTemplate, nodes: Sequence[Node]) -> int:
     """Return the total CPU cores of the nodes that can run this task template, at least 1."""
     descriptions = (node.get("Description") or {} for node in eligible_nodes(template, nodes))
     counts = (
@@ -165,7 +163,7 @@ def is_down(node: Node) -> bool:
     return (node.get("Status") or {}).get("State") == "down"
 
 
-def _matches_platform(platform: Mapping[str, str], node: Node) -> bool:
+def _matches_platform(platform: Platform, node: Node) -> bool:
     actual = (node.get("Description") or {}).get("Platform") or {}
     system = platform.get("OS")
     architecture = platform.get("Architecture")

@@ -12,10 +12,19 @@ from docker import utils
 
 from funker.backends.errors import ImageMissing, MissingResource, NetworkUnusable
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import (
+    EngineInfo,
+    ImageConfig,
+    ImageDetails,
+    Network,
+    Node,
+    Service,
+    ServiceSpec,
+)
 from funker.backends.swarm.services import function_keys, placement
 from funker.backends.swarm.services.function_keys import ROUTER_LABEL
-from funker.backends.swarm.services.network import NETWORK, Network, ensure_network, find_network
-from funker.backends.swarm.services.service_reader import Service, constraints_of, container_of
+from funker.backends.swarm.services.network import NETWORK, ensure_network, find_network
+from funker.backends.swarm.services.service_reader import constraints_of, container_of
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import CLIENT_SECRET
 from funker.backends.swarm.services.store import SwarmStore
@@ -42,7 +51,7 @@ class ResolvedSpec:
 def resolve_references(
     engine: Engine,
     spec: FunctionSpec,
-    info: Mapping[str, Any],
+    info: EngineInfo,
     before: Service | None,
     *,
     subnet: str | None,
@@ -93,7 +102,7 @@ def resolve_references(
     return ResolvedSpec(keyed_spec, swarm, tuple(warnings))
 
 
-def check_references(engine: Engine, spec: FunctionSpec, info: Mapping[str, Any]) -> None:
+def check_references(engine: Engine, spec: FunctionSpec, info: EngineInfo) -> None:
     """Raise what `resolve_references` would raise for a new function, without creating anything."""
     spec, _ = _with_image(engine, spec)
     store = SwarmStore(engine)
@@ -110,8 +119,8 @@ def _volume_warnings(
     name: str,
     volumes: Sequence[str],
     before: Service | None,
-    nodes: Sequence[placement.Node],
-    eligible: Sequence[placement.Node],
+    nodes: Sequence[Node],
+    eligible: Sequence[Node],
     builder: str,
 ) -> list[str]:
     """Return a warning if the function may be scheduled away from the data in its volumes."""
@@ -157,7 +166,7 @@ def relay_image(engine: Engine, service: Service | None) -> str:
     )
 
 
-def image_config(engine: Engine, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+def image_config(engine: Engine, spec: ServiceSpec) -> ImageConfig:
     """Return the config of a service's image, or an empty mapping if this engine lacks it."""
     return _inspect_image(engine, container_of({"Spec": spec})["Image"]).get("Config") or {}
 
@@ -254,10 +263,10 @@ def _require(kind: str, name: str, existing: Mapping[str, Any]) -> None:
     raise MissingResource(f"the swarm has no {kind} {name}", hint=hint)
 
 
-def _inspect_image(engine: Engine, image: str) -> dict[str, Any]:
+def _inspect_image(engine: Engine, image: str) -> ImageDetails:
     """Return the result of inspecting an image, or an empty dict if this engine lacks the image."""
     try:
-        details: dict[str, Any] = engine.api.inspect_image(image)
+        details: ImageDetails = engine.api.inspect_image(image)
     except docker.errors.NotFound:
         return {}
     return details

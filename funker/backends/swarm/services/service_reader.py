@@ -12,6 +12,12 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    SecretReference,
+    Service,
+    ServiceSpec,
+)
 from funker.backends.swarm.services.network import NETWORK, STACK_LABEL
 from funker.backends.swarm.services.service_settings import (
     read_constraints,
@@ -39,9 +45,6 @@ from funker.spec.replica_env import settings_of
 from funker.spec.reserved_variables import PORT_VARIABLE
 from funker.spec.settings_table import SETTINGS
 
-#: A service as the Docker API returns it.
-Service = dict[str, Any]
-
 #: Docker's default for `stop_grace_period`.
 _DEFAULT_GRACE_PERIOD_S = 10.0
 
@@ -61,8 +64,16 @@ def stack_of(service: Service) -> str:
     return labels_of(service).get(STACK_LABEL, "")
 
 
-def container_of(service: Service) -> dict[str, Any]:
+def container_of(service: Service) -> ContainerSpec:
     return _container(service["Spec"])
+
+
+def mounted_names(service: Service, kind: str) -> list[str]:
+    """Return the names of the service's secrets or configs. `kind` is `Secret` or `Config`."""
+    container = container_of(service)
+    if kind == "Secret":
+        return [secret["SecretName"] for secret in container.get("Secrets") or ()]
+    return [config["ConfigName"] for config in container.get("Configs") or ()]
 
 
 def image_of(service: Service) -> str:
@@ -111,41 +122,41 @@ def unix_time(text: str) -> float:
 # -- service specs ---------------------------------------------------------------------------------
 
 
-def desired_replicas(spec: Mapping[str, Any]) -> int | None:
+def desired_replicas(spec: ServiceSpec) -> int | None:
     """Return the desired replica count, or None for modes without one, such as `global`."""
     replicated = spec["Mode"].get("Replicated")
     return None if replicated is None else int(replicated.get("Replicas") or 0)
 
 
-def variables_of(spec: Mapping[str, Any]) -> dict[str, str]:
+def variables_of(spec: ServiceSpec) -> dict[str, str]:
     """Return the containers' environment as stored, with Go templates unexpanded."""
     pairs = (item.partition("=") for item in _container(spec).get("Env") or [])
     return {name: value for name, _, value in pairs}
 
 
-def unescaped_variables(spec: Mapping[str, Any]) -> dict[str, str]:
+def unescaped_variables(spec: ServiceSpec) -> dict[str, str]:
     """Return the containers' environment as the user wrote it, with braces unescaped."""
     return {name: text.replace(ESCAPED_BRACES, "{{") for name, text in variables_of(spec).items()}
 
 
-def isolation_of(spec: Mapping[str, Any]) -> str:
+def isolation_of(spec: ServiceSpec) -> str:
     """Return FUNKER_ISOLATION. It defaults to `none` for web servers, whose image sets that."""
     default = "container" if read_port(spec.get("Labels") or {}) is None else "none"
     return variables_of(spec).get("FUNKER_ISOLATION") or default
 
 
-def timeout_of(spec: Mapping[str, Any]) -> float:
+def timeout_of(spec: ServiceSpec) -> float:
     """Return the handler's timeout in seconds."""
     return _duration(spec, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)
 
 
-def max_call_duration(spec: Mapping[str, Any]) -> float:
+def max_call_duration(spec: ServiceSpec) -> float:
     """Return the larger of `--timeout` and `--max-stream` in seconds, to check the stop grace."""
     limits = [setting.variable for setting in SETTINGS.values() if setting.unit == "duration"]
     return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
 
 
-def _duration(spec: Mapping[str, Any], variable: str, default: float) -> float:
+def _duration(spec: ServiceSpec, variable: str, default: float) -> float:
     text = variables_of(spec).get(variable, "")
     try:
         return parse_duration(text) if text else default
@@ -153,17 +164,17 @@ def _duration(spec: Mapping[str, Any], variable: str, default: float) -> float:
         return default  # the replica rejects the value, and logs why
 
 
-def grace_period_of(spec: Mapping[str, Any]) -> float:
+def grace_period_of(spec: ServiceSpec) -> float:
     """Return the stop grace period: the seconds between SIGTERM and SIGKILL."""
     grace = _container(spec).get("StopGracePeriod")
     return _DEFAULT_GRACE_PERIOD_S if grace is None else grace / NANOSECONDS
 
 
-def networks_of(spec: Mapping[str, Any]) -> list[str]:
+def networks_of(spec: ServiceSpec) -> list[str]:
     return list(aliases_by_network(spec))
 
 
-def aliases_by_network(spec: Mapping[str, Any]) -> dict[str, list[str]]:
+def aliases_by_network(spec: ServiceSpec) -> dict[str, list[str]]:
     # Older services list their networks outside the task template.
     attachments = (spec.get("TaskTemplate") or {}).get("Networks") or spec.get("Networks") or []
     return {
@@ -171,44 +182,44 @@ def aliases_by_network(spec: Mapping[str, Any]) -> dict[str, list[str]]:
     }
 
 
-def network_aliases(spec: Mapping[str, Any]) -> set[str]:
+def network_aliases(spec: ServiceSpec) -> set[str]:
     return {alias for aliases in aliases_by_network(spec).values() for alias in aliases}
 
 
-def aliases_of(spec: Mapping[str, Any]) -> set[str]:
+def aliases_of(spec: ServiceSpec) -> set[str]:
     """Return the network aliases and the names in FUNKER_ALIASES."""
     names = variables_of(spec).get("FUNKER_ALIASES", "").split(",")
     return network_aliases(spec) | {alias.strip() for alias in names if alias.strip()}
 
 
-def constraints_of(spec: Mapping[str, Any]) -> list[str]:
+def constraints_of(spec: ServiceSpec) -> list[str]:
     placement = (spec.get("TaskTemplate") or {}).get("Placement") or {}
     return placement.get("Constraints") or []
 
 
-def reserves_generic_resources(spec: Mapping[str, Any]) -> bool:
+def reserves_generic_resources(spec: ServiceSpec) -> bool:
     """Whether replicas reserve generic resources, such as GPUs."""
     resources = (spec.get("TaskTemplate") or {}).get("Resources") or {}
     return bool((resources.get("Reservations") or {}).get("GenericResources"))
 
 
-def has_key(spec: Mapping[str, Any]) -> bool:
+def has_key(spec: ServiceSpec) -> bool:
     secrets = _container(spec).get("Secrets") or []
     return any(map(is_key, secrets)) or "FUNKER_KEY_FILE" in variables_of(spec)
 
 
-def is_key(secret: Mapping[str, Any]) -> bool:
+def is_key(secret: SecretReference) -> bool:
     """Whether a secret reference is the key with which replicas authenticate to the router."""
     return (secret.get("File") or {}).get("Name") in (CLIENT_SECRET, CLIENT_FILE)
 
 
-def is_routed(spec: Mapping[str, Any], networks: Collection[str]) -> bool:
+def is_routed(spec: ServiceSpec, networks: Collection[str]) -> bool:
     """Whether replicas can join the router. `networks` are the IDs of the `funker` network."""
     is_direct = variables_of(spec).get("FUNKER_ROUTER") == "direct"
     return has_key(spec) and bool(set(networks_of(spec)) & set(networks)) and not is_direct
 
 
-def _container(spec: Mapping[str, Any]) -> dict[str, Any]:
+def _container(spec: ServiceSpec) -> ContainerSpec:
     return (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
 
 
@@ -258,7 +269,7 @@ def _settings(service: Service) -> dict[str, Any]:
     container = container_of(service)
     port = read_port(labels)
     policies = policies_of(service)
-    without_key = {
+    without_key: ContainerSpec = {
         "Secrets": [secret for secret in container.get("Secrets") or [] if not is_key(secret)]
     }
     is_local = "@" not in str(container.get("Image") or "")

@@ -8,8 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    Driver,
+    FileTarget,
+    MountSpec,
+    PlacementSpec,
+    ResourceRequirements,
+)
 from funker.spec import Config, FunctionSpec, Mount, Secret
 from funker.spec.function import FunctionSettings
 from funker.spec.parse.values import check_constraint
@@ -21,7 +29,7 @@ NANO_CPUS_PER_CPU = 1_000_000_000
 #: it is in the container's bounding set. Unprivileged users still don't gain it.
 NET_BIND_SERVICE = "CAP_NET_BIND_SERVICE"
 #: The writable scratch mount of a container with a read-only root filesystem.
-_TMP_MOUNT = {"Type": "tmpfs", "Target": "/tmp"}  # noqa: S108 - in the container
+_TMP_MOUNT: MountSpec = {"Type": "tmpfs", "Target": "/tmp"}  # noqa: S108 - in the container
 _NODE_CONSTRAINT_PREFIX = "node.id=="
 
 
@@ -41,9 +49,9 @@ class SwarmContext:
     supports_no_new_privileges: bool = True
 
 
-def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
+def write_container(spec: FunctionSpec, swarm: SwarmContext) -> ContainerSpec:
     """Return the settings of the `ContainerSpec`."""
-    container: dict[str, Any] = {}
+    container: ContainerSpec = {}
     if spec.user:
         container["User"] = spec.user
     if spec.cap_add:
@@ -62,13 +70,19 @@ def write_container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     if mounts:
         container["Mounts"] = sorted(mounts, key=lambda mount: str(mount["Target"]))
     if spec.secrets:
-        container["Secrets"] = _write_files("Secret", spec.secrets, swarm.secrets)
+        container["Secrets"] = [
+            {"SecretID": swarm.secrets[name], "SecretName": name, "File": file}
+            for name, file in _write_files(spec.secrets)
+        ]
     if spec.configs:
-        container["Configs"] = _write_files("Config", spec.configs, swarm.configs)
+        container["Configs"] = [
+            {"ConfigID": swarm.configs[name], "ConfigName": name, "File": file}
+            for name, file in _write_files(spec.configs)
+        ]
     return container
 
 
-def read_container(container: Mapping[str, Any], *, port: int | None) -> dict[str, Any]:
+def read_container(container: ContainerSpec, *, port: int | None) -> dict[str, Any]:
     """Return the `FunctionSpec` fields in a `ContainerSpec`. `port` is set for web servers."""
     capabilities = container.get("CapabilityAdd") or []
     is_default = port is not None and capabilities == [NET_BIND_SERVICE]
@@ -82,15 +96,9 @@ def read_container(container: Mapping[str, Any], *, port: int | None) -> dict[st
     }
 
 
-def _write_files(
-    kind: str, files: tuple[Secret, ...] | tuple[Config, ...], ids: Mapping[str, str]
-) -> list[dict[str, Any]]:
+def _write_files(files: tuple[Secret, ...] | tuple[Config, ...]) -> list[tuple[str, FileTarget]]:
     return [
-        {
-            f"{kind}ID": ids[file.source],
-            f"{kind}Name": file.source,
-            "File": {"Name": file.target, "UID": file.uid, "GID": file.gid, "Mode": file.mode},
-        }
+        (file.source, {"Name": file.target, "UID": file.uid, "GID": file.gid, "Mode": file.mode})
         for file in sorted(files, key=lambda file: file.target)
     ]
 
@@ -106,25 +114,28 @@ def _read_file(kind: str, reference: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _write_mount(mount: Mount) -> dict[str, Any]:
-    fields: dict[str, Any] = {"Type": mount.type, "Target": mount.target}
+def _write_mount(mount: Mount) -> MountSpec:
+    fields: MountSpec = {"Type": mount.type, "Target": mount.target}
     if mount.source:
         fields["Source"] = mount.source
     if mount.read_only:
         fields["ReadOnly"] = True
     match mount.type:
         case "tmpfs" if mount.tmpfs_size is not None or mount.tmpfs_mode is not None:
-            options = {"SizeBytes": mount.tmpfs_size, "Mode": mount.tmpfs_mode}
-            fields["TmpfsOptions"] = {k: v for k, v in options.items() if v is not None}
+            options = fields.setdefault("TmpfsOptions", {})
+            if mount.tmpfs_size is not None:
+                options["SizeBytes"] = mount.tmpfs_size
+            if mount.tmpfs_mode is not None:
+                options["Mode"] = mount.tmpfs_mode
         case "volume" if mount.volume_driver or mount.volume_options or mount.volume_nocopy:
-            driver = {"Name": mount.volume_driver, "Options": mount.volume_options}
+            driver: Driver = {"Name": mount.volume_driver, "Options": mount.volume_options}
             fields["VolumeOptions"] = {"NoCopy": mount.volume_nocopy, "DriverConfig": driver}
         case "bind" if mount.bind_propagation:
             fields["BindOptions"] = {"Propagation": mount.bind_propagation}
     return fields
 
 
-def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+def _read_mounts(container: ContainerSpec) -> Iterator[dict[str, Any]]:
     for mount in container.get("Mounts") or []:
         if container.get("ReadOnly") and mount == _TMP_MOUNT:
             continue
@@ -145,7 +156,7 @@ def _read_mounts(container: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
         }
 
 
-def write_resources(spec: FunctionSettings) -> dict[str, Any]:
+def write_resources(spec: FunctionSettings) -> ResourceRequirements:
     """Return the resource limits and reservations of a replica."""
     resources: dict[str, Any] = {}
     for setting in SETTINGS.values():
@@ -158,7 +169,7 @@ def write_resources(spec: FunctionSettings) -> dict[str, Any]:
             {"DiscreteResourceSpec": {"Kind": kind, "Value": units}}
             for kind, units in sorted(spec.generic_resources.items())
         ]
-    return resources
+    return cast(ResourceRequirements, resources)  # the settings table names the fields
 
 
 def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
@@ -173,8 +184,8 @@ def read_resources(resources: Mapping[str, Any]) -> dict[str, Any]:
     return {**fields, "generic_resources": {unit["Kind"]: unit["Value"] for unit in units if unit}}
 
 
-def write_placement(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
-    placement: dict[str, Any] = {}
+def write_placement(spec: FunctionSpec, swarm: SwarmContext) -> PlacementSpec:
+    placement: PlacementSpec = {}
     constraints = {check_constraint(constraint) for constraint in spec.constraints}
     if swarm.node:
         constraints.add(f"{_NODE_CONSTRAINT_PREFIX}{swarm.node}")
@@ -186,7 +197,7 @@ def write_placement(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
     return placement
 
 
-def read_constraints(placement: Mapping[str, Any], *, is_local: bool) -> list[str]:
+def read_constraints(placement: PlacementSpec, *, is_local: bool) -> list[str]:
     """Return the constraints, except the node constraint that a deploy adds for a local image."""
     constraints = placement.get("Constraints") or []
     return [
@@ -196,7 +207,7 @@ def read_constraints(placement: Mapping[str, Any], *, is_local: bool) -> list[st
     ]
 
 
-def read_platform(placement: Mapping[str, Any]) -> str:
+def read_platform(placement: PlacementSpec) -> str:
     platforms = placement.get("Platforms") or []
     if len(platforms) != 1:
         return ""

@@ -22,6 +22,14 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    Healthcheck,
+    NetworkAttachment,
+    RestartPolicy,
+    ServiceSpec,
+    TaskTemplate,
+)
 from funker.backends.swarm.services.service_settings import (
     SwarmContext,
     write_container,
@@ -60,16 +68,16 @@ ESCAPED_BRACES = '{{"{{"}}'
 #: The secret with the key that replicas use to join the router and to call other functions.
 CLIENT_SECRET = CLIENT_FILE.rpartition("/")[2]
 
-NO_HEALTH_CHECK = {"Test": ["NONE"]}
+NO_HEALTH_CHECK: Healthcheck = {"Test": ["NONE"]}
 #: Restarts a replica immediately after every exit. `MaxAttempts` 0 means no limit.
-RESTART_POLICY = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
+RESTART_POLICY: RestartPolicy = {"Condition": "any", "Delay": 0, "MaxAttempts": 0}
 
 #: With ndots:1, the engine's embedded DNS server rejects unknown single-label names in 0.1 ms. With
 #: Docker's default, ndots:0, it forwards them to the node's resolver, which may be slow or down.
 DNS_CONFIG = {"Options": ["ndots:1"]}
 
 
-def service_spec(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
+def service_spec(spec: FunctionSpec, swarm: SwarmContext) -> ServiceSpec:
     return {
         "Name": spec.name,
         "Labels": labels(spec) | ({KEY_LABEL: swarm.key} if swarm.key else {}),
@@ -87,7 +95,7 @@ def labels(spec: FunctionSpec) -> dict[str, str]:
     return dict(sorted({**spec.labels, **funker_labels}.items()))
 
 
-def task_template(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
+def task_template(spec: FunctionSpec, swarm: SwarmContext) -> TaskTemplate:
     """Return the task template. Any change to it restarts every task."""
     return {
         "ContainerSpec": _container(spec, swarm),
@@ -126,11 +134,11 @@ _IGNORED_FIELDS = {
 }
 
 
-def _container(spec: FunctionSpec, swarm: SwarmContext) -> dict[str, Any]:
+def _container(spec: FunctionSpec, swarm: SwarmContext) -> ContainerSpec:
     variables = environment(spec) | IDENTITY_VARIABLES | {IMAGE_VARIABLE: spec.image}
     if not swarm.key and (named_environment := own_names_of(spec.labels)):
         variables |= named_environment.variable()
-    container: dict[str, Any] = {
+    container: ContainerSpec = {
         "Image": spec.image,
         "Env": [f"{name}={_escape_braces(value)}" for name, value in sorted(variables.items())],
         "StopGracePeriod": round(spec.stop_grace * NANOSECONDS),
@@ -149,11 +157,11 @@ def _escape_braces(value: str) -> str:
     return _BRACES.sub(lambda match: match[1] or ESCAPED_BRACES, value)
 
 
-def _networks(spec: FunctionSpec, swarm: SwarmContext) -> list[dict[str, Any]]:
+def _networks(spec: FunctionSpec, swarm: SwarmContext) -> list[NetworkAttachment]:
     aliases = {network.name: sorted(network.aliases) for network in spec.networks}
     attachments = []
     for name, network_id in swarm.networks.items():
-        attachment: dict[str, Any] = {"Target": network_id}
+        attachment: NetworkAttachment = {"Target": network_id}
         if aliases.get(name):
             attachment["Aliases"] = aliases[name]
         attachments.append(attachment)

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any
 
 from funker.backends.models import DeployedFunction, NodeReport
+from funker.backends.swarm.engine.objects import ImageConfig, Network, Node, Service, Task
 from funker.backends.swarm.services import lint
 from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.network import is_attachable, is_funker_network
 from funker.backends.swarm.services.placement import (
-    Node,
     eligible_nodes,
     hostname,
     last_node,
@@ -21,7 +20,6 @@ from funker.backends.swarm.services.placement import (
     volume_warning,
 )
 from funker.backends.swarm.services.service_reader import (
-    Service,
     aliases_of,
     constraints_of,
     container_of,
@@ -40,7 +38,7 @@ from funker.backends.swarm.services.service_reader import (
     valid_settings,
     variables_of,
 )
-from funker.backends.swarm.services.tasks import Task, error_of, has_no_image, state_of
+from funker.backends.swarm.services.tasks import error_of, has_no_image, state_of
 from funker.names.lookup import short
 from funker.spec.labels import KEY_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
@@ -76,12 +74,12 @@ def deployed_function(service: Service) -> DeployedFunction:
 
 def details_of(
     service: Service,
-    tasks: Sequence[dict[str, Any]],
+    tasks: Sequence[Task],
     nodes: Sequence[Node],
-    networks_by_id: Mapping[str, dict[str, Any]],
+    networks_by_id: Mapping[str, Network],
     *,
     has_key: bool,
-    image: Mapping[str, Any],
+    image: ImageConfig,
 ) -> dict[str, object]:
     """Return all details of a function as a JSON-serializable dict.
 
@@ -169,7 +167,7 @@ def service_settings(service: Service) -> dict[str, object]:
     }
 
 
-def _task(task: dict[str, Any], name: str, nodes: Mapping[str, str]) -> dict[str, object]:
+def _task(task: Task, name: str, nodes: Mapping[str, str]) -> dict[str, object]:
     node = str(task.get("NodeID") or "")
     status = task.get("Status") or {}
     return {

@@ -6,14 +6,14 @@ import contextlib
 import time
 from base64 import b64decode
 from collections.abc import Mapping
-from typing import Any
 
 import docker.errors
 
 from funker.backends.errors import NameTaken
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.services.service_reader import container_of, unix_time
+from funker.backends.swarm.engine.objects import DataObject
+from funker.backends.swarm.services.service_reader import mounted_names, unix_time
 from funker.spec.content import Kind
 
 _CONFLICT = 409
@@ -73,16 +73,16 @@ class SwarmStore:
 
     def references_text(self) -> str:
         with self._engine.errors():
-            containers = [container_of(service) for service in self._engine.api.services()]
+            services = self._engine.api.services()
         return "\n".join(
-            reference[f"{kind}Name"]
-            for container in containers
+            name
+            for service in services
             for kind in ("Secret", "Config")
-            for reference in container.get(f"{kind}s") or ()
+            for name in mounted_names(service, kind)
         )
 
 
-def _item(kind: Kind, resource: Mapping[str, Any]) -> Item:
+def _item(kind: Kind, resource: DataObject) -> Item:
     spec = resource["Spec"]
     return Item(
         kind=kind,

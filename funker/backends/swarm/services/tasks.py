@@ -15,12 +15,10 @@ from typing import Any
 
 from funker.backends.errors import LOGIN_HINT, DeployFailed, ImageMissing, NoNodeFits
 from funker.backends.models import OldReplicas
+from funker.backends.swarm.engine.objects import ServiceSpec, Task, TaskTemplate
 from funker.backends.swarm.services.placement import REGISTRY_HINT
 from funker.backends.swarm.services.service_reader import desired_replicas, unix_time
 from funker.backends.swarm.services.service_spec import specs_equal
-
-#: A task as the Docker API returns it.
-Task = dict[str, Any]
 
 #: Interval for polling tasks, for which the swarm emits no events.
 POLL_INTERVAL_S = 0.2
@@ -78,12 +76,12 @@ def serving_node(tasks: Sequence[Task], nodes: Container[str]) -> str:
     return str(newest["NodeID"])
 
 
-def dead_slots(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
+def dead_slots(spec: ServiceSpec, tasks: Sequence[Task]) -> int:
     """Return the number of desired replicas that aren't running and won't be started."""
     return max(0, (desired_replicas(spec) or 0) - len(live_slots(tasks)))
 
 
-def surplus_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> int:
+def surplus_replicas(spec: ServiceSpec, tasks: Sequence[Task]) -> int:
     """Return the number of running replicas beyond the desired count.
 
     A surplus replica is in a surplus slot or shares its slot: if a replica exits while an update
@@ -116,7 +114,7 @@ def stopping_tasks(tasks: Sequence[Task]) -> list[Task]:
     return [task for task in tasks if not is_wanted(task) and state_of(task) not in TERMINAL_STATES]
 
 
-def missing_replicas_reason(spec: dict[str, Any], tasks: Sequence[Task]) -> str:
+def missing_replicas_reason(spec: ServiceSpec, tasks: Sequence[Task]) -> str:
     """Return the swarm's reason for missing replicas, or an empty string if they are starting."""
     newest: dict[str, Task] = {}
     for task in sorted(tasks, key=lambda task: str(task["CreatedAt"])):
@@ -142,7 +140,7 @@ def crash_loop_reason(tasks: Sequence[Task]) -> str:
     return f"replicas end{error_suffix}" if error_suffix else ""
 
 
-def version_fields(template: dict[str, Any]) -> dict[str, Any]:
+def version_fields(template: TaskTemplate) -> dict[str, Any]:
     """Return the fields of a task template that identify a version.
 
     Networks are omitted because tasks and services describe them differently. Placement is omitted
@@ -151,7 +149,7 @@ def version_fields(template: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in template.items() if key not in ("Networks", "Placement")}
 
 
-def old_replicas(spec: dict[str, Any], tasks: Sequence[Task]) -> OldReplicas:
+def old_replicas(spec: ServiceSpec, tasks: Sequence[Task]) -> OldReplicas:
     """Return the replicas that run another version than the service's spec."""
     current = version_fields(spec["TaskTemplate"])
     states = {
@@ -230,7 +228,7 @@ class TaskWatch:
     """
 
     name: str
-    template: dict[str, Any]
+    template: TaskTemplate
     desired: int
     #: The time of the first poll, or when the latest slot came up.
     last_progress_at: float = 0.0

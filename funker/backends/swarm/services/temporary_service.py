@@ -9,32 +9,41 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Unpack
 
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import (
+    ContainerSpec,
+    Node,
+    ResourceRequirements,
+    SecretReference,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskTemplate,
+)
 from funker.backends.swarm.services import logs
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
-from funker.backends.swarm.services.placement import Node
-from funker.backends.swarm.services.service_reader import Service, labels_of, stack_of
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.service_reader import labels_of, stack_of
 from funker.backends.swarm.services.tasks import (
     POLL_INTERVAL_S,
     PROGRESS_TIMEOUT_S,
     TERMINAL_STATES,
-    Task,
     state_of,
 )
 from funker.spec.parse.values import MAX_NAME_CHARS
 
 #: The resource limits of one-off programs: 256 MiB of memory.
-ONE_OFF_RESOURCES = {"Limits": {"MemoryBytes": 256 * 2**20}}
+ONE_OFF_RESOURCES: ResourceRequirements = {"Limits": {"MemoryBytes": 256 * 2**20}}
 #: The prefixes of the names of the services that a backup starts.
 MANUAL_BACKUP = "funker-backup"
 SCHEDULED_BACKUP = "funker-scheduled-backup"
 
 
 @contextlib.contextmanager
-def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iterator[Service]:
+def running(engine: Engine, spec: ServiceSpec, *, wait: bool = False) -> Iterator[Service]:
     """Create a service, and remove it when the block exits, even after an error.
 
     First removes any service that a killed command has left under this name. If a user's service
@@ -56,7 +65,7 @@ def running(engine: Engine, spec: dict[str, Any], *, wait: bool = False) -> Iter
         remove()
 
 
-def available_name(engine: Engine, spec: Mapping[str, Any]) -> str:
+def available_name(engine: Engine, spec: ServiceSpec) -> str:
     """Return the first of `NAME`, `NAME-2`, ... that isn't taken by a user's service.
 
     A leftover temporary service is recognized by the spec's labels, or by a stack label. That can
@@ -89,7 +98,40 @@ def poll_tasks(
             return tasks
 
 
-def global_job_spec(name: str, labels: Mapping[str, str], **template: Any) -> dict[str, Any]:
+def container_like(component: ContainerSpec) -> ContainerSpec:
+    """Return a container with the image and the restrictions of a controller component."""
+    return {
+        "Image": component["Image"],
+        "User": component["User"],
+        "CapabilityDrop": component["CapabilityDrop"],
+        "Init": True,
+        "ReadOnly": True,
+    }
+
+
+def secret_reference(name: str, id: str, *, mode: int = 0o444) -> SecretReference:
+    """Return the reference that mounts a secret under its own name."""
+    return {
+        "SecretID": id,
+        "SecretName": name,
+        "File": {"Name": name, "UID": "0", "GID": "0", "Mode": mode},
+    }
+
+
+def single_task_spec(name: str, **template: Unpack[TaskTemplate]) -> ServiceSpec:
+    """Return the spec of a service in the controller's stack that runs one container, once."""
+    return {
+        "Name": name,
+        "Labels": {STACK_LABEL: STACK},
+        "TaskTemplate": {**template, "RestartPolicy": {"Condition": "none"}},
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "EndpointSpec": {"Mode": "dnsrr"},
+    }
+
+
+def global_job_spec(
+    name: str, labels: Mapping[str, str], **template: Unpack[TaskTemplate]
+) -> ServiceSpec:
     """Return the spec of a global job, which runs a container once on each node.
 
     `template` has the fields of the `TaskTemplate`. Its `Placement` restricts the nodes.
@@ -97,7 +139,7 @@ def global_job_spec(name: str, labels: Mapping[str, str], **template: Any) -> di
     template["RestartPolicy"] = {"Condition": "none"}
     return {
         "Name": name,
-        "Labels": labels,
+        "Labels": dict(labels),
         "TaskTemplate": template,
         "Mode": {"GlobalJob": {}},
     }
@@ -106,7 +148,7 @@ def global_job_spec(name: str, labels: Mapping[str, str], **template: Any) -> di
 def run_on_nodes(
     engine: Engine,
     name: str,
-    container: Mapping[str, Any],
+    container: ContainerSpec,
     nodes: Sequence[Node],
     *,
     labels: Mapping[str, str],

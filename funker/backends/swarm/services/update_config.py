@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from funker.backends.swarm.engine.objects import UpdateConfig
+
 #: The default rolling update.
-UPDATE = {
+UPDATE: UpdateConfig = {
     # With more at a time, starting replicas would compete for the engine.
     "Parallelism": 4,
     "Delay": 0,

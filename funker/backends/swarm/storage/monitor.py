@@ -16,10 +16,11 @@ from collections.abc import Callable, Iterator, Mapping, Set
 from typing import NamedTuple
 
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import STACK_LABEL
-from funker.backends.swarm.services.placement import Node, hostname, matching_nodes, node_state
-from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.services.placement import hostname, matching_nodes, node_state
+from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.storage import node_jobs
 from funker.backends.swarm.storage.registry import Registry, is_in_registry
 from funker.images.missing_images import is_missing

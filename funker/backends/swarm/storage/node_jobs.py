@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import docker.errors
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import ContainerSpec, MountSpec, Node, Service
 from funker.backends.swarm.services.network import STACK_LABEL
-from funker.backends.swarm.services.placement import Node, hostname
-from funker.backends.swarm.services.service_reader import Service, container_of, stack_of
-from funker.backends.swarm.services.temporary_service import run_on_nodes
+from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.service_reader import container_of, stack_of
+from funker.backends.swarm.services.temporary_service import container_like, run_on_nodes
 
 #: The name of the temporary service.
 NAME = "funker-storage"
@@ -27,14 +28,13 @@ def run(
     reconciler: Service,
     node: Node,
     arguments: Sequence[str],
-    mounts: Sequence[Mapping[str, Any]],
+    mounts: Sequence[MountSpec],
 ) -> dict[str, Any]:
     """Run `python3 -m ARGUMENTS` as the reconciler's user. Raises `BackendError`."""
-    inherited = ("Image", "User", "Init", "ReadOnly", "CapabilityDrop")
-    container = {
-        **{field: container_of(reconciler)[field] for field in inherited},
+    container: ContainerSpec = {
+        **container_like(container_of(reconciler)),
         "Command": ["python3", "-m", *arguments],
-        "Mounts": mounts,
+        "Mounts": list(mounts),
     }
     labels = {STACK_LABEL: stack_of(reconciler), LABEL: "true"}
     output = run_on_nodes(engine, NAME, container, [node], labels=labels).get(node["ID"], "")

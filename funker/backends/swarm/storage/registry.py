@@ -10,16 +10,12 @@ from typing import Any, NamedTuple, Self
 
 from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
-from funker.backends.swarm.services.placement import Node, node_state
-from funker.backends.swarm.services.service_reader import (
-    Service,
-    container_of,
-    stack_of,
-    variables_of,
-)
-from funker.backends.swarm.services.tasks import Task, state_of
+from funker.backends.swarm.services.placement import node_state
+from funker.backends.swarm.services.service_reader import container_of, stack_of, variables_of
+from funker.backends.swarm.services.tasks import state_of
 from funker.backends.swarm.services.temporary_service import MANUAL_BACKUP, SCHEDULED_BACKUP
 from funker.backends.swarm.storage import node_jobs
 from funker.images.plan import TAG_DIGITS
@@ -94,7 +90,7 @@ class Registry(NamedTuple):
         return bool(stack_of(service)) and name.startswith((MANUAL_BACKUP, SCHEDULED_BACKUP))
 
     def _run(self, command: str, arguments: Sequence[str]) -> dict[str, Any]:
-        mounts = [
+        mounts: list[MountSpec] = [
             {**mount, "ReadOnly": command == "check"}
             for mount in container_of({"Spec": {"TaskTemplate": self.task["Spec"]}})["Mounts"]
             if mount["Target"] == _ROOT

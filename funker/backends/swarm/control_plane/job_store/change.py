@@ -18,11 +18,12 @@ from funker.backends.labelled_store import Item
 from funker.backends.swarm.control_plane import compose, jobs_node, saved_settings, secrets
 from funker.backends.swarm.control_plane.job_store import url_secrets, worker
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, STACK, funker_network_id
-from funker.backends.swarm.services.placement import Node, eligible_nodes, hostname, node_state
-from funker.backends.swarm.services.service_reader import Service, container_of
+from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
+from funker.backends.swarm.services.service_reader import container_of
 from funker.backends.swarm.services.store import SwarmStore
 from funker.progress_log import report_progress, report_warning
 from funker.spec import SpecError
@@ -151,14 +152,14 @@ class SwarmJobStores:
         elif self._new_node:
             jobs_node.assign(self._engine, self._new_node)
 
-    def _old_spec(self) -> dict[str, Any]:
+    def _old_spec(self) -> ServiceSpec:
         """Return the previous spec with the new image, because the store may have been migrated."""
         assert self._service is not None
-        spec: dict[str, Any] = copy.deepcopy(self._service["Spec"])
+        spec: ServiceSpec = copy.deepcopy(self._service["Spec"])
         container_of({"Spec": spec})["Image"] = container_of({"Spec": self._specs["jobs"]})["Image"]
         return spec
 
-    def _new_spec(self) -> dict[str, Any]:
+    def _new_spec(self) -> ServiceSpec:
         secret_ids = {item.name: item.id for item in SwarmStore(self._engine).items("secret")}
         ids = compose.ResourceIds(
             networks={NETWORK: funker_network_id(self._engine.api.networks())},

@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator, Sequence
 
 from funker.backends.errors import ControllerFailed
 from funker.backends.labelled_store import Item
 from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec, Task
 from funker.backends.swarm.services import components, logs, temporary_service
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.log_rotation import LOG_DRIVER
-from funker.backends.swarm.services.network import STACK, STACK_LABEL
-from funker.backends.swarm.services.service_reader import Service, stack_of
+from funker.backends.swarm.services.network import STACK
+from funker.backends.swarm.services.service_reader import stack_of
 from funker.backends.swarm.services.tasks import (
     PROGRESS_TIMEOUT_S,
     TERMINAL_STATES,
-    Task,
     error_of,
     state_of,
 )
@@ -38,7 +37,7 @@ def remove_leftover(engine: Engine) -> None:
 
 def run(
     engine: Engine,
-    jobs: Mapping[str, Any],
+    jobs: ServiceSpec,
     command: Sequence[str],
     *,
     node_id: str,
@@ -51,7 +50,7 @@ def run(
         return [line.text for line in logs.read(engine, service, follow=False, tail=20, since=None)]
 
 
-def read_secret(engine: Engine, jobs: Mapping[str, Any], secret: Item, node_id: str) -> str:
+def read_secret(engine: Engine, jobs: ServiceSpec, secret: Item, node_id: str) -> str:
     """Return a secret's content through `exec`, which needs this node and writes to no log."""
     with _started(engine, jobs, ["sleep", "infinity"], node_id, [], [secret]) as (_, task):
         container_id = task["Status"]["ContainerStatus"]["ContainerID"]
@@ -62,40 +61,26 @@ def read_secret(engine: Engine, jobs: Mapping[str, Any], secret: Item, node_id: 
 @contextlib.contextmanager
 def _started(
     engine: Engine,
-    jobs: Mapping[str, Any],
+    jobs: ServiceSpec,
     command: Sequence[str],
     node_id: str,
     network_ids: Sequence[str],
     secrets: Sequence[Item],
 ) -> Iterator[tuple[Service, Task]]:
     template = jobs["TaskTemplate"]
-    copied_fields = ("Image", "User", "CapabilityDrop", "Mounts", "Init", "ReadOnly")
-    container = {
-        **{name: template["ContainerSpec"][name] for name in copied_fields},
-        "Command": [*command],
-        "Secrets": [
-            {
-                "SecretID": secret.id,
-                "SecretName": secret.name,
-                "File": {"Name": secret.name, "UID": "0", "GID": "0", "Mode": 0o444},
-            }
-            for secret in secrets
-        ],
-    }
-    spec = {
-        "Name": NAME,
-        "Labels": {STACK_LABEL: STACK},
-        "TaskTemplate": {
-            "ContainerSpec": container,
-            "Placement": {"Constraints": [f"node.id=={node_id}"]},
-            "Networks": [{"Target": network_id} for network_id in network_ids],
-            "Resources": template["Resources"],
-            "RestartPolicy": {"Condition": "none"},
-            "LogDriver": LOG_DRIVER,  # the output must be readable
+    spec = temporary_service.single_task_spec(
+        NAME,
+        ContainerSpec={
+            **temporary_service.container_like(template["ContainerSpec"]),
+            "Command": [*command],
+            "Mounts": template["ContainerSpec"]["Mounts"],
+            "Secrets": [temporary_service.secret_reference(item.name, item.id) for item in secrets],
         },
-        "Mode": {"Replicated": {"Replicas": 1}},
-        "EndpointSpec": {"Mode": "dnsrr"},
-    }
+        Placement={"Constraints": [f"node.id=={node_id}"]},
+        Networks=[{"Target": network_id} for network_id in network_ids],
+        Resources=template["Resources"],
+        LogDriver=LOG_DRIVER,  # the output must be readable
+    )
     with temporary_service.running(engine, spec, wait=True) as service:
         tasks = temporary_service.poll_tasks(engine, service, _have_started, PROGRESS_TIMEOUT_S)
         if not _have_started(tasks) or state_of(tasks[0]) == "rejected":
