@@ -126,6 +126,8 @@ services:
       # The base image of functions, and the registry that their images are pushed to.
       FUNKER_BASE: ${FUNKER_BASE:-}
       FUNKER_REGISTRY: ${FUNKER_REGISTRY:-}
+      # 1: a failed push fails the deploy, instead of keeping the function on one node.
+      FUNKER_REQUIRE_PUSH: ${FUNKER_REQUIRE_PUSH:-}
       # How long nodes keep unused function images.
       FUNKER_IMAGES_KEEP: ${FUNKER_IMAGES_KEEP:-}
       # 0: functions get the engine's log settings, even if these have no size limit.

@@ -486,6 +486,10 @@ class Backend(
     def registry(self) -> str:
         """The default registry for function images. Empty if images aren't pushed."""
 
+    @property
+    def requires_push(self) -> bool:
+        """Whether a failed push to the default registry fails the deploy."""
+
 
 class Fleet(Protocol):
     """The reconciler's view of a backend: observes and scales its functions.

@@ -81,6 +81,10 @@ _ROWS = (
         "Store your `docker login` credentials for these registries, for deploys with a key. "
         "`off` removes them.",
         group="Images and registry", metavar="HOST[,HOST]", only="swarm", read_by="nobody"),
+    ControllerSetting("FUNKER_REQUIRE_PUSH", "require_push", "switch",
+        "Fail a deploy if its image can't be pushed to the registry. By default, the function "
+        "then runs only on the node that built it. Swarm only.",
+        group="Images and registry", default="0", only="swarm", read_by="option"),
     ControllerSetting("FUNKER_BASE", "base", "text", "The base image to build on.",
         group="Images and registry", metavar="IMAGE", only="swarm", read_by="option"),
     ControllerSetting("FUNKER_SUBNET", "subnet", "text",

@@ -6,7 +6,7 @@ FunctionConfig -> Source -> image -> FunctionSpec
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from funker.backends.base import Backend
@@ -18,6 +18,7 @@ from funker.images.source.handler_arguments import signature_of
 from funker.images.source.reader import Source
 from funker.progress_log import report_progress, report_warning
 from funker.spec import FunctionConfig, FunctionSpec, startup_hints
+from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.parse.build_options import DOCKERFILE_FIELDS, BuildOptions, parse_build_secret
 from funker.spec.settings_table import SETTINGS
 from funker.spec.web_defaults import with_server_defaults
@@ -70,8 +71,8 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
     """Build the image, and return the spec to deploy. Raises `FunkerError`.
 
     This may take minutes, so call `backend.require_ready()` first. If the config's registry is
-    None, images go to the backend's registry, or stay local if the push fails. If it is empty,
-    images aren't pushed.
+    None, images go to the backend's registry. If that push fails, they stay local, unless the
+    backend requires a push. If the config's registry is empty, images aren't pushed.
     """
     name = config.name or (source.name if source else "")
     if source is None:
@@ -79,7 +80,8 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
     else:
         config = config.changed(triggers=config.triggers.with_subscriptions(source.subscriptions()))
     signature = signature_of(source, config)
-    image = _prepare_image(config, source, backend)
+    image, has_push_failed = _prepare_image(config, source, backend)
+    config = config.changed(labels=_with_push_result(config.labels, has_failed=has_push_failed))
     if config.port is None and image.port is not None:
         report_warning(f"no port is set, so this is a web app on its exposed port, {image.port}")
         config = _as_web_app(config, image.port)
@@ -105,9 +107,17 @@ def _as_web_app(config: FunctionConfig, port: int) -> FunctionConfig:
     return FunctionConfig(**with_server_defaults(explicit | {"port": port}))
 
 
+def _with_push_result(labels: Mapping[str, str], *, has_failed: bool) -> dict[str, str]:
+    """Set or remove the label of a failed push. The labels may be those of an earlier deploy."""
+    others = {name: value for name, value in labels.items() if name != UNPUSHED_LABEL}
+    return {**others, UNPUSHED_LABEL: "true"} if has_failed else others
+
+
 def _prepare_image(
     config: FunctionConfig, source: Source | None, backend: Backend
-) -> PreparedImage:
+) -> tuple[PreparedImage, bool]:
+    """Return the image, and whether it is local because its push has failed."""
+
     def make(registry: str | None) -> PreparedImage:
         options = {"base": config.base, "registry": registry}
         if source is not None:
@@ -116,14 +126,17 @@ def _prepare_image(
         return backend.adopt(config.image, config.name, port=config.port, **options)
 
     if config.registry is not None or not backend.registry:
-        return make(config.registry or None)
+        return make(config.registry or None), False
     local_image = None if source else make(None)
     if local_image is not None and "@" in local_image.image:  # already in a registry
-        return local_image
+        return local_image, False
     from funker.images.registry import PushError  # imports the docker library
 
     try:
-        return make(backend.registry)
+        return make(backend.registry), False
     except PushError as error:  # the registry may need a login that only the operator has
+        if backend.requires_push:
+            error.hint += " Nothing was deployed, because of `funker up --require-push`."
+            raise
         report_progress(f"the image stays on this node: {error.message}")
-        return local_image or make(None)
+        return local_image or make(None), True

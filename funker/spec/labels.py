@@ -34,6 +34,8 @@ from funker.spec.settings_table import SETTINGS
 #: Holds the id of the command, such as `funker dev`, that runs a temporary function. Outside the
 #: reserved `funker.` prefix, so earlier releases preserve it as a user label.
 TEMPORARY_LABEL = "io.funker.temporary"
+#: Marks a version whose image stayed on one node, because the push to the registry failed.
+UNPUSHED_LABEL = "io.funker.unpushed"
 #: The version of the label format that this release understands.
 FORMAT = "1"
 #: The version of a service's label format. If missing, `FORMAT` is assumed.

@@ -79,6 +79,7 @@ class Local(StoreBackend, RolloutStore):
     name = "local"
     network = ""
     registry = ""
+    requires_push = False
 
     def __init__(self, environ: Mapping[str, str] | None = None) -> None:
         self._environ = dict(os.environ if environ is None else environ)

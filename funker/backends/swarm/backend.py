@@ -87,6 +87,10 @@ class Swarm(StoreBackend, RolloutStore):
     def registry(self) -> str:
         return components.registry(self._engine)
 
+    @property
+    def requires_push(self) -> bool:
+        return components.variable(self._engine, "reconciler", "FUNKER_REQUIRE_PUSH") == "1"
+
     # -- images (imported lazily: the modules that build images load slowly) ------------------
 
     def require_ready(self) -> None:

@@ -61,6 +61,7 @@ class FakeBackend(StoreBackend, RolloutStore):
     network = "memory"
     services = Inventory(())
     registry = ""
+    requires_push = False
 
     def __init__(self, handlers: Mapping[str, Callable[..., Any]] | None = None) -> None:
         """Deploy each handler under its name."""

@@ -23,8 +23,8 @@ from funker.backends.errors import (
 from funker.backends.swarm.control_plane import jobs_volumes, node_hold, saved_settings
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import Node, NodeSpec, Service, ServiceSpec, Task
-from funker.backends.swarm.services import components
+from funker.backends.swarm.engine.objects import Node, Service, ServiceSpec, Task
+from funker.backends.swarm.services import components, node_labels
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.placement import (
     REGISTRY_HINT,
@@ -374,10 +374,14 @@ def _set_labels(engine: Engine, nodes: Sequence[Node], targets: Sequence[Node]) 
     chosen = {node["ID"] for node in targets}
     # Label the new node first, because the swarm stops the service on a node that loses the label.
     for node in sorted(nodes, key=lambda node: node["ID"] not in chosen):
-        if _has_label(node) != (node["ID"] in chosen):
-            spec: NodeSpec = {**node["Spec"], "Labels": dict(node["Spec"].get("Labels") or {})}
-            if node["ID"] in chosen:
-                spec["Labels"][LABEL] = _LABEL_VALUE
-            else:
-                del spec["Labels"][LABEL]
-            engine.api.update_node(node["ID"], node["Version"]["Index"], spec)
+        is_chosen = node["ID"] in chosen
+        if _has_label(node) != is_chosen:
+            node_labels.update(engine, node["ID"], _with_label if is_chosen else _without_label)
+
+
+def _with_label(labels: Mapping[str, str]) -> dict[str, str]:
+    return {**labels, LABEL: _LABEL_VALUE}
+
+
+def _without_label(labels: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in labels.items() if name != LABEL}

@@ -12,13 +12,11 @@ service's, and the swarm then ignores changes of ports.
 from __future__ import annotations
 
 import contextlib
-import itertools
-from collections.abc import Collection, Iterator, Sequence
-
-import docker.errors
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, Task
+from funker.backends.swarm.services import node_labels
 from funker.backends.swarm.services.placement import eligible_nodes
 from funker.backends.swarm.services.service_reader import desired_replicas
 from funker.backends.swarm.services.tasks import state_of
@@ -28,8 +26,6 @@ COMPONENTS = ("router", "gateway", "caddy", "registry")
 
 #: Followed by a component's name, the node label that keeps the component off that node.
 _LABEL_PREFIX = "funker.avoid."
-#: Attempts to update a node when concurrent updates by the swarm cause version conflicts.
-_MAX_WRITE_ATTEMPTS = 5
 
 
 def constraint(component: str) -> str:
@@ -87,21 +83,9 @@ def release(engine: Engine) -> None:
 
 def _relabel(engine: Engine, node_id: str, *, add: str = "") -> None:
     """Remove a node's hold labels, and set the label `add` if one is given."""
-    for attempt in itertools.count(1):
-        try:
-            node = engine.api.inspect_node(node_id)
-            current = node["Spec"].get("Labels") or {}
-            labels = {
-                name: value for name, value in current.items() if not name.startswith(_LABEL_PREFIX)
-            }
-            if add:
-                labels[add] = "true"
-            spec = {**node["Spec"], "Labels": labels}
-            engine.api.update_node(node_id, node["Version"]["Index"], spec)
-        except docker.errors.NotFound:  # the node has left the swarm
-            pass
-        except docker.errors.APIError as error:
-            if "out of sequence" in str(error.explanation) and attempt < _MAX_WRITE_ATTEMPTS:
-                continue
-            raise
-        return
+
+    def change(labels: Mapping[str, str]) -> dict[str, str]:
+        kept = {name: value for name, value in labels.items() if not name.startswith(_LABEL_PREFIX)}
+        return {**kept, add: "true"} if add else kept
+
+    node_labels.update(engine, node_id, change)

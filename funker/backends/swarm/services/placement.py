@@ -14,6 +14,7 @@ from funker.backends.errors import ImageMissing, NoNodeFits
 from funker.backends.swarm.engine.objects import Node, Platform, Task, TaskTemplate
 from funker.spec import FunctionSpec, Mount
 from funker.spec.attachments import is_shared_volume
+from funker.spec.labels import UNPUSHED_LABEL
 
 #: The error hint for an image that exists on only one node.
 REGISTRY_HINT = (
@@ -62,10 +63,13 @@ def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bo
         )
     if len(eligible) == 1:
         return Placement(node=builder)
+    remedy = "with --registry, or after `funker up --with-registry`"
+    if UNPUSHED_LABEL in spec.labels:
+        remedy = "the push has failed, and after a deploy with a working registry"
     return Placement(
         node=builder,
         warning=f"{spec.name} runs on {builder_name} only, which has its image; "
-        f"with --registry, or after `funker up --with-registry`, it could run on {names}",
+        f"{remedy}, it could run on {names}",
     )
 
 

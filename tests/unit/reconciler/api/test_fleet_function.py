@@ -44,6 +44,7 @@ class Backend:
 
     name = "swarm"
     registry = ""
+    requires_push = False
 
     def __init__(self) -> None:
         self.there = {"add": deployed(name="add", wanted=1, running=1)}
