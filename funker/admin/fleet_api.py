@@ -83,6 +83,12 @@ class Endpoint(TypedDict):
     schedule: str
 
 
+class Restarted(TypedDict):
+    name: str
+    #: 0 if the function had no replica to replace.
+    replicas: int
+
+
 class RemovedPreview(TypedDict):
     removed: list[str]
     warnings: list[str]
@@ -114,6 +120,10 @@ def logs(
 
 def scale(name: str, replicas: int) -> BuiltinRequest[object]:
     return BuiltinRequest(FLEET, "scale", name=name, replicas=replicas)
+
+
+def restart(name: str) -> BuiltinRequest[Restarted]:
+    return BuiltinRequest(FLEET, "restart", name=name)
 
 
 def begin(

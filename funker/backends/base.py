@@ -194,6 +194,13 @@ class FunctionManager(Protocol):
         Raises `NoPolicy` if the function has no scaling policy.
         """
 
+    def restart(self, name: str) -> int:
+        """Replace the replicas with a rolling restart, and return their number.
+
+        The version stays the same. If a new replica fails, the old ones keep serving, and this
+        raises the same errors as `deploy`. A function without replicas is left as it is.
+        """
+
     def remove(self, name: str, *, wait: bool = True) -> None:
         """Remove a function. With `wait`, block until its replicas have drained."""
 

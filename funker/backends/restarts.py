@@ -1,4 +1,4 @@
-"""Rolling restarts of functions whose version doesn't change, for a new secret value or key.
+"""Rolling restarts of functions whose version doesn't change: on request, or for a secret or key.
 
 Such a change creates no version, so it can't be rolled back later. Each function must therefore
 pass a preflight first, in which a replica loads its handler and then stays up for
@@ -83,6 +83,17 @@ def apply_all(
             for restart in reversed(written):
                 _revert(restart)
         raise
+
+
+def restart_one(restart: Restart) -> None:
+    """Replace a function's replicas, provided that a new one passes the preflight."""
+    try:
+        verify_all([restart])
+    except BackendError as error:
+        error.add_hint(f"The replicas of {restart.name} weren't replaced.")
+        raise
+    report_progress(f"{restart.name}: replacing its replicas")
+    apply_all([restart])
 
 
 @contextlib.contextmanager

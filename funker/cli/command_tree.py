@@ -44,6 +44,7 @@ COMMAND_GROUPS = {
         "rollback": "rollback:rollback",
         "rebuild": "rebuild:rebuild",
         "scale": "scale:scale",
+        "restart": "scale:restart",
     },
     "Jobs and events": {
         "submit": "jobs.group:submit",

@@ -22,7 +22,7 @@ from funker.progress_log import progress_prefix, report_progress
 from funker.project.reader import DesiredFunction
 from funker.protocol.errors import FunctionError, FunctionNotFound, FunkerError, Unauthorized
 from funker.protocol.key_files import read_client_keys
-from funker.protocol.key_permissions import DEPLOY, PREVIEW
+from funker.protocol.key_permissions import DEPLOY, FLEET, PREVIEW
 from funker.spec import FunctionConfig, SpecError
 from funker.spec.environments import is_preview
 from funker.spec.parse.build_options import DOCKERFILE_FIELDS
@@ -148,6 +148,19 @@ class KeyDeployer:
         """Remove a preview through the controller's `RmPreview`. Raises `FunkerError`."""
         return self._send(fleet_api.remove_preview(full_name, keep=keep))
 
+    def restart(self, name: str) -> fleet_api.Restarted:
+        """Restart a function. The key must be for all of `funker.fleet`. Raises `FunkerError`."""
+        try:
+            return self._send(fleet_api.restart(name))
+        except Unauthorized as error:
+            error.hint = f"`funker keys create NAME --call {FLEET}` makes a key that may restart."
+            raise
+        except DeployFailed as error:
+            if "'restart' isn't one of" not in error.message:
+                raise
+            hint = "Run `funker up` there to upgrade it."
+            raise DeployFailed("the controller is too old for `restart`", hint=hint) from None
+
     def _send(self, request: BuiltinRequest[T]) -> T:
         call = request.call(timeout=_DEPLOY_TIMEOUT_S)
         try:
@@ -157,7 +170,8 @@ class KeyDeployer:
             error_class = TakenBack if is_rolled_back else DeployFailed
             raise error_class(error.message, hint=error.hint) from None
         except FunctionNotFound as error:
-            error.hint = "The controller may be older than this command: run `funker up` there."
+            if FLEET in error.message:
+                error.hint = "The controller may be older than this command: run `funker up` there."
             raise
 
     def close(self) -> None:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
+import threading
+from collections.abc import Iterator
 from typing import Any
 
 from funker.backends.local.backend import Local
 from tests.command_line import Finished
 from tests.journeys.conftest import Home
 from tests.journeys.hosting import APPS
-from tests.journeys.website import Website
+from tests.journeys.website import PAUSE_S, Website
 from tests.ports import free_port
+from tests.waiting import until
 
 
 class Mirror(Website):
@@ -56,3 +60,27 @@ class Mirror(Website):
     def events(self) -> list[str]:
         """Return what the app's processes have done so far, such as `migrate 2` or `serve 2`."""
         return self.ledger.read_text().splitlines()
+
+
+@contextlib.contextmanager
+def visitor(app: Mirror) -> Iterator[None]:
+    """Send requests during the block, and check that the app has responded to all of them."""
+    until(lambda: app.ask("GET", "/").status == 200)
+    results, is_done = [], threading.Event()
+
+    def visit() -> None:
+        while not is_done.wait(PAUSE_S):
+            try:
+                response = app.ask("GET", "/")
+                results.append(response.status == 200 or response.body)
+            except OSError as error:
+                results.append(error)
+
+    thread = threading.Thread(target=visit)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_done.set()
+        thread.join()
+    assert set(results) == {True}

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import json
-import threading
 from collections.abc import Iterator
 
 import pytest
 
 from funker.backends.local.backend import Local
 from tests.journeys.conftest import Home
-from tests.journeys.mirror import Mirror
-from tests.journeys.website import PAUSE_S
+from tests.journeys.mirror import Mirror, visitor
 from tests.ports import free_port
 from tests.waiting import until
 
@@ -28,30 +26,6 @@ def app(home: Home) -> Iterator[Mirror]:
     app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
     yield app
     home.funker("rm", "-y", app.name)
-
-
-@contextlib.contextmanager
-def visitor(app: Mirror) -> Iterator[None]:
-    """Send requests during the block, and check that the app has responded to all of them."""
-    until(lambda: app.ask("GET", "/").status == 200)
-    results, is_done = [], threading.Event()
-
-    def visit() -> None:
-        while not is_done.wait(PAUSE_S):
-            try:
-                response = app.ask("GET", "/")
-                results.append(response.status == 200 or response.body)
-            except OSError as error:
-                results.append(error)
-
-    thread = threading.Thread(target=visit)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_done.set()
-        thread.join()
-    assert set(results) == {True}
 
 
 def test_a_locked_app_is_told_about_stop_first_and_then_updates(home, app):

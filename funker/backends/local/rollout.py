@@ -289,6 +289,16 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
         wait_for_replica(state, name, old_replicas=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
 
 
+def restart(state: StateDirectory, record: Record) -> int:
+    """See `Backend.restart`."""
+    agent_api.send_request(state, "status")
+    if not record.spec.replicas:
+        return 0
+    change = LocalRestart(state, record)
+    restarts.restart_one(change)
+    return change.after.spec.replicas
+
+
 def rotate_key(state: StateDirectory, name: str) -> str:
     """Give a function a new key, and replace its replicas with a rolling restart.
 

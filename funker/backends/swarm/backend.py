@@ -38,7 +38,7 @@ from funker.backends.swarm.adopted.reader import describe
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
 from funker.backends.swarm.relay.process import open_controller, open_relay
-from funker.backends.swarm.rollout import preflight, version_update
+from funker.backends.swarm.rollout import preflight, service_change, version_update
 from funker.backends.swarm.rollout.release import remove_releases
 from funker.backends.swarm.services import components, function_keys, logs, placement
 from funker.backends.swarm.services.function_services import Services
@@ -302,6 +302,9 @@ class Swarm(StoreBackend, RolloutStore):
         service = self._services.function(name)
         with self._engine.errors():
             version_update.scale(self._engine, service, replicas, wait=wait)
+
+    def restart(self, name: str) -> int:
+        return service_change.restart(self._engine, self._services.function(name))
 
     def unpin(self, name: str) -> None:
         service = self._services.function(name)

@@ -1,14 +1,15 @@
-"""`funker scale`: sets the number of replicas, or resumes autoscaling."""
+"""`funker scale` and `funker restart`: change a function's replicas, but not its version."""
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from funker.cli import options, output
 from funker.cli.exit_codes import UsageError
-from funker.cli.session import backend_of
+from funker.cli.session import Session, backend_of
 
 if TYPE_CHECKING:
     from funker.backends.base import Backend
@@ -57,6 +58,49 @@ def scale(
             )
         output.data(f"{function.name}\n")
         output.note(_summary(function, count))
+
+
+def restart(
+    ctx: typer.Context,
+    names: options.Functions,
+    key: Annotated[
+        str | None,
+        typer.Option(
+            "--key",
+            metavar="FILE",
+            help="Restart with this key for funker.fleet, instead of access to the Docker engine.",
+        ),
+    ] = None,
+) -> None:
+    """Replace the replicas of functions, without downtime.
+
+    A new replica has to start and stay up before any old one stops. Otherwise the old replicas keep
+    serving, and the command fails.
+    """
+    session: Session = ctx.obj
+    if key:
+        from funker.deploy.remote import KeyDeployer
+
+        deployer = KeyDeployer(key, open_builder=session.build_backend, environ=session.environ)
+        with contextlib.closing(deployer):
+            for name in dict.fromkeys(names):
+                result = deployer.restart(name)
+                _report_restart(result["name"], result["replicas"])
+        return
+    backend = session.backend()
+    # Resolve all names before changing anything.
+    for name in dict.fromkeys([backend.find(name).name for name in names]):
+        with output.progress():
+            replicas = backend.restart(name)
+        _report_restart(name, replicas)
+
+
+def _report_restart(name: str, replicas: int) -> None:
+    output.data(f"{name}\n")
+    if replicas:
+        output.note(f"{name} restarted with {replicas} replica{'' if replicas == 1 else 's'}")
+    else:
+        output.note(f"{name} has no replicas to restart")
 
 
 def _find(backend: Backend, name: str, count: int | None) -> DeployedFunction:

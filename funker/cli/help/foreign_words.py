@@ -96,11 +96,7 @@ COMMANDS = {
             "stop pause suspend",
             "`funker scale NAME=0` stops a function, and `funker down` stops the controller.",
         ),
-        Equivalent(
-            "restart reload",
-            "`funker deploy` replaces the replicas of a changed function. For an unchanged one: "
-            "`funker scale NAME=0`, then `funker scale NAME=auto`.",
-        ),
+        Equivalent("reload reboot", "restart"),
         Equivalent(
             "rollout",
             "`funker versions NAME` lists a function's deploys, and `funker rollback NAME` undoes "

@@ -167,6 +167,16 @@ class Scale(_FunctionRequest):
         return {"replicas": replicas}
 
 
+class Restart(_FunctionRequest):
+    """Replace the replicas, like `funker restart`, and return their number once they serve."""
+
+    do = "restart"
+
+    def handle(self, fleet: FleetContext) -> object:
+        name = fleet.find(self.name).name
+        return {"name": name, "replicas": fleet.backend.restart(name)}
+
+
 class Versions(_FunctionRequest):
     """List the function's versions, newest first."""
 

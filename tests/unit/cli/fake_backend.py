@@ -194,6 +194,9 @@ class FakeBackend(StoreBackend, RolloutStore):
         if self.specs[name].scale is not None:
             self.pinned.add(name)
 
+    def restart(self, name: str) -> int:
+        return self.specs[self._choose(name)].replicas
+
     def unpin(self, name: str) -> None:
         name = self._choose(name)
         if self.specs[name].scale is None:

@@ -2,7 +2,8 @@
 
     verify (a preflight next to the old replicas) -> write -> wait -> on failure, roll back
 
-Deploys, rollbacks, rebuilds, secret updates and key rotations differ only in the desired spec.
+Deploys, rollbacks, rebuilds, restarts, secret updates and key rotations differ only in the desired
+spec.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import contextlib
 import copy
 from typing import Final
 
+from funker.backends import restarts
 from funker.backends.errors import BackendError, NoNodeFits, Overtaken
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
@@ -27,6 +29,7 @@ from funker.backends.swarm.services.service_reader import (
     stack_of,
 )
 from funker.backends.swarm.services.service_spec import specs_equal
+from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
 from funker.progress_log import report_progress
 from funker.spec.labels import stops_first
@@ -45,6 +48,8 @@ class ServiceChange:
         self.after: Service = {}
         #: Whether a replica of the desired spec has passed a preflight.
         self.is_verified = False
+        #: Whether to replace the replicas even if the spec is unchanged.
+        self.is_forced = False
 
     @property
     def name(self) -> str:
@@ -107,7 +112,7 @@ class ServiceChange:
             self._services.create(self.desired_spec)
         else:
             report_progress(f"updating the service {self.name}")
-            self._services.update(self.before["ID"], self.desired_spec)
+            self._services.update(self.before["ID"], self.desired_spec, restart=self.is_forced)
         self.after = self._services.existing(self.name)
 
     def wait(self) -> None:
@@ -184,6 +189,20 @@ class ServiceEdit(ServiceChange):
             return
         if not (stack_of(self.before) and self.is_verified):
             super().wait()
+
+
+def restart(engine: Engine, service: Service) -> int:
+    """See `Backend.restart`."""
+    if desired_replicas(service["Spec"]) == 0:
+        return 0
+    edit = ServiceEdit(engine, service)
+    edit.is_forced = True
+    restarts.restart_one(edit)
+    replicas = desired_replicas(edit.desired_spec)
+    if replicas is None:  # a global service
+        with engine.errors():
+            return len(live_slots(Services(engine).tasks(service)))
+    return replicas
 
 
 #: The fields of a service spec that the autoscaler never changes.

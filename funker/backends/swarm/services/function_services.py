@@ -170,8 +170,9 @@ class Services:
         own_access = AccessState.from_labels(labels).own
         for attempt in itertools.count(1):
             latest = self._inspect(service_id, desired_spec["Name"])
-            # Resetting this counter would restart all tasks.
-            force = latest["Spec"]["TaskTemplate"].get("ForceUpdate") or 0
+            # Any change of this counter restarts all tasks. An undo keeps the earlier tasks.
+            force = (desired_spec if is_undo else latest["Spec"])["TaskTemplate"].get("ForceUpdate")
+            force = force or 0
             desired_spec["TaskTemplate"]["ForceUpdate"] = force + 1 if restart else force
             replicas = desired_replicas(latest["Spec"])
             if policy and replicas is not None and policies_of(latest).active_scale:

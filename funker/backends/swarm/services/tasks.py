@@ -256,6 +256,7 @@ class TaskWatch:
             task
             for task in tasks
             if specs_equal(version_fields(task["Spec"]), version_fields(self.template))
+            and task["Spec"].get("ForceUpdate", 0) >= self.template.get("ForceUpdate", 0)
         ]
         self.tasks |= {task["ID"] for task in new}
         if self._history is None:

@@ -82,7 +82,7 @@ if sys.argv[1:] == ["migrate"]:
     while (DATA / "hold").exists():
         time.sleep(0.05)
     sys.exit(int(os.environ.get("MIGRATION_STATUS", "0")))
-if os.environ.get("BROKEN"):
+if os.environ.get("BROKEN") or (DATA / "broken").exists():
     sys.exit("this version can't start")
 note("serve")
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Mirror).serve_forever()

@@ -57,7 +57,8 @@ def parse_command_lines(sentence):
     [
         ("stop add", "`funker scale NAME=0`"),
         ("start", "`funker up`"),
-        ("restart add", "`funker scale NAME=auto`"),
+        ("res", "Did you mean `funker restart`?"),  # and never the destructive `restore`
+        ("reload add", "Did you mean `funker restart`?"),
         ("test", "pytest"),
         ("url add", "`funker ls -o wide`"),
         ("status", "Did you mean `funker ls`?"),
@@ -104,7 +105,7 @@ def test_the_hint_says_what_was_meant(hint, line, says):
 @pytest.mark.parametrize(
     "line",
     [
-        *("net", "rn", "res", "roll", "town", "remote", "store", "whoami", "secret rn"),
+        *("net", "rn", "roll", "town", "remote", "store", "whoami", "secret rn"),
         *("deploy --prun", "up --res", "up --new", "ls --memory", "jobs ls --stage", "ls -x"),
     ],
 )
