@@ -17,7 +17,7 @@
 
 services:
   caddy:
-    image: ${FUNKER_CADDY_IMAGE:-caddy:2}
+    image: ${FUNKER_CADDY_IMAGE:-caddy:2.11}
     init: true
     read_only: true
     cap_drop: [ALL]
@@ -44,6 +44,8 @@ services:
     # `trusted_proxies`: Caddy forwards all X-Forwarded-* headers, and the gateway decides which to
     # trust. `lb_retry_match`: Caddy waits for a restarting gateway, but never resends a request.
     # `encode` skips event streams and partial content, which Caddy's default list would include.
+    # It appends the encoding to a strong ETag, and removes that again only from If-None-Match.
+    # `max_header_size` exceeds the gateway's limits, so that those apply with any version of Caddy.
     # FUNKER_CERTIFICATES is a directory of PEM files, each with a certificate and its key. These
     # take precedence for the names that they cover. `funker up --tls-cert` mounts one.
     entrypoint:
@@ -67,9 +69,11 @@ services:
           }
           servers {
             protocols h1 h2
+            max_header_size 128KiB
           }
         }
         (compression) {
+          request_header If-Match "-(gzip|zstd)\"" "\""
           encode zstd gzip {
             match {
               status 200 4xx 500

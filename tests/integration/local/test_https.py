@@ -128,6 +128,20 @@ def test_other_names_get_no_certificate(https: Https) -> None:
     assert (refused.returncode, refused.stdout) == (35, ""), "the TLS handshake fails"
 
 
+@pytest.mark.parametrize(
+    ("sent", "received"),
+    [
+        ('"v1-gzip"', '"v1"'),
+        ('"v1-zstd", "v2-gzip"', '"v1", "v2"'),
+        ('"v1-gzip-2"', '"v1-gzip-2"'),
+        ("*", "*"),
+    ],
+)
+def test_if_match_loses_the_suffix_that_compression_adds_to_an_etag(https, sent, received):
+    headers = json.loads(https.get("shop.localhost", "/", "-H", f"If-Match: {sent}").stdout)
+    assert headers["if-match"] == received
+
+
 def test_http_leads_to_https(https: Https) -> None:
     url = f"http://shop.localhost:{https.redirect}/a?b=c"
     curl = ["curl", "-s", "-w", "%{http_code} %{redirect_url}", url]

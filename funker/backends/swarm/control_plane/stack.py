@@ -80,7 +80,7 @@ _OVERRIDE_FILES = {
     "FUNKER_HTTPS": "compose.https.yaml",
 }
 _SOCKET = "/var/run/docker.sock"
-_DEFAULT_CADDY_IMAGE = "caddy:2"
+_DEFAULT_CADDY_IMAGE = "caddy:2.11"
 #: Timeout for the job service to connect to a new router and respond.
 _JOBS_READY_TIMEOUT_S = 60.0
 #: The shorter timeout for a job service that is already known to be unable to run.
