@@ -39,7 +39,7 @@ class S3Server:
         return f"{self.endpoint}/backups/{prefix}"
 
     def bucket(self, prefix: str, login: str = LOGIN) -> Bucket:
-        return Bucket(parse_url(self.url(prefix)), Login.parse(login))
+        return Bucket(parse_url(self.url(prefix)), Login.parse(login), fail_fast=True)
 
 
 @contextlib.contextmanager

@@ -33,7 +33,9 @@ def run(request: Request | None, environ: Mapping[str, str]) -> Backup | None:
     """Raises `FunkerError`."""
     if (backups := settings.parse(environ)) is None:
         raise BackupError("scheduled backups have been turned off")
-    destination = operations.open_destination(backups.destination, environ)
+    destination = operations.open_destination(
+        backups.destination, environ, fail_fast=request is None
+    )
     if request is None:
         operations.check_access(destination)
         return None

@@ -21,6 +21,7 @@ from funker.backup.streams import PipeWorker, chunks_of, file_of, pipe
 _PRIVATE_KEY_PREFIX = "AGE-SECRET-KEY-"
 #: A larger file is something else, such as an archive that was given in place of its key.
 _MAX_KEY_FILE_BYTES = 64 * 1024
+_SUPPORTED_KEYS = "Funker supports age's X25519 keys, not post-quantum, plugin or SSH keys."
 _KEY_FILE_HINT = "Give the file that `funker backup --new-key` or `age-keygen` has written."
 
 
@@ -42,17 +43,19 @@ def create_key_file(path: Path) -> str:
 
 
 def read_key_file(path: Path) -> list[Identity]:
-    """Return the private keys in a file. Raises `BadKey`, which never quotes the content."""
+    """Return the X25519 keys in a file. Raises `BadKey`, which never quotes the content."""
     try:
         with path.open("rb") as file:
             words = file.read(_MAX_KEY_FILE_BYTES).decode("utf-8-sig", "replace").split()
-        keys = [Identity.from_str(word) for word in words if word.startswith(_PRIVATE_KEY_PREFIX)]
     except OSError as error:
         raise BadKey(f"can't read {path}: {error.strerror}", hint=_KEY_FILE_HINT) from None
-    except pyrage.IdentityError:
-        keys = []
+    keys = []
+    for word in words:
+        if word.startswith(_PRIVATE_KEY_PREFIX):
+            with contextlib.suppress(pyrage.IdentityError):  # a key of another type
+                keys.append(Identity.from_str(word))
     if not keys:
-        raise BadKey(f"{path} isn't a backup key", hint=_KEY_FILE_HINT)
+        raise BadKey(f"{path} isn't a backup key", hint=f"{_KEY_FILE_HINT} {_SUPPORTED_KEYS}")
     return keys
 
 
@@ -61,7 +64,7 @@ def parse_public_key(text: str) -> Recipient:
     try:
         return Recipient.from_str(text.strip())
     except pyrage.RecipientError:
-        hint = "A public key starts with age1, and is in a comment of the key file."
+        hint = f"A public key starts with age1, and is in the key file's comment. {_SUPPORTED_KEYS}"
         raise BadKey("the public key isn't valid", hint=hint) from None
 
 

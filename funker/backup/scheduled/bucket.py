@@ -13,7 +13,7 @@ import re
 import threading
 from collections.abc import Iterator
 from datetime import timedelta
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
@@ -21,6 +21,9 @@ from obstore.store import S3Store
 from funker.backup.errors import BackupError
 from funker.backup.scheduled.settings import LOGIN, BucketUrl, Login
 from funker.backup.streams import PipeWorker, chunks_of, pipe
+
+if TYPE_CHECKING:
+    from obstore.store import RetryConfig, S3Config
 
 #: The size of an upload's parts. S3 allows 10,000 parts, so an archive may have 156 GiB.
 _PART_BYTES = 16 * 1024 * 1024
@@ -32,6 +35,19 @@ _RANGE_BYTES = 8 * 1024 * 1024
 _TRANSFER_TIMEOUT = timedelta(minutes=10)
 #: The timeout of all other requests.
 _REQUEST_TIMEOUT = timedelta(seconds=30)
+#: Retries that bridge an outage of ten minutes. Only that time ends them: the pauses are random,
+#: and with a base of 2 they would hardly grow.
+_PERSISTENT_RETRIES: RetryConfig = {
+    "retry_timeout": timedelta(minutes=10),
+    "max_retries": 1200,
+    "backoff": {
+        "init_backoff": timedelta(seconds=0.5),
+        "max_backoff": timedelta(seconds=15),
+        "base": 3,
+    },
+}
+#: Retries that end within a second, so that a wrong URL is reported at once.
+_BRIEF_RETRIES: RetryConfig = {"retry_timeout": _REQUEST_TIMEOUT, "max_retries": 2}
 #: Explanations, by a lowercase phrase in the library's error.
 _CONNECTION_ERRORS = {
     "connection refused": "the connection was refused",
@@ -40,16 +56,20 @@ _CONNECTION_ERRORS = {
     "timed out": "the server doesn't respond",
     "timedout": "the server doesn't respond",
 }
+#: Matches a server's complaint about an upload without a checksum.
+_MISSING_CHECKSUM = re.compile(r"content-?md5|x-amz-checksum", re.IGNORECASE)
 
 
 class Bucket:
     """Implements `operations.Destination` for the objects directly below a prefix."""
 
-    def __init__(self, url: BucketUrl, login: Login) -> None:
+    def __init__(self, url: BucketUrl, login: Login, *, fail_fast: bool = False) -> None:
+        """With `fail_fast`, uploads and downloads don't wait for the end of an outage."""
         self._url = url
+        transfer_retries = _BRIEF_RETRIES if fail_fast else _PERSISTENT_RETRIES
         with self._errors("connect to"):
-            self._requests = _open_store(url, login, _REQUEST_TIMEOUT, retries=2)
-            self._transfers = _open_store(url, login, _TRANSFER_TIMEOUT, retries=6)
+            self._requests = _open_store(url, login, _REQUEST_TIMEOUT, _BRIEF_RETRIES)
+            self._transfers = _open_store(url, login, _TRANSFER_TIMEOUT, transfer_retries)
 
     def __str__(self) -> str:
         return str(self._url)
@@ -116,20 +136,24 @@ class Bucket:
             raise self._error(verb, error) from None
 
     def _error(self, verb: str, error: Exception) -> BackupError:
-        return BackupError(
-            f"can't {verb} {self}: {_reason(error)}",
-            hint=f"Check the URL, the bucket's region (`?region=NAME`), and that {LOGIN} may "
-            "list, read, write and delete its objects.",
+        hint = (
+            f"Check the URL, the bucket's region (`?region=NAME`), and that {LOGIN} may "
+            "list, read, write and delete its objects."
         )
+        if not self._url.has_checksums and _MISSING_CHECKSUM.search(str(error)):
+            hint = "A bucket with Object Lock needs checksums: add `?checksum=sha256` to its URL."
+        return BackupError(f"can't {verb} {self}: {_reason(error)}", hint=hint)
 
 
-def _open_store(url: BucketUrl, login: Login, timeout: timedelta, *, retries: int) -> S3Store:
+def _open_store(url: BucketUrl, login: Login, timeout: timedelta, retries: RetryConfig) -> S3Store:
+    config: S3Config = {"checksum_algorithm": "SHA256"} if url.has_checksums else {}
     # The library reads these variables, which could add a session token or replace the endpoint.
     hidden = {name: os.environ.pop(name) for name in [*os.environ] if name.startswith("AWS_")}
     try:
         return S3Store(
             url.bucket,
             prefix=url.path or None,
+            config=config,
             endpoint=url.endpoint,
             region=url.region,
             # Without an explicit login, it would query a cloud's metadata service.
@@ -137,7 +161,7 @@ def _open_store(url: BucketUrl, login: Login, timeout: timedelta, *, retries: in
             secret_access_key=login.secret,
             disable_bulk_delete=True,  # not all services support it
             client_options={"allow_http": url.endpoint.startswith("http:"), "timeout": timeout},
-            retry_config={"max_retries": retries, "retry_timeout": timeout},
+            retry_config=retries,
         )
     finally:
         os.environ.update(hidden)

@@ -46,15 +46,22 @@ class Destination(Protocol):
 
 
 def open_destination(
-    location: BucketUrl | Path, variables: Mapping[str, str], login: Login | None = None
+    location: BucketUrl | Path,
+    variables: Mapping[str, str],
+    login: Login | None = None,
+    *,
+    fail_fast: bool = False,
 ) -> Destination:
-    """Open a bucket with `login` or else the stored one, or a directory. Raises `BackupError`."""
+    """Open a bucket with `login` or else the stored one, or a directory. Raises `BackupError`.
+
+    With `fail_fast`, a bucket's outage is an error at once.
+    """
     if isinstance(location, Path):
         mount = variables.get(settings.MOUNT)
         return Directory(location, mount=Path(mount) if mount else None)
     from funker.backup.scheduled.bucket import Bucket  # only buckets need its large library
 
-    return Bucket(location, login or settings.read_login(variables))
+    return Bucket(location, login or settings.read_login(variables), fail_fast=fail_fast)
 
 
 def check_access(destination: Destination) -> None:

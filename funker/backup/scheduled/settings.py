@@ -28,12 +28,13 @@ DEFAULT_KEEP = 14
 _LOGIN_FORMAT = 1
 _URL = re.compile(
     r"(?P<endpoint>https?://(?P<host>[\w.-]+|\[[\da-f:]+\])(?::(?P<port>\d{1,5}))?)"
-    r"/(?P<bucket>\w[\w.-]*)(?P<path>(?:/[\w=+-][\w.=+-]*)*)/?(?:\?region=(?P<region>[\w-]+))?",
+    r"/(?P<bucket>\w[\w.-]*)(?P<path>(?:/[\w=+-][\w.=+-]*)*)/?(?:\?(?P<query>.+))?",
     re.ASCII | re.IGNORECASE,
 )
+_PARAMETER = re.compile(r"region=[\w-]+|checksum=sha256", re.ASCII | re.IGNORECASE)
 #: Matches host names that contain the region, such as those of AWS, Backblaze and Wasabi.
 _REGIONAL_HOST = re.compile(r"s3\.(?:dualstack\.)?([a-z]{2}(?:-[a-z]+)+(?:-\d+)?)\.")
-#: Services without regions accept this one.
+#: Most services without regions accept this one.
 _DEFAULT_REGION = "us-east-1"
 _EXAMPLE_URL = "https://s3.example.com/BUCKET/PREFIX"
 
@@ -44,6 +45,8 @@ class BucketUrl(NamedTuple):
     #: Without leading and trailing slashes. May be empty.
     path: str
     region: str
+    #: Whether uploads have a SHA-256 checksum. Object Lock needs it, and some services refuse it.
+    has_checksums: bool = False
 
     def __str__(self) -> str:
         return f"{self.endpoint}/{self.bucket}/{self.path}".removesuffix("/")
@@ -63,8 +66,28 @@ def parse_url(text: str) -> BucketUrl:
             f"between the slashes. Put the login into {LOGIN}.",
         )
     regional = _REGIONAL_HOST.match(match["host"].lower())
-    region = match["region"] or (regional[1] if regional else _DEFAULT_REGION)
-    return BucketUrl(match["endpoint"].lower(), match["bucket"], match["path"].strip("/"), region)
+    parameters = _parse_query(match["query"]) if match["query"] else {}
+    return BucketUrl(
+        match["endpoint"].lower(),
+        match["bucket"],
+        match["path"].strip("/"),
+        region=parameters.get("region") or (regional[1] if regional else _DEFAULT_REGION),
+        has_checksums="checksum" in parameters,
+    )
+
+
+def _parse_query(query: str) -> dict[str, str]:
+    parameters: dict[str, str] = {}
+    for parameter in query.split("&"):
+        name, _, value = parameter.partition("=")
+        if not _PARAMETER.fullmatch(parameter) or name.lower() in parameters:
+            raise BadDestination(
+                "the bucket's URL isn't valid after its `?`",
+                hint="The parameters are `region=NAME` and `checksum=sha256`, each at most once, "
+                f"joined with `&`. Put the login into {LOGIN}.",
+            )
+        parameters[name.lower()] = value
+    return parameters
 
 
 def parse_destination(text: str) -> BucketUrl | Path:

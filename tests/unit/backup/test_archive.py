@@ -211,6 +211,18 @@ def test_a_key_file_is_private_and_never_overwritten(tmp_path):
     assert [str(key.to_public()) for key in read_key_file(path)] == [public_key]
 
 
+@pytest.mark.parametrize("other", ["AGE-SECRET-KEY-PQ-1QQQQ", "AGE-PLUGIN-YUBIKEY-1QQQQ"])
+def test_keys_of_other_types_are_skipped_and_the_supported_type_is_named(tmp_path, other):
+    path = tmp_path / "keys.txt"
+    path.write_text(f"{other}\r\n{KEY}\r\n{other}\r\n")
+    assert [*map(str, read_key_file(path))] == [str(KEY)]
+    path.write_text(other)
+    for read in (lambda: read_key_file(path), lambda: parse_public_key("age1pq1qqqq")):
+        with pytest.raises(BadKey) as caught:
+            read()
+        assert "X25519" in caught.value.hint
+
+
 def test_errors_never_quote_a_private_key(tmp_path):
     (tmp_path / "cut.key").write_text(str(KEY)[:-1])
     for read in (lambda: parse_public_key(str(KEY)), lambda: read_key_file(tmp_path / "cut.key")):

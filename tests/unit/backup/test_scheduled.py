@@ -220,6 +220,8 @@ def test_retention_removes_only_the_own_archives_and_unfinished_files(tmp_path: 
             ("https://s3.eu-central-1.amazonaws.com", "b", "", "eu-central-1"),
         ),
         ("https://s3.amazonaws.com/b", ("https://s3.amazonaws.com", "b", "", "us-east-1")),
+        ("http://s3/b?checksum=SHA256", ("http://s3", "b", "", "us-east-1", True)),
+        ("http://s3/b/?checksum=sha256&region=garage", ("http://s3", "b", "", "garage", True)),
     ],
 )
 def test_a_url_names_endpoint_bucket_prefix_and_region(text: str, url: tuple[str, ...]) -> None:
@@ -231,6 +233,9 @@ def test_a_url_names_endpoint_bucket_prefix_and_region(text: str, url: tuple[str
     [
         "https://id:hunter2@s3.example.com/b",
         "https://s3.example.com/b?key=hunter2",
+        "https://s3.example.com/b?checksum=hunter2",
+        "https://s3.example.com/b?region=a&region=hunter2",
+        "https://s3.example.com/b?region=a&",
         "https://s3.example.com",
         "https://s3.example.com:99999/b",
         "https://s3.example.com/b/../c",
