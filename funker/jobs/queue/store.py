@@ -655,6 +655,16 @@ class Store(Database):
             rows = connection.execute(latest_failed.limit(SCAN_BATCH_SIZE))
             return [(name, at) for name, at in rows if at >= created.get(name, 0.0)]
 
+    def failed_at(self, function: str, ended_at: float, *, unauthorized: bool) -> Job | None:
+        """Return the job, without its bodies, that is behind an entry of `latest_failures`."""
+        query = sa.select(*_without_bodies).where(
+            IS_DEAD,
+            IS_UNAUTHORIZED if unauthorized else ~IS_UNAUTHORIZED,
+            _c.ended_at == ended_at,
+            _c.function == function,
+        )
+        return next(iter(self._select(query.limit(1))), None)
+
     def _select(self, query: sa.Select[Any]) -> list[Job]:
         with self.transaction() as connection:
             return [Job(*row) for row in connection.execute(query)]
