@@ -139,6 +139,9 @@ services:
       FUNKER_BACKUP_KEEP: ${FUNKER_BACKUP_KEEP:-}
       FUNKER_BACKUP_IMAGES: ${FUNKER_BACKUP_IMAGES:-}
       FUNKER_BACKUP_PLACEMENT: ${FUNKER_BACKUP_PLACEMENT:-}
+      # The name of this swarm in notifications. Without one, they name the reconciler's node.
+      FUNKER_NOTIFY_NAME: ${FUNKER_NOTIFY_NAME:-}
+      FUNKER_NODE: "{{.Node.Hostname}}"
       # 1: make no backups, and send no notifications and no heartbeats.
       FUNKER_PAUSED: ${FUNKER_PAUSED:-}
       # The Prometheus server that evaluates the scaling queries of adopted services.

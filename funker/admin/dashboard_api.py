@@ -61,10 +61,18 @@ class CallDetails(TypedDict):
     contents: dict[str, Any] | None
 
 
+class FailedJob(TypedDict):
+    id: str
+    #: The first line of its error.
+    error: str
+
+
 class FailureCount(TypedDict):
     count: int
     #: The Unix time at which the latest of these jobs failed.
     last_at: float
+    #: That job. Only for keys that may see the jobs of all callers.
+    latest: NotRequired[FailedJob]
 
 
 class FailedJobCounts(TypedDict):
@@ -73,6 +81,8 @@ class FailedJobCounts(TypedDict):
     failed: dict[str, FailureCount]
     #: Jobs that didn't run because their key was removed or lacks the permission.
     unauthorized: dict[str, FailureCount]
+    #: Whether `failed` covers only the latest failed jobs, because there are too many.
+    is_partial: NotRequired[bool]
 
 
 class TicketCallCounts(TypedDict):

@@ -166,6 +166,10 @@ _ROWS = (
         "Report problems to this URL: Slack, Discord, ntfy, email, a webhook, or another service "
         "of Apprise. `off` disables this.",
         group="Notifications", metavar="URL", read_by="option"),
+    ControllerSetting("FUNKER_NOTIFY_NAME", "notify_name", "text",
+        "The name of this swarm in notifications, such as `production`. Default: the host name of "
+        "the node that sends them.",
+        group="Notifications", metavar="NAME", read_by="option"),
     ControllerSetting("FUNKER_HEARTBEAT", "heartbeat", "text",
         "Request this URL every minute while the controller and its notifications work, for an "
         "external monitor. `off` disables this.",

@@ -8,6 +8,7 @@ problems      turns the status of the controller and the functions into problems
 alerts        decides when a problem begins and ends, and what each channel is told (pure)
 stored_state  the JSON form of that state (pure)
 messages      the text of a notification (pure)
+swarm_name    the name by which a notification identifies its swarm
 status_query  fetches the status from the router and the job service
 notifier      the loop: observe, decide, deliver, save
 delivery      sends a message or a heartbeat in a child process

@@ -103,6 +103,21 @@ def with_channels(state: State, channel_ids: Collection[str]) -> State:
     return State(alerts, {id: state.channels.get(id, Channel()) for id in channel_ids})
 
 
+def on_restored(state: State, now: float) -> State:
+    """Return the state for a controller that was restored from a backup.
+
+    Alerts about the old nodes and the controller on them are dropped, and so are all that no
+    channel knows of. A problem that still exists is reported again. Reminders start over, because
+    they would quote the old swarm.
+    """
+    alerts = [
+        replace(alert, receipts={id: r._replace(at=now) for id, r in alert.receipts.items()})
+        for alert in state.alerts
+        if alert.problem.is_event or (alert.receipts and not alert.problem.is_about_nodes)
+    ]
+    return State(alerts, dict.fromkeys(state.channels, Channel()))
+
+
 def on_observation(state: State, observation: Observation, now: float) -> State:
     present = {problem.key: problem for problem in observation.problems}
     active = {alert.problem.key: alert for alert in state.alerts if alert.phase != Phase.RESOLVED}

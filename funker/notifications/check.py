@@ -9,9 +9,8 @@ import json
 import os
 from collections.abc import Mapping, Sequence
 
-from funker.notifications import delivery, urls
+from funker.notifications import delivery, messages, swarm_name, urls
 from funker.notifications.delivery import DeliveryFailed
-from funker.notifications.messages import TEST_MESSAGE
 from funker.notifications.urls import HEARTBEAT, NOTIFY, UrlOption
 from funker.protocol.errors import FunkerError
 
@@ -20,14 +19,17 @@ PAUSED_NOTE = "sent no test message: the controller is paused"
 _DEFAULT_HINT = "Check the URL, and that the controller's machine can reach it."
 
 
-def send_tests(new_urls: Mapping[UrlOption, Sequence[str]]) -> list[str]:
+def send_tests(
+    new_urls: Mapping[UrlOption, Sequence[str]], settings: Mapping[str, str] = {}
+) -> list[str]:
     """Test each URL, and return a line for each. Raises `DeliveryFailed`."""
     lines = []
     subject = ""
+    message = messages.compose_test(swarm_name.read(settings))
     try:
         for number, url in enumerate(new_urls.get(NOTIFY, ()), start=1):
             subject = f"a test message to notification URL {number}"
-            lines.append(f"sent a test message to {delivery.send_message(url, TEST_MESSAGE)}")
+            lines.append(f"sent a test message to {delivery.send_message(url, message)}")
         for url in new_urls.get(HEARTBEAT, ()):
             subject = "a heartbeat"
             delivery.send_heartbeat(url)
@@ -56,7 +58,8 @@ def parse_output(line: str) -> list[str]:
 
 def main() -> None:
     try:
-        lines = send_tests({option: urls.read(option, os.environ) for option in urls.OPTIONS})
+        new_urls = {option: urls.read(option, os.environ) for option in urls.OPTIONS}
+        lines = send_tests(new_urls, os.environ)
         print(json.dumps({"lines": lines}))
     except FunkerError as error:
         print(json.dumps({"error": error.message, "hint": error.hint}))

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
 from funker.notifications.alerts import Change, ChangeKind
+from funker.notifications.problems import shortened
 
 #: A message lists at most this many changes, and counts the others.
 MAX_LINES = 10
@@ -50,14 +51,18 @@ class Message(NamedTuple):
     body: str
     #: Apprise's notification type, which some services show as a colour or an icon.
     type: Literal["info", "success", "failure"]
+    #: The number of changes, including those that the body only counts.
+    changes: int = 0
 
 
-TEST_MESSAGE = Message(
-    "Funker: test message", "Problems of functions and the controller are reported here.", "info"
-)
+TEST_BODY = "Problems of functions and the controller are reported here."
 
 
-def compose(changes: Sequence[Change]) -> Message:
+def compose_test(swarm: str) -> Message:
+    return Message(f"Funker on {swarm}: test message", TEST_BODY, "info")
+
+
+def compose(changes: Sequence[Change], swarm: str = "") -> Message:
     """Return one message for the changes: new problems first, and causes before their effects."""
     kinds = [*ChangeKind]
     causes = {change.problem.cause for change in changes}
@@ -72,8 +77,23 @@ def compose(changes: Sequence[Change]) -> Message:
     if omitted := ordered[MAX_LINES:]:
         lines.append(f"And {_counts(omitted)}: see `funker ls`")
     is_over = all(change.kind in (ChangeKind.MISSED, ChangeKind.ENDED) for change in changes)
-    title = f"Funker problems: {_counts(ordered)}"
-    return Message(title, "\n".join(lines), "success" if is_over else "failure")
+    title = f"Funker problems{f' on {swarm}' if swarm else ''}: {_counts(ordered)}"
+    return Message(title, "\n".join(lines), "success" if is_over else "failure", len(ordered))
+
+
+def fitted(message: Message, max_chars: int) -> Message:
+    """Return the message with as many whole lines as fit, and a count of the other changes.
+
+    If not even the first line fits with the count, it is truncated.
+    """
+    if len(message.body) <= max_chars:
+        return message
+    lines = message.body.split("\n")
+    for kept in range(len(lines) - 1, 0, -1):
+        body = "\n".join([*lines[:kept], f"And {message.changes - kept} more: see `funker ls`"])
+        if len(body) <= max_chars:
+            return message._replace(body=body)
+    return message._replace(body=shortened(lines[0], max_chars))
 
 
 def _with_merged_events(changes: Sequence[Change]) -> Iterator[Change]:

@@ -44,7 +44,9 @@ class Notifier:
         *,
         notify_urls: Sequence[str],
         heartbeat_urls: Sequence[str],
+        swarm: str,
     ) -> None:
+        self._swarm = swarm
         self._query_status = query_status
         self._store = store
         self._urls = {_channel_id(url): url for url in notify_urls}
@@ -83,7 +85,7 @@ class Notifier:
             if not (changes := alerts.due_changes(state, channel_id, now)):
                 continue
             self._save(state)  # after a crash during the delivery, the changes are still due
-            message = messages.compose(changes)
+            message = messages.compose(changes, self._swarm)
             activity = f"send to notification URL {number}"
             try:
                 service = delivery.send_message(url, message)

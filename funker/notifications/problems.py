@@ -12,7 +12,7 @@ from dataclasses import replace
 from enum import Enum, auto
 from typing import NamedTuple
 
-from funker.admin.dashboard_api import FailedJobCounts
+from funker.admin.dashboard_api import FailedJobCounts, FailureCount
 from funker.names.environments import Environment, Environments
 from funker.protocol.status import FunctionStatus, RouterStatus
 from funker.telemetry.controller_conditions import (
@@ -29,8 +29,10 @@ from funker.telemetry.function_conditions import (
 
 #: A component's report is current up to this age. Components report at least every 5 s.
 MAX_REPORT_AGE_S = 15.0
-#: Messages are truncated to this length, so that ten of them fit into Discord's 2000 characters.
-MAX_TEXT_CHARS = 165
+#: A problem's text is truncated to this length, so that six fit into Discord's 2000 characters.
+MAX_TEXT_CHARS = 300
+#: The length of a rollback's description in its key. A change would repeat saved alerts.
+_ROLLBACK_SUBJECT_CHARS = 165
 
 
 class Source(Enum):
@@ -59,7 +61,7 @@ _SOURCES: Mapping[tuple[bool, str], frozenset[Source]] = {
     (False, "node"): _FUNCTION_SOURCES,
     **{
         (True, kind): _FUNCTION_SOURCES
-        for kind in ("start", "crash", "circle", "errors", "rollback")
+        for kind in ("start", "crash", "circle", "errors", "unhealthy", "rollback")
     },
 }
 
@@ -89,6 +91,11 @@ class Problem(NamedTuple):
         """Whether this is reported once, without a delay and without a resolution."""
         return self.key.kind == "rollback"
 
+    @property
+    def is_about_nodes(self) -> bool:
+        """Whether this concerns the nodes or what runs the controller, rather than stored data."""
+        return not self.key.function and self.key.kind not in ("backup", "unauthorized")
+
 
 class Observation(NamedTuple):
     problems: Sequence[Problem] = ()
@@ -96,6 +103,8 @@ class Observation(NamedTuple):
     sources: frozenset[Source] = frozenset(Source)
     #: The version of each function whose latest call has failed, or that has had no recent call.
     without_success: Mapping[str, int] = {}
+    #: False if there are so many failed jobs that a function's may not have been counted.
+    has_all_failed_jobs: bool = True
 
     @property
     def is_complete(self) -> bool:
@@ -105,6 +114,8 @@ class Observation(NamedTuple):
     def covers(self, problem: Problem) -> bool:
         """Whether this observation would include the problem if it still existed."""
         function, kind, _ = problem.key
+        if kind == "jobs" and function and not self.has_all_failed_jobs:
+            return False
         return self.sources >= _SOURCES.get((bool(function), kind), frozenset(Source))
 
     def shows_recovery(self, problem: Problem) -> bool:
@@ -156,7 +167,10 @@ def observe(status: Status) -> Observation:
     }
     # Of two conditions with the same key, the later one has the reason.
     distinct = {problem.key: problem for problem in problems}
-    return Observation([*distinct.values()], sources, without_success)
+    is_partial = bool(status.failed_jobs and status.failed_jobs.get("is_partial"))
+    return Observation(
+        [*distinct.values()], sources, without_success, has_all_failed_jobs=not is_partial
+    )
 
 
 def is_current(age_s: float | None) -> bool:
@@ -193,8 +207,10 @@ def _monitored_functions(router: RouterStatus) -> dict[str, FunctionStatus]:
 
 def _controller_problem(condition: ControllerCondition) -> Problem:
     subject = condition.says if condition.kind in ("node", "disk") else ""
-    text = f"{condition.says}: {condition.remedy}" if condition.remedy else condition.says
-    return Problem(ProblemKey("", condition.kind, subject), _shortened(text))
+    # A remedy is never truncated, because a part of a command may do something else.
+    remedy = f": {one_line(condition.remedy)}" if condition.remedy else ""
+    says = shortened(condition.says, max(MAX_TEXT_CHARS - len(remedy), MAX_TEXT_CHARS // 2))
+    return Problem(ProblemKey("", condition.kind, subject), says + remedy)
 
 
 def _function_problems(
@@ -202,9 +218,11 @@ def _function_problems(
 ) -> Iterator[Problem]:
     version = function.version or 0
     for condition in conditions:
-        text = _shortened(f"{name}: {condition.says}")
+        text = shortened(f"{name}: {condition.says}")
         if condition.kind == "rollback":
-            yield Problem(ProblemKey(name, "rollback", condition.says[:MAX_TEXT_CHARS]), text)
+            yield Problem(
+                ProblemKey(name, "rollback", condition.says[:_ROLLBACK_SUBJECT_CHARS]), text
+            )
         elif condition.level == "bad" and condition.kind != "jobs":  # that count may be stale
             yield Problem(ProblemKey(name, condition.kind), text, condition.cause, version)
 
@@ -216,10 +234,10 @@ def _job_problems(
         if name in functions:
             count = failures["count"]
             text = f"{name}: {count} failed job{'' if count == 1 else 's'}"
-            if error := functions[name].recent.error:
-                text += f". Last error of a call: {error}"
-            key = ProblemKey(name, "jobs")
-            yield Problem(key, _shortened(text), last_failure_at=failures["last_at"])
+            if jobs.get("is_partial"):
+                text += " or more"
+            text = shortened(text + _latest_job(failures, count))
+            yield Problem(ProblemKey(name, "jobs"), text, last_failure_at=failures["last_at"])
     refused = [failures for name, failures in jobs["unauthorized"].items() if name in functions]
     if refused:
         count = sum(failures["count"] for failures in refused)
@@ -227,10 +245,19 @@ def _job_problems(
             f"{count} job{'' if count == 1 else 's'} didn't run, because a key was removed or "
             "lacks the permission: see `funker jobs ls --state dead`"
         )
-        last_at = max(failures["last_at"] for failures in refused)
-        yield Problem(ProblemKey("", "unauthorized"), text, last_failure_at=last_at)
+        latest = max(refused, key=lambda failures: failures["last_at"])
+        text = shortened(text + _latest_job(latest, count))
+        yield Problem(ProblemKey("", "unauthorized"), text, last_failure_at=latest["last_at"])
 
 
-def _shortened(text: str) -> str:
+def _latest_job(failures: FailureCount, count: int) -> str:
+    """Return a sentence with the ID and error of the latest of `count` jobs, if they are known."""
+    if not (job := failures.get("latest")):
+        return ""
+    return f". {'Job' if count == 1 else 'The latest is'} {job['id']}: {job['error']}"
+
+
+def shortened(text: str, max_chars: int = MAX_TEXT_CHARS) -> str:
+    """Return the first line, with an ellipsis if it had to be truncated."""
     line = one_line(text)
-    return line if len(line) <= MAX_TEXT_CHARS else f"{line[: MAX_TEXT_CHARS - 1]}…"
+    return line if len(line) <= max_chars else f"{line[: max(0, max_chars - 1)]}…"

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from funker.notifications.delivery import DeliveryFailed
-from funker.notifications.messages import Message, without_markup
+from funker.notifications.messages import Message, fitted, without_markup
 
 if TYPE_CHECKING:
     from apprise import AppriseAsset, NotifyBase
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 HEARTBEAT_TIMEOUT_S = 10.0
 #: Apprise's plugins for services that show plain text as it is.
 _PLAIN_TEXT_PLUGINS = ("NotifyEmail", "NotifyNtfy")
+#: What Apprise may add to a title in the body: markup, a line break or a counter.
+_TITLE_OVERHEAD_CHARS = 16
 #: Explanations, by a phrase in the library's error.
 _CONNECTION_ERRORS = {
     "Connection refused": "the connection was refused",
@@ -55,7 +57,16 @@ def send_message(url: str, message: Message) -> str:
     is_plain = (
         plugin_name in _PLAIN_TEXT_PLUGINS and plugin.resolve_format(text_format) == text_format
     )
-    body = message.body if is_plain else without_markup(message.body)
+    if message.type == "success" and _opens_incidents(plugin):
+        return service
+    if not is_plain:
+        message = message._replace(
+            title=without_markup(message.title), body=without_markup(message.body)
+        )
+    if not re.search(r"(?i)[?&;]overflow=", url):
+        message = fitted(message, _max_body_chars(plugin, message.title))
+        # Apprise's conversion to the service's format may still make the text longer.
+        plugin.overflow_mode = apprise.OverflowMode.TRUNCATE
 
     library_log = io.StringIO()
     handler = logging.StreamHandler(library_log)
@@ -63,13 +74,25 @@ def send_message(url: str, message: Message) -> str:
     apprise.logger.setLevel(logging.DEBUG)  # only this level has the causes of failures
     try:
         is_sent = apprise.Apprise(plugin, asset=asset).notify(
-            body, message.title, notify_type=message.type, body_format=text_format
+            message.body, message.title, notify_type=message.type, body_format=text_format
         )
     finally:
         apprise.logger.removeHandler(handler)
     if not is_sent:
         raise _failure(service, library_log.getvalue())
     return service
+
+
+def _opens_incidents(plugin: NotifyBase) -> bool:
+    """Whether any message pages somebody, even a resolution, as by PagerDuty's default action."""
+    return type(plugin).__name__ == "NotifyPagerDuty" and getattr(plugin, "action", "") == "trigger"
+
+
+def _max_body_chars(plugin: NotifyBase, title: str) -> int:
+    """Return the room for the body. For some services, the title counts towards their limit."""
+    shares_limit = plugin.title_maxlen <= 0 or plugin.overflow_amalgamate_title
+    title_chars = len(title) + _TITLE_OVERHEAD_CHARS if shares_limit else 0
+    return int(plugin.body_maxlen - plugin.overflow_buffer - title_chars)
 
 
 def _failure(service: str, library_log: str) -> DeliveryFailed:

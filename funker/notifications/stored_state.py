@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
-from funker.notifications.alerts import Alert, Channel, Phase, Receipt, State
+from funker.notifications.alerts import Alert, Channel, Phase, Receipt, State, on_restored
 from funker.notifications.problems import Problem, ProblemKey
 
 #: Increment it for changes that older releases would misread.
@@ -44,6 +44,14 @@ def decode(content: bytes) -> State:
         return State([*map(_decode_alert, fields["alerts"])], channels)
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"it is damaged: {error!r}") from None
+
+
+def restored(content: bytes, now: float) -> bytes:
+    """Return the saved state of a backup as a restored controller should start with it."""
+    try:
+        return encode(on_restored(decode(content), now))
+    except ValueError:  # the notifier reports that, and starts without a state
+        return content
 
 
 def needs_saving(state: State, saved: State) -> bool:

@@ -46,6 +46,7 @@ def open_notifier(
 
     # Imported here, so that a controller without notifications doesn't load them.
     from funker.client.transport.threaded import Routed
+    from funker.notifications import swarm_name
     from funker.notifications.notifier import Notifier
     from funker.notifications.problems import Status
     from funker.notifications.status_query import query_status
@@ -59,7 +60,13 @@ def open_notifier(
             status = query_status(router)
         return status._replace(engine_error=engine_error(), has_gateway=_has_gateway(backend))
 
-    return Notifier(query, backend, notify_urls=notify_urls, heartbeat_urls=heartbeat_urls)
+    return Notifier(
+        query,
+        backend,
+        notify_urls=notify_urls,
+        heartbeat_urls=heartbeat_urls,
+        swarm=swarm_name.read(environ),
+    )
 
 
 def _has_gateway(backend: Backend) -> bool:

@@ -219,7 +219,8 @@ def _has_recovered(state: FunctionStatus) -> bool:
 def _is_propagated(error: str, callee: str, state: FunctionStatus) -> bool:
     """Whether `error` names the function `callee`, or contains that function's own error."""
     callee_error = one_line(state.recent.error or start_failure(state))
-    return callee in error or bool(callee_error and callee_error in error)
+    is_named = re.search(rf"(?<![\w-]){re.escape(callee)}(?![\w-])", error)
+    return bool(is_named) or bool(callee_error and callee_error in error)
 
 
 def _check_reports(reports: Iterable[HealthReport]) -> Iterator[Condition]:

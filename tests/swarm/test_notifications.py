@@ -11,7 +11,7 @@ from docker import DockerClient
 
 from funker.backends.labelled_store import ALERTS_LABEL
 from funker.notifications.alerts import FIRING_DELAY_S
-from funker.notifications.messages import TEST_MESSAGE
+from funker.notifications.messages import TEST_BODY
 from tests.notification_servers import SECRET, address_for_containers, webhook
 from tests.swarm.conftest import Names
 from tests.waiting import PATIENCE, until
@@ -38,7 +38,7 @@ def test_a_failed_run_is_reported_and_the_urls_stay_secret(
         try:
             first = funker.ok("up", "--reset", *options)
             assert "sent a test message to a webhook" in first.stdout
-            assert server.messages == [TEST_MESSAGE.body]
+            assert server.messages == [TEST_BODY]
             until(lambda: server.heartbeats >= 2, "the reconciler's heartbeat")
 
             before = url_secrets(), engine.api.inspect_service("funker_reconciler")["Spec"]

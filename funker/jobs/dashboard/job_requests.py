@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Mapping
 
-from funker.admin.dashboard_api import FailedJobCounts, FailureCount, TicketCallCounts
+from funker.admin.dashboard_api import FailedJob, FailedJobCounts, FailureCount, TicketCallCounts
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
+from funker.jobs.queue import serialize
+from funker.jobs.queue.store import SCAN_BATCH_SIZE, Store
 from funker.protocol.errors import RouterUnavailable
-from funker.protocol.key_permissions import JOBS
+from funker.protocol.key_permissions import FLEET, JOBS
 from funker.protocol.status import RouterStatus
+
+#: Errors of jobs are truncated to this length.
+_MAX_ERROR_CHARS = 500
 
 
 class FailedJobs(DashboardRequest):
@@ -26,11 +31,9 @@ class FailedJobs(DashboardRequest):
             for name, function in status.functions.items()
             if function.wanted is not None and viewer.can_see(name)
         }
+        may_see_jobs = viewer.can_see(JOBS) and viewer.can_see(FLEET)
         return await context.store_thread.run(
-            lambda store: FailedJobCounts(
-                failed=_count(store.latest_failures(created, unauthorized=False), created),
-                unauthorized=_count(store.latest_failures(created, unauthorized=True), created),
-            )
+            lambda store: count_failed_jobs(store, created, with_latest=may_see_jobs)
         )
 
 
@@ -44,12 +47,34 @@ class TicketCalls(DashboardRequest):
         return TicketCallCounts(replica=socket.gethostname(), outcomes=outcomes)
 
 
+def count_failed_jobs(
+    store: Store, created: Mapping[str, float], *, with_latest: bool
+) -> FailedJobCounts:
+    """Count the failed jobs of the functions in `created`, which has their creation times."""
+
+    def counts(failures: list[tuple[str, float]], *, unauthorized: bool) -> dict[str, FailureCount]:
+        by_function = _count(failures, created)
+        for function, entry in by_function.items() if with_latest else ():
+            if job := store.failed_at(function, entry["last_at"], unauthorized=unauthorized):
+                (group,) = serialize.failures([job])
+                entry["latest"] = FailedJob(id=job.id, error=group["error"][:_MAX_ERROR_CHARS])
+        return by_function
+
+    failed = store.latest_failures({}, unauthorized=False)
+    return FailedJobCounts(
+        failed=counts(failed, unauthorized=False),
+        unauthorized=counts(store.latest_failures({}, unauthorized=True), unauthorized=True),
+        is_partial=len(failed) >= SCAN_BATCH_SIZE,
+    )
+
+
 def _count(
-    failures: Iterable[tuple[str, float]], functions: Collection[str]
+    failures: Iterable[tuple[str, float]], created: Mapping[str, float]
 ) -> dict[str, FailureCount]:
     counts: dict[str, FailureCount] = {}
     for function, ended_at in failures:
-        if function in functions:
+        # Older jobs belong to a removed function of the same name.
+        if function in created and ended_at >= created[function]:
             entry = counts.setdefault(function, FailureCount(count=0, last_at=0.0))
             entry["count"] += 1
             entry["last_at"] = max(entry["last_at"], ended_at)

@@ -7,12 +7,15 @@ import socket
 from collections.abc import Iterator
 
 import pytest
+from apprise.plugins import pagerduty
 from apprise.plugins.discord import NotifyDiscord
 from apprise.plugins.slack import NotifySlack
 
-from funker.notifications import delivery, sender
+from funker.notifications import delivery, messages, sender
+from funker.notifications.alerts import Change, ChangeKind
 from funker.notifications.delivery import DeliveryFailed
 from funker.notifications.messages import Message
+from funker.notifications.problems import MAX_TEXT_CHARS, Problem, ProblemKey
 from tests.notification_servers import SECRET, Webhook, mailbox, webhook
 from tests.ports import free_port
 
@@ -96,6 +99,53 @@ def test_discord_gets_no_mentions_or_markup(
     monkeypatch.setattr(NotifyDiscord, "notify_url", f"http://{server.address}")
     assert sender.send_message(f"discord://1234567890/{SECRET}", MESSAGE) == "Discord"
     assert_is_inert(server.received[0].json["content"])
+
+
+def long_message(kind: ChangeKind = ChangeKind.BEGAN) -> Message:
+    """Return a message with twelve changes of the greatest length."""
+    problems = [
+        Problem(ProblemKey(f"f{n}", "start"), f"f{n}: ".ljust(MAX_TEXT_CHARS, "x"))
+        for n in range(12)
+    ]
+    return messages.compose([Change(kind, problem) for problem in problems], "production")
+
+
+@pytest.fixture
+def services(server: Webhook, monkeypatch: pytest.MonkeyPatch) -> Webhook:
+    """Return a server that stands in for Discord and PagerDuty."""
+    address = f"http://{server.address}"
+    monkeypatch.setattr(NotifyDiscord, "notify_url", address)
+    monkeypatch.setattr(pagerduty, "PAGERDUTY_API_LOOKUP", {"us": address})
+    return server
+
+
+@pytest.mark.parametrize(
+    ("url", "limit", "text_of"),
+    [
+        (f"discord://1234567890/{SECRET}", 2000, lambda fields: fields["content"]),
+        ("pagerduty://integration@api", 1024, lambda fields: fields["payload"]["summary"]),
+    ],
+)
+def test_a_message_fits_its_service_and_counts_what_is_left_out(services, url, limit, text_of):
+    sender.send_message(url, long_message())
+    (request,) = services.received
+    text = text_of(request.json)
+    assert limit - MAX_TEXT_CHARS - 50 < len(text) <= limit
+    title, *problems, rest = text.splitlines()
+    assert title == "Funker problems on production: 12 new"
+    assert {len(line) for line in problems} == {len("Problem: ") + MAX_TEXT_CHARS}
+    assert rest == f"And {12 - len(problems)} more: see `funker ls`"
+
+
+def test_a_url_may_ask_for_several_messages_instead(services: Webhook) -> None:
+    sender.send_message(f"discord://1234567890/{SECRET}?overflow=split", long_message())
+    assert len(services.received) == 2
+
+
+@pytest.mark.parametrize(("query", "actions"), [("", []), ("?action=map&dedup=a", ["resolve"])])
+def test_a_resolution_opens_no_incident_in_pagerduty(services, query, actions):
+    sender.send_message(f"pagerduty://integration@api{query}", long_message(ChangeKind.ENDED))
+    assert [request.json["event_action"] for request in services.received] == actions
 
 
 @pytest.mark.parametrize(

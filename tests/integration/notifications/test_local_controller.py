@@ -6,16 +6,25 @@ import contextlib
 import json
 import os
 import signal
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from funker.notifications import urls
-from funker.notifications.alerts import FIRING_DELAY_S, RESOLVE_DELAY_S
-from funker.notifications.messages import TEST_MESSAGE
+from funker.notifications import stored_state, urls
+from funker.notifications.alerts import (
+    FIRING_DELAY_S,
+    RESOLVE_DELAY_S,
+    Alert,
+    Phase,
+    Receipt,
+    State,
+)
+from funker.notifications.messages import TEST_BODY
 from funker.notifications.notifier import Notifier
+from funker.notifications.problems import Problem, ProblemKey
 from funker.protocol.errors import CallError
 from funker.reconciler.notifications import open_notifier
 from funker.spec import Triggers
@@ -54,7 +63,8 @@ def files_with_secret(machine: Machine) -> list[str]:
 def test_up_tests_the_urls_and_keeps_them_secret(machine: Machine, server: Webhook) -> None:
     done = machine.funker.ok(*UP, "--notify", server.url, "--heartbeat", server.heartbeat_url)
     assert "sent a test message to a webhook\nsent a heartbeat\n" in done.stdout
-    assert server.messages == [TEST_MESSAGE.body]
+    assert server.messages == [TEST_BODY]
+    assert server.received[0].json["title"] == f"Funker on {socket.gethostname()}: test message"
     assert SECRET not in done.stdout + done.stderr
     assert files_with_secret(machine) == ["notifications"] * 2
 
@@ -108,6 +118,22 @@ def notifier_for(machine: Machine, server: Webhook) -> Notifier | None:
     return open_notifier(environ, machine.backend, lambda: "")
 
 
+def test_a_restore_drops_the_alerts_about_the_old_machine(machine: Machine, tmp_path: Path) -> None:
+    def alert(*key: str) -> Alert:
+        return Alert(Problem(ProblemKey(*key), ""), Phase.FIRING, 0.0, None, {"a": Receipt(0.0)})
+
+    machine.up()
+    saved = State([alert("", "disk"), alert("pay", "jobs")])
+    machine.backend.save_notification_state(stored_state.encode(saved))
+    machine.funker.ok("backup", "--new-key", tmp_path / "key")
+    machine.funker.ok("backup", tmp_path / "all.age")
+    with MachineOfItsOwn() as other:
+        restore = ("restore", tmp_path / "all.age", "--key", tmp_path / "key")
+        other.funker.ok(*restore, env={"FUNKER_BACKEND": "local"})
+        (kept,) = stored_state.decode(other.backend.notification_state()).alerts
+    assert kept.problem.key.kind == "jobs"
+
+
 def test_a_paused_controller_sends_nothing(machine: Machine, server: Webhook) -> None:
     options = ("--notify", server.url, "--heartbeat", server.heartbeat_url)
     done = machine.funker.ok(*UP, *options, env={"FUNKER_PAUSED": "1"})
@@ -153,7 +179,7 @@ def test_problems_are_reported_once_across_restarts_and_outages(
     step(60)
     (message,) = server.messages
     jobs_line, errors_line = message.splitlines()
-    assert jobs_line.startswith("Problem: nightly: 1 failed job. Last error of a call: OSError")
+    assert jobs_line.startswith(f"Problem: nightly: 1 failed job. Job {job}: OSError: no room")
     assert errors_line.startswith("Problem: pay: Every call fails: OSError: no room")
     assert "@" not in message
     assert server.heartbeats == heartbeats + 1
@@ -185,11 +211,15 @@ def test_problems_are_reported_once_across_restarts_and_outages(
 def test_the_reconciler_reports_a_failed_run_although_it_is_killed(
     machine: Machine, server: Webhook
 ) -> None:
-    machine.funker.ok(*UP, "--notify", server.url)
+    machine.funker.ok(*UP, "--notify", server.url, "--notify-name", "staging")
     machine.deploy(FAILING, "nightly", **NIGHTLY)
     machine.funker.ok("jobs", "run", "nightly")
     until(lambda: b"pending" in machine.backend.notification_state(), "the pending alert")
     kill(machine.controller()["reconciler"])
     until(lambda: len(server.messages) == 2, "the message", within=FIRING_DELAY_S + PATIENCE)
     assert server.messages[1].startswith("Problem: nightly: 1 failed job")
+    assert [request.json["title"] for request in server.received] == [
+        "Funker on staging: test message",
+        "Funker problems on staging: 1 new",
+    ]
     assert files_with_secret(machine) == ["notifications"]

@@ -7,7 +7,7 @@ import pytest
 from funker.names.environments import Environment
 from funker.notifications import messages, stored_state
 from funker.notifications.alerts import Change, ChangeKind
-from funker.notifications.problems import Status, observe
+from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
 from funker.protocol.status import FunctionStatus, HealthReport, RouterStatus
 from funker.telemetry.function_conditions import Condition
 
@@ -61,13 +61,27 @@ def test_jobs_of_a_removed_key_are_a_problem_of_the_controller() -> None:
     assert line.startswith("Problem: 2 jobs didn't run, because a key was removed")
 
 
-def test_an_error_can_t_add_lines_or_exceed_the_length_that_discord_accepts() -> None:
+def test_an_error_can_t_add_lines_or_displace_other_problems() -> None:
     error = "a\rResolved: pay\u2028b\x1b[2J" + "x" * 5000 + "\nResolved: tax"
     functions = {f"f{number}": FunctionStatus(wanted=1, failing=error) for number in range(30)}
     result = lines(Status(RouterStatus(functions=functions)))
     assert [line.split()[0] for line in result] == ["Problem:"] * 10 + ["And"]
     assert all(line.isprintable() for line in result)
-    assert len("\n".join(result)) < 1950
+    assert max(map(len, result)) == len("Problem: ") + MAX_TEXT_CHARS
+
+
+@pytest.mark.parametrize(
+    ("max_chars", "expected"),
+    [
+        (99, "a" * 20 + "\n" + "b" * 20 + "\n" + "c" * 30),
+        (70, "a" * 20 + "\n" + "b" * 20 + "\nAnd 1 more: see `funker ls`"),
+        (50, "a" * 20 + "\nAnd 2 more: see `funker ls`"),
+        (10, "a" * 9 + "…"),
+    ],
+)
+def test_a_message_that_is_too_long_loses_whole_lines_and_counts_them(max_chars, expected):
+    message = messages.Message("", "\n".join(["a" * 20, "b" * 20, "c" * 30]), "failure", changes=3)
+    assert messages.fitted(message, max_chars).body == expected
 
 
 @pytest.mark.parametrize(

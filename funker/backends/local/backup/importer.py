@@ -9,13 +9,15 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import secrets
 import sqlite3
+import time
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
 from funker.backends.errors import NoController
-from funker.backends.labelled_store import KeyStore
+from funker.backends.labelled_store import ALERTS_LABEL, KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.backup import files
 from funker.backends.local.control_plane import certificate, saved_settings
@@ -26,6 +28,7 @@ from funker.backup.errors import BadArchive
 from funker.backup.job_snapshot import count_jobs
 from funker.backup.reader import Archive, Member
 from funker.backup.restore_state import RestoreMarker, needs_import
+from funker.notifications import stored_state
 from funker.progress_log import report_progress
 
 _CLEANUP_HINT = (
@@ -110,7 +113,7 @@ def _write_file(member: Member, path: Path) -> None:
 
 
 def _adapt(staged: StateDirectory, state: StateDirectory) -> None:
-    """Pause the controller, and replace the paths of the original state directory."""
+    """Pause the controller, and replace the paths and alerts of the original machine."""
     if not staged.router_key.is_file():
         raise BadArchive("it has no router key")
     address = f"ROUTER_ADDRESS={state.router_endpoint}"
@@ -122,6 +125,12 @@ def _adapt(staged: StateDirectory, state: StateDirectory) -> None:
     if directory := settings.get(certificate.VARIABLE):
         settings[certificate.VARIABLE] = str(state.certificates / Path(directory).name)
     saved_settings.write(staged, replace(options, settings=settings))
+    store = FileStore(staged)
+    for item in store.items("config", ALERTS_LABEL)[:1]:
+        content = stored_state.restored(item.content, time.time())
+        store.replace(
+            "config", f"funker-alerts-{secrets.token_hex(4)}", content, ALERTS_LABEL, "true"
+        )
 
 
 def _move_into_place(staged: StateDirectory, state: StateDirectory) -> None:

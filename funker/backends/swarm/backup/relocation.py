@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import base64
 import json
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from funker.backends.labelled_store import ALERTS_LABEL
 from funker.backends.swarm.backup.swarm_state import SwarmState, is_version
 from funker.backends.swarm.engine.objects import Node, ServiceSpec, TaskTemplate
 from funker.backends.swarm.services.placement import eligible_nodes, hostname
 from funker.backends.swarm.services.service_reader import constraints_of
+from funker.notifications import stored_state
 
 _NODE_CONSTRAINT = "node.id=="
 
@@ -42,10 +45,13 @@ class Relocation:
 
     def config(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Return a config's spec. A stored version gets the new IDs, so that a rollback works."""
-        if not is_version(spec):
+        if is_version(spec):
+            content = self._with_new_ids(base64.b64decode(spec["Data"]).decode()).encode()
+        elif ALERTS_LABEL in (spec.get("Labels") or {}):
+            content = stored_state.restored(base64.b64decode(spec["Data"]), time.time())
+        else:
             return dict(spec)
-        text = self._with_new_ids(base64.b64decode(spec["Data"]).decode())
-        return {**spec, "Data": base64.b64encode(text.encode()).decode()}
+        return {**spec, "Data": base64.b64encode(content).decode()}
 
     def service(
         self, archived: Mapping[str, Any], ids: Mapping[str, Mapping[str, str]]

@@ -6,6 +6,9 @@ import base64
 
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
+from funker.notifications import stored_state
+from funker.notifications.alerts import Alert, Phase, State
+from funker.notifications.problems import Problem, ProblemKey
 
 IDS = {"Secret": {"token": "new-secret"}, "Config": {}, "Network": {"funker": "new-network"}}
 
@@ -93,3 +96,10 @@ def test_settings_fit_the_new_swarm_and_pause_it():
         "FUNKER_PAUSED": "1",
     }
     assert len(moved.warnings) == 3
+
+
+def test_alerts_about_the_old_nodes_are_dropped():
+    alert = Alert(Problem(ProblemKey("", "node", "two"), "two is down"), Phase.FIRING, 0.0)
+    data = base64.b64encode(stored_state.encode(State([alert]))).decode()
+    config = relocation("one", "two").config({"Labels": {"funker.alerts": "true"}, "Data": data})
+    assert stored_state.decode(base64.b64decode(config["Data"])) == State([])

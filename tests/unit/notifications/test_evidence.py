@@ -1,0 +1,135 @@
+"""Each kind of problem quotes its own evidence, and not that of another problem."""
+
+import inspect
+import re
+from dataclasses import replace
+
+import pytest
+
+from funker.notifications.problems import MAX_TEXT_CHARS, Status, observe
+from funker.protocol.status import (
+    CrashLoop,
+    FunctionStatus,
+    HealthReport,
+    RecentCalls,
+    RouterStatus,
+)
+from funker.telemetry import controller_conditions, disk_space, function_conditions
+from funker.telemetry.latency_regression import Latency
+
+#: One caller has passed a bad argument. No message may take that for its cause.
+TYPO = RecentCalls(calls=900, errors=1, error="ValueError: a typo", good=1)
+WORKING = FunctionStatus(wanted=1, running=1, version=2, recent=TYPO)
+LATEST = {"count": 1, "last_at": 5.0, "latest": {"id": "4f" * 16, "error": "OSError: no login"}}
+
+
+def controller(*reports, functions=(), **fields):
+    functions = {"pay": WORKING, **dict(functions)}
+    fields = {"uptime_s": 999, "gateway_age_s": 1, **fields}
+    return Status(RouterStatus(functions=functions, facts=[*reports], **fields))
+
+
+def pay(*reports, **fields):
+    return controller(*reports, functions={"pay": replace(WORKING, **fields)})
+
+
+def report(kind, why="", function=""):
+    return HealthReport(kind, function, why, age_s=60)
+
+
+def jobs(**counts):
+    return controller()._replace(failed_jobs={"failed": {}, "unauthorized": {}, **counts})
+
+
+#: The function, the kind, the status that has only this problem, and what the message must have.
+CASES = [
+    ("", "engine", controller()._replace(engine_error="EACCES"), "can't reach the engine: EACCES"),
+    ("", "router", Status(None, router_error="no reply"), "isn't responding: no reply"),
+    ("", "reconciler", controller(snapshot_age_s=99), "the reconciler isn't responding"),
+    ("", "gateway", controller(gateway_age_s=99), "the gateway isn't responding"),
+    ("", "jobs", controller(jobs_age_s=99), "the job service isn't responding"),
+    ("", "jobs", controller(report("start", "bad URL"), jobs_age_s=99), "can't start: bad URL"),
+    ("", "store", controller(report("store", "disk I/O error")), "don't run: disk I/O error"),
+    ("", "backup", controller(report("backup", "HTTP status 403")), "HTTP status 403"),
+    ("", "paused", controller(report("paused")), "jobs and schedules are paused"),
+    ("", "node", controller(report("node", "n2")), "the node n2 is down"),
+    ("", "disk", controller(report("disk", disk_space.JOB_STORE)), disk_space.JOB_STORE),
+    ("", "disk", controller(report("disk", disk_space.REGISTRY)), disk_space.REGISTRY),
+    ("", "unauthorized", jobs(unauthorized={"pay": LATEST}), f"Job {'4f' * 16}: OSError"),
+    ("pay", "start", pay(failing="ImportError: stripe"), "Can't start: ImportError: stripe"),
+    ("pay", "start", pay(running=0, problem="no suitable node"), "Can't start: no suitable node"),
+    ("pay", "start", pay(report("image", "n3", "pay"), running=0), "its image is gone from n3"),
+    ("pay", "start", pay(unready="refused", waiting_s=99), "its task isn't ready: refused"),
+    ("pay", "crash", pay(crash_loop=CrashLoop(how="exited with status 3")), "exited with status 3"),
+    ("pay", "circle", pay(circle=("pay", "tax")), "pay and tax wait for each other"),
+    (
+        "pay",
+        "errors",
+        pay(recent=RecentCalls(calls=200, errors=50, error="KeyError: 'card'")),
+        "25 % fail: KeyError: 'card'",
+    ),
+    ("pay", "schedule", pay(report("schedule", "", "pay")), "Has missed its schedule"),
+    ("pay", "schedule", pay(report("schedule", "pay is stopped", "pay")), ": pay is stopped"),
+    ("pay", "due", pay(report("due", "9 others run or wait", "pay")), "because 9 others run"),
+    ("pay", "jobs", jobs(failed={"pay": LATEST}), f"1 failed job. Job {'4f' * 16}: OSError: no"),
+    ("pay", "jobs", jobs(failed={"pay": LATEST | {"count": 3}}), "3 failed jobs. The latest is 4f"),
+    ("pay", "jobs", jobs(failed={"pay": {"count": 1, "last_at": 5.0}}), "1 failed job"),
+    ("pay", "rollback", pay(rolled_back="Rolled back from 3 to 2"), "Rolled back from 3 to 2"),
+]
+
+
+@pytest.mark.parametrize(("function", "kind", "status", "evidence"), CASES)
+def test_a_message_quotes_the_evidence_of_its_own_problem(function, kind, status, evidence):
+    (problem,) = observe(status).problems
+    assert problem.key[:2] == (function, kind)
+    assert problem.text.startswith(f"{function}: " if function else "")
+    assert evidence in problem.text
+    assert "typo" not in problem.text
+
+
+def test_the_table_has_each_kind_of_condition_that_is_reported():
+    of_functions = re.findall(
+        r'Condition\(\s*"bad",\s*"(\w+)"', inspect.getsource(function_conditions)
+    )
+    of_controller = re.findall(
+        r'ControllerCondition\(\s*"(\w+)"', inspect.getsource(controller_conditions)
+    )
+    assert {"crash", "node"} < {*of_functions, *of_controller}
+    kinds = {(bool(function), kind) for function, kind, _, _ in CASES}
+    assert {(True, kind) for kind in of_functions} <= kinds
+    assert {(False, kind) for kind in of_controller} <= kinds
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        ("tax: KeyError: 'rate'", "pay: Every call fails because of tax"),
+        ("KeyError: 'rate'", "pay: Every call fails because of tax"),
+        ("SyntaxError: line 3", "pay: Every call fails: SyntaxError: line 3"),
+        ("KeyError: 'tax_id'", "pay: Every call fails: KeyError: 'tax_id'"),
+    ],
+)
+def test_a_callee_is_the_cause_only_if_the_error_comes_from_it(error, expected):
+    functions = {
+        name: replace(WORKING, recent=RecentCalls(calls=50, errors=50, error=text))
+        for name, text in (("pay", error), ("tax", "KeyError: 'rate'"))
+    }
+    latencies = {"pay": Latency(spent={"tax": 10})}
+    conditions = function_conditions.diagnose_functions(functions, latencies)
+    status = controller(functions=functions)._replace(conditions=conditions)
+    assert observe(status).problems[0].text == expected
+
+
+def test_a_long_reason_doesn_t_truncate_the_remedy():
+    name = "node-" * 30
+    (problem,) = observe(controller(report("node", name))).problems
+    assert problem.text.endswith(f"`docker node rm {name}`")
+    (problem,) = observe(controller(report("store", "x" * 999))).problems
+    assert len(problem.text) == MAX_TEXT_CHARS
+    assert problem.text.endswith("…: check the disk or the database that stores the jobs")
+
+
+def test_failed_jobs_that_weren_t_counted_aren_t_resolved():
+    (problem,) = observe(jobs(failed={"pay": LATEST})).problems
+    assert observe(jobs()).covers(problem)
+    assert not observe(jobs(is_partial=True)).covers(problem)
