@@ -61,6 +61,25 @@ class NoController(BackendError):
     """Raised when the controller isn't up."""
 
 
+class NodeUnavailable(NoController):
+    """Raised when a command needs a container on its engine's node, which is drained or paused.
+
+    The controller may well be up on other nodes. `managers` are the names of the active ones.
+    """
+
+    def __init__(self, node: str, state: str, *, managers: Sequence[str]) -> None:
+        activate = f"`docker node update --availability active {node}`"
+        hint = f"Activate it: {activate}."
+        if managers:
+            hint = (
+                f"Select another manager ({', '.join(managers)}) with --context or DOCKER_HOST, "
+                f"or run {activate}."
+            )
+        super().__init__(f"this node, {node}, is {state}, and the command needs it", hint=hint)
+        self.node = node
+        self.state = state
+
+
 class NameTaken(BackendError):
     """Raised when a name is in use by something that Funker must not modify."""
 

@@ -265,6 +265,10 @@ class LogLine:
         return instance in ("", self.replica, self.task, f"{self.replica}.{self.task}")
 
 
+#: What the loss of the only node takes down.
+EVERYTHING = "everything"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeReport:
     """What runs on one node."""
@@ -280,3 +284,5 @@ class NodeReport:
     controller: tuple[str, ...] = ()
     #: What the node is missing, such as an image that it can't pull.
     lacks: tuple[str, ...] = ()
+    #: What would be unavailable for as long as the node is down, such as `the registry`.
+    takes_down: tuple[str, ...] = (EVERYTHING,)

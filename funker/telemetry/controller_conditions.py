@@ -18,7 +18,8 @@ from funker.telemetry.function_conditions import DOWN_THRESHOLD_S, one_line
 class ControllerCondition(NamedTuple):
     """A failure of a controller component. The field names are JSON keys."""
 
-    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `backup`, `paused`, `node` or `disk`.
+    #: `router`, `reconciler`, `gateway`, `jobs`, `store`, `backup`, `paused`, `node`, `disk`,
+    #: `registry` or `pull`.
     kind: str
     #: The status message.
     says: str
@@ -106,6 +107,14 @@ def _from_report(report: HealthReport) -> ControllerCondition | None:
         return ControllerCondition(
             "store", f"jobs aren't stored, and don't run: {reason}", remedy, report.age_s
         )
+    if report.kind == "registry" and report.age_s >= DOWN_THRESHOLD_S:
+        message = f"the registry is down, so images can't be pushed or pulled: {reason}"
+        remedy = "bring it back; `funker nodes` shows missing images"
+        return ControllerCondition("registry", message, remedy, report.age_s)
+    if report.kind == "pull":
+        message = f"images of functions can't be pulled on {reason}"
+        remedy = "see `funker nodes`; a private registry needs `funker up --with-registry-auth`"
+        return ControllerCondition("pull", message, remedy)
     if report.kind == "node" and report.age_s >= DOWN_THRESHOLD_S:
         message = f"the node {reason} is down, and its replicas don't count"
         remedy = f"start it, or remove it: `docker node rm {reason}`"

@@ -56,6 +56,7 @@ class Condition(NamedTuple):
     #: One of `LEVELS`.
     level: str
     #: `start`, `crash`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`, `waiting`,
+    #: `unpushed` (a failed push has pinned it to one node),
     #: `slow`, `recovering`, `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls),
     #: `warning` (what limits an adopted service), or for a healthy function without replicas
     #: `stopped`, `asleep` or `starting`.
@@ -99,6 +100,7 @@ def diagnose_functions(
     """Return the conditions of each function, worst first."""
     reports = list(reports)
     missing_images = {report.function: report.why for report in reports if report.kind == "image"}
+    unpushed = {report.function: report.why for report in reports if report.kind == "unpushed"}
     reports = [report for report in reports if report.function and report.age_s >= DOWN_THRESHOLD_S]
     failing = {
         name: state
@@ -118,6 +120,7 @@ def diagnose_functions(
             *_check_errors(name, state, latency, failing),
             *_check_reports(report for report in reports if report.function == name),
             *_check_failed_jobs(dead_jobs.get(name, 0)),
+            *_check_push(unpushed.get(name)),
             *_check_queue(state),
             *(
                 _check_recovery(latency, recovered[name])
@@ -236,6 +239,13 @@ def _check_reports(reports: Iterable[HealthReport]) -> Iterator[Condition]:
 def _check_failed_jobs(dead: int) -> Iterator[Condition]:
     if dead:
         yield Condition("bad", "jobs", f"{dead} failed job{'' if dead == 1 else 's'}")
+
+
+def _check_push(node: str | None) -> Iterator[Condition]:
+    """`node` is None unless a failed push has pinned the function. It is empty if unknown."""
+    if node is not None:
+        message = f"Runs only on {one_line(node) or 'one node'}, because its push failed"
+        yield Condition("bad", "unpushed", f"{message}. Deploy it again")
 
 
 def _check_queue(state: FunctionStatus) -> Iterator[Condition]:

@@ -38,6 +38,7 @@ RELEASE_TOOLS = {
     "bundle": "ruby-bundler",
     "cargo": "cargo",
     "composer": "composer",
+    "haproxy": "haproxy",
     "javac": "default-jdk-headless",
 }
 

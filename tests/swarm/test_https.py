@@ -14,6 +14,7 @@ from docker import DockerClient
 
 from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.certificates import make_certificate
+from tests.journeys import checklist
 from tests.swarm.conftest import Names, task_of
 from tests.swarm.test_plane import UNCHANGED, ends, stack_deploy, tasks
 from tests.waiting import until
@@ -80,10 +81,11 @@ def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
     engine: DockerClient, funker: Funker, caddy: str, names: Names, tmp_path: Path
 ) -> None:
     image = {"FUNKER_CADDY_IMAGE": caddy}
-    words = ("--acme", DIRECTORY, "--email", "ada@example.com", "--page-host", "funker.example")
+    values = {"ops@example.com": "ada@example.com", "funker.example.com": "funker.example"}
+    _, words = checklist.command(checklist.section("One node", values))
     # The swarm remembers options of other modules. `stack_deploy` below would undo them, and so
     # restart the gateway for `--http`, or the reconciler for `--remote-deploy`.
-    changes = funker.ok("up", "--reset", *words, env=image).stdout
+    changes = funker.ok(*words, "--acme", DIRECTORY, "--reset", env=image).stdout
     assert "created the secret funker-caddy-key\n" in changes
     assert "created the service funker_caddy\n" in changes
     told, _, address = changes.splitlines()[-1].rpartition(" ")

@@ -1,19 +1,19 @@
 """The Docker Swarm backend, with all uses of the Docker API. Other packages use `backend.Swarm`.
 
-backend           implements `Backend`, for the CLI
-fleet             implements `Fleet`, for the reconciler
-stack_versions    remembers the versions of a stack's function, for the fleet
-engine            the connection to a Docker engine
-services          translates between function specs and Docker services
-adopted           reads and scales adopted services, and hands them back
-rollout           rolling updates of functions: preflight, update, readiness, rollback
-control_plane     runs the router, gateway, reconciler and job service as a stack
-relay             tunnels calls from the CLI into the overlay network
-backup            backups and restores
-images            builds, finds and pushes images
-image_pull_check  checks that nodes can pull an image
-pruning_job       removes unused images on all nodes
-storage           detects missing images, and checks and cleans up the built-in registry
-function_secrets  creates, replaces and removes the secrets of `funker secret`
-key_rotation      rotates a function's key without downtime
+backend             implements `Backend`, for the CLI
+fleet               implements `Fleet`, for the reconciler
+stack_versions      remembers the versions of a stack's function, for the fleet
+engine              the connection to a Docker engine
+services            translates between function specs and Docker services
+adopted             reads and scales adopted services, and hands them back
+rollout             rolling updates of functions: preflight, update, readiness, rollback
+control_plane       runs the router, gateway, reconciler and job service as a stack
+relay               tunnels calls from the CLI into the overlay network
+backup              backups and restores
+images              builds, finds and pushes images
+image_distribution  pulls images on nodes in advance
+pruning_job         removes unused images on all nodes
+storage             keeps images on all nodes, and checks and cleans up the registry
+function_secrets    creates, replaces and removes the secrets of `funker secret`
+key_rotation        rotates a function's key without downtime
 """

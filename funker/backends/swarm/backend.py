@@ -30,7 +30,7 @@ from funker.backends.models import (
 )
 from funker.backends.rollout_store import RolloutStore
 from funker.backends.route_conflicts import with_owners
-from funker.backends.swarm import function_secrets, key_rotation
+from funker.backends.swarm import function_secrets, image_distribution, key_rotation
 from funker.backends.swarm.adopted.details import adopted_details
 from funker.backends.swarm.adopted.inventory import list_inventory
 from funker.backends.swarm.adopted.listing import list_adopted, list_swarm
@@ -41,14 +41,15 @@ from funker.backends.swarm.relay.process import open_controller, open_relay
 from funker.backends.swarm.rollout import preflight, service_change, version_update
 from funker.backends.swarm.rollout.release import remove_releases
 from funker.backends.swarm.services import components, function_keys, logs, placement
+from funker.backends.swarm.services.availability import require_active, require_undrained
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
+from funker.backends.swarm.services.node_status import node_reports
 from funker.backends.swarm.services.references import has_client_key, image_config
 from funker.backends.swarm.services.service_reader import access_of, is_function, spec_of, stack_of
 from funker.backends.swarm.services.service_status import (
     deployed_function,
     details_of,
-    node_reports,
 )
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import old_replicas
@@ -94,8 +95,9 @@ class Swarm(StoreBackend, RolloutStore):
     # -- images (imported lazily: the modules that build images load slowly) ------------------
 
     def require_ready(self) -> None:
-        """Raises `NotASwarm`, `NotAManager` or `EngineUnavailable`."""
+        """Raises `NotASwarm`, `NotAManager`, `NodeUnavailable` or `EngineUnavailable`."""
         self._engine.require_manager()
+        require_undrained(self._engine)
 
     def prepare(
         self,
@@ -138,6 +140,8 @@ class Swarm(StoreBackend, RolloutStore):
     def push(self, reference: str, registry: str) -> str:
         from funker.backends.swarm import images
 
+        if registry == components.BUILTIN_REGISTRY:
+            require_undrained(self._engine)  # a drained node has no proxy to the registry
         return images.push_existing(self._engine, reference, registry)
 
     # -- functions -----------------------------------------------------------------------------
@@ -221,6 +225,7 @@ class Swarm(StoreBackend, RolloutStore):
                     spec, rollout, self._versions, network=self.network, expected=expected
                 )
 
+        self.require_ready()
         return access_change.deploy(self, spec, run)
 
     def functions(self) -> list[DeployedFunction]:
@@ -381,8 +386,11 @@ class Swarm(StoreBackend, RolloutStore):
         from funker.backends.swarm.backup import records
         from funker.backends.swarm.control_plane import stack
 
+        require_active(self._engine)
         with records.restore_finished(self._engine):
-            return stack.up(self._engine, overrides, reset=reset, backup_key=self.backup_key)
+            changes = stack.up(self._engine, overrides, reset=reset, backup_key=self.backup_key)
+        image_distribution.distribute_missing(self._engine)  # a restore ends here, too
+        return changes
 
     def down(self) -> list[str]:
         from funker.backends.swarm.control_plane import stack
@@ -415,6 +423,7 @@ class Swarm(StoreBackend, RolloutStore):
 
     def rotate_key(self, name: str) -> str:
         service = self._services.function(name)
+        self.require_ready()
         with self._engine.errors():
             return key_rotation.rotate(self._engine, service)
 

@@ -10,11 +10,15 @@ from funker.cli import options, output
 from funker.cli.output import Format, columns_of
 from funker.cli.session import backend_of
 
-_COLUMNS = {**columns_of("name", "state", "role", "functions", "controller"), "MISSING": "lacks"}
+_COLUMNS = {
+    **columns_of("name", "state", "role", "functions", "controller"),
+    "MISSING": "lacks",
+    "ITS LOSS TAKES DOWN": "takes_down",
+}
 
 
 def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
-    """List the nodes, with their functions and problems."""
+    """List the nodes, with their functions, problems and single points of failure."""
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     items = [asdict(report) for report in backend_of(ctx).nodes()]
     if output_format is Format.TABLE:
@@ -24,6 +28,6 @@ def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json 
                 ", ".join(name if count == 1 else f"{name} ({count})" for name, count in counts)
                 or None
             )
-            for column in ("controller", "lacks"):
+            for column in ("controller", "lacks", "takes_down"):
                 item[column] = ", ".join(item[column]) or None
     output.data(output.render(items, output_format, columns=_COLUMNS))

@@ -116,9 +116,10 @@ class StatusReport(NamedTuple):
 
 def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> StatusReport:
     """Query the status of the controller and the functions. Prints warnings about problems."""
-    from funker.backends.errors import NoController
+    from funker.backends.errors import NoController, NodeUnavailable
 
     status = None
+    is_router_unknown = False
     function_conditions = None
     controller_conditions = []
     try:
@@ -126,6 +127,11 @@ def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> Sta
             status = RouterStatus.from_json(controller.query("status"))
             function_conditions = _fetch_conditions(controller, status)
         controller_conditions = diagnose_controller(status)
+    except NodeUnavailable as error:
+        is_router_unknown = True
+        output.warn(
+            f"no live status, because this node, {error.node}, is {error.state}. {error.hint}"
+        )
     except NoController:
         pass
     except FunkerError as error:  # the command can still list functions
@@ -144,6 +150,8 @@ def query_status(backend: Backend, functions: Sequence[DeployedFunction]) -> Sta
         function_conditions,
         _runtimes_without_replicas(backend, functions, status),
     )
+    if is_router_unknown:
+        states = [state._replace(is_unreachable=False) for state in states]
     return StatusReport(status, controller_conditions, _with_incomplete_deploys(backend, states))
 
 

@@ -24,5 +24,6 @@ function Node({ node }) {
       <p class="soft">${replicas ? `${count(replicas, "replica")} of ${count(functions.length, "function")}` : "No function runs here"}</p>
       ${functions.length > 0 && html`<p class="runs">${functions.map(([name, number]) => html`<a href="#/function/${name}">${name}${number > 1 && html` <span class="soft">× ${number}</span>`}</a>`)}</p>`}
       ${node.controller.length > 0 && html`<p class="soft">Controller: ${node.controller.join(", ")}</p>`}
+      ${node.takes_down?.length > 0 && html`<p class="soft">Its loss takes down ${node.takes_down.join(", ")}.</p>`}
     </li>`;
 }

@@ -256,7 +256,8 @@ def test_nodes_are_listed_with_what_runs_there(typed, memory):
     code, out, _ = typed("nodes")
     assert code == 0
     header, node = out.splitlines()
-    assert header.split() == ["NAME", "STATE", "ROLE", "FUNCTIONS", "CONTROLLER", "MISSING"]
+    columns = ["NAME", "STATE", "ROLE", "FUNCTIONS", "CONTROLLER", "MISSING"]
+    assert header.split(maxsplit=6) == [*columns, "ITS LOSS TAKES DOWN"]
     assert node.split()[:3] == ["node1", "ready", "leader"]
     told = typed("nodes", "-o", "json")[1]
     assert json.loads(told)[0]["functions"] == dict.fromkeys(memory.specs, 1)

@@ -55,6 +55,8 @@ CASES = [
     ("", "node", controller(report("node", "n2")), "the node n2 is down"),
     ("", "disk", controller(report("disk", disk_space.JOB_STORE)), disk_space.JOB_STORE),
     ("", "disk", controller(report("disk", disk_space.REGISTRY)), disk_space.REGISTRY),
+    ("", "registry", controller(report("registry", "its node n1 is down")), "its node n1 is down"),
+    ("", "pull", controller(report("pull", "n2, n3")), "can't be pulled on n2, n3"),
     ("", "unauthorized", jobs(unauthorized={"pay": LATEST}), f"Job {'4f' * 16}: OSError"),
     ("pay", "start", pay(failing="ImportError: stripe"), "Can't start: ImportError: stripe"),
     ("pay", "start", pay(running=0, problem="no suitable node"), "Can't start: no suitable node"),
@@ -74,6 +76,7 @@ CASES = [
     ("pay", "jobs", jobs(failed={"pay": LATEST}), f"1 failed job. Job {'4f' * 16}: OSError: no"),
     ("pay", "jobs", jobs(failed={"pay": LATEST | {"count": 3}}), "3 failed jobs. The latest is 4f"),
     ("pay", "jobs", jobs(failed={"pay": {"count": 1, "last_at": 5.0}}), "1 failed job"),
+    ("pay", "unpushed", pay(report("unpushed", "n1", "pay")), "Runs only on n1"),
     ("pay", "rollback", pay(rolled_back="Rolled back from 3 to 2"), "Rolled back from 3 to 2"),
 ]
 

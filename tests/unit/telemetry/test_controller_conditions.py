@@ -28,6 +28,9 @@ FULL = "the jobs' store is not available: database or disk is full"
         ({"facts": [HealthReport("store", why=FULL, age_s=31.0)]}, ["store"]),
         ({"facts": [HealthReport("start", why="jobs.db is damaged")]}, ["jobs"]),
         ({"facts": [HealthReport("node", why="node3", age_s=31.0)]}, ["node"]),
+        ({"facts": [HealthReport("registry", why="it doesn't respond", age_s=26.0)]}, []),
+        ({"facts": [HealthReport("registry", why="it doesn't respond", age_s=31.0)]}, ["registry"]),
+        ({"facts": [HealthReport("pull", why="node2, node3")]}, ["pull"]),
         # These are in the words about the function.
         ({"facts": [HealthReport("due", "add", age_s=31.0)]}, []),
         ({"facts": [HealthReport("from a newer release", age_s=31.0)]}, []),

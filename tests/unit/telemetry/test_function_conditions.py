@@ -289,3 +289,10 @@ def test_an_adopted_service_s_conditions_fit_its_kind(fields, words, level):
 def test_an_adopted_service_is_unused_only_since_a_known_request(fields, last_at, words):
     conditions = check_unused(state(**fields), last_at, now=8000)
     assert [condition.says for condition in conditions] == words
+
+
+def test_a_function_that_a_failed_push_has_pinned_is_a_problem() -> None:
+    reports = [HealthReport("unpushed", "shop", "node1")]
+    (condition,) = diagnose_functions({"shop": state()}, reports=reports)["shop"]
+    assert condition.level == "bad"
+    assert condition.says == "Runs only on node1, because its push failed. Deploy it again"

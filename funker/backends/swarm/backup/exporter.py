@@ -19,6 +19,7 @@ from funker.backends.swarm.control_plane import jobs_node, saved_settings, secre
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.services import components
+from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import NETWORK, STACK
 from funker.backends.swarm.services.placement import hostname
 from funker.backends.swarm.services.service_reader import (
@@ -51,6 +52,7 @@ def export(
     Raises `NoController`, `BackupError` or another `BackendError`.
     """
     local_node_id = str(engine.require_manager()["Swarm"]["NodeID"])
+    require_active(engine)
     require_complete(records.read_marker(engine))
     with engine.errors():
         services: list[Service] = engine.api.services()

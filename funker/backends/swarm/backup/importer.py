@@ -21,12 +21,12 @@ from funker.backends.swarm.control_plane import builtin_registry, jobs_node, sav
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services import components
+from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import NETWORK, ensure_network, parse_subnet
-from funker.backends.swarm.services.placement import eligible_nodes, hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of, is_function
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backup.archive_format import parse
-from funker.backup.errors import BackupError, BadArchive
+from funker.backup.errors import BadArchive
 from funker.backup.reader import Archive, Member
 from funker.backup.restore_state import RestoreMarker, needs_import
 from funker.progress_log import report_progress
@@ -42,6 +42,7 @@ _VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
     """Return warnings. Raises `TargetInUse`, `BackupError` or `BackendError`."""
     local_node_id = str(engine.require_manager()["Swarm"]["NodeID"])
+    require_active(engine)
     digest = archive.info.sha256
     with engine.errors(), archive.members() as members:
         state = _read_state(members)
@@ -50,11 +51,6 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         if not needs_import(marker, digest, existing=existing, cleanup_hint=_CLEANUP_HINT):
             return []
         local_node = engine.api.inspect_node(local_node_id)
-        if not eligible_nodes({}, [local_node]):
-            raise BackupError(
-                f"{hostname(local_node)} can't take the data: it is {node_state(local_node)}",
-                hint="Restore on a manager whose availability is `active`. Nothing was changed.",
-            )
         subnet = overrides.get("FUNKER_SUBNET") or _subnet(state)
         parse_subnet(subnet)
         warnings = [] if marker else _kept_objects(engine, state)

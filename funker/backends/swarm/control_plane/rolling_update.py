@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Self
 
 from funker.backends.errors import BackendError, ControllerFailed, NoNodeFits
-from funker.backends.swarm import image_pull_check
+from funker.backends.swarm import image_distribution
 from funker.backends.swarm.control_plane import component_update, jobs_node, node_hold
 from funker.backends.swarm.control_plane.service_writer import check_owners, plan_change
 from funker.backends.swarm.engine.client import Engine
@@ -58,7 +58,7 @@ def prepare(engine: Engine, specs: Mapping[str, ServiceSpec], before: Sequence[S
         if component not in current or image != container_of(current[component])["Image"]:
             targets.setdefault(image, set()).update(node["ID"] for node in eligible)
     for image, node_ids in targets.items():
-        image_pull_check.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})
+        image_distribution.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})
 
 
 def _check_nodes(

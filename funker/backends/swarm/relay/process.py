@@ -24,7 +24,8 @@ from funker.backends.errors import BackendError
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Network, Service
 from funker.backends.swarm.relay.client import RelayClient, RelayStream
-from funker.backends.swarm.services.components import anchors, is_anchor_starting, no_anchor_error
+from funker.backends.swarm.services.availability import require_undrained
+from funker.backends.swarm.services.components import anchors, is_anchor_starting, raise_no_anchor
 from funker.backends.swarm.services.network import (
     NETWORK,
     attachable_network_id,
@@ -52,8 +53,8 @@ _CONTAINER_GONE_STATUSES = (404, 409)
 def open_relay(engine: Engine, service: Service | None) -> RelayClient:
     """Open a relay to one function, or to all functions on the `funker` network.
 
-    Raises `NetworkUnusable` if no relay can reach the function, or `ImageMissing` if no image can
-    run a relay.
+    Raises `NetworkUnusable` if no relay can reach the function, `NodeUnavailable` on a drained
+    node, or `ImageMissing` if no image can run a relay.
     """
     variables = _variables(service)
     with engine.errors():
@@ -62,6 +63,8 @@ def open_relay(engine: Engine, service: Service | None) -> RelayClient:
         network = _network(service, networks)
         funker_networks = {net["Id"] for net in networks if is_funker_network(net)} & {network}
         stream: RelayStream | None = _open_anchored(engine, networks=funker_networks, env=variables)
+        if stream is None:
+            require_undrained(engine)
         if stream is None and funker_networks:
             # Functions with a key only accept calls from the router, and only the anchor has the
             # client key for the router. So wait for an anchor that is starting.
@@ -84,7 +87,7 @@ def open_controller(engine: Engine) -> RelayClient:
         ]
     stream = _open_anchored(engine, networks=networks, env={})
     if stream is None:
-        raise no_anchor_error(engine)
+        raise_no_anchor(engine)
     return RelayClient(stream)
 
 

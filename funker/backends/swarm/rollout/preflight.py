@@ -26,13 +26,11 @@ from funker.backends.swarm.services.network import ensure_network
 from funker.backends.swarm.services.service_reader import networks_of, unix_time, variables_of
 from funker.backends.swarm.services.service_spec import NO_HEALTH_CHECK
 from funker.backends.swarm.services.tasks import PROGRESS_TIMEOUT_S, TaskWatch
-from funker.backends.swarm.services.temporary_service import running
+from funker.backends.swarm.services.temporary_service import PREFLIGHT_LABEL, running
 from funker.progress_log import report_progress
 from funker.protocol.messages import Pong
 from funker.spec.parse.values import MAX_NAME_CHARS
 
-#: Marks a preflight service ("trial" in stored names). The value is the function's name.
-PREFLIGHT_LABEL = "funker.trial"
 #: Age at which a preflight can no longer belong to a running deploy.
 _ABANDONED_AGE_S = 2 * PROGRESS_TIMEOUT_S
 

@@ -13,6 +13,7 @@ from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.rollout.service_change import ServiceEdit
 from funker.backends.swarm.rollout.version_update import ServiceRollout, running_version
 from funker.backends.swarm.services import log_rotation
+from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
@@ -38,6 +39,7 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
     `registry`, which defaults to the old image's registry.
     """
     engine.require_manager()
+    require_undrained(engine)
     service = Services(engine).function(name)
     name = service["Spec"]["Name"]
     old_image = str(container_of(service)["Image"])
@@ -86,6 +88,8 @@ class _RuntimeUpgrade(ServiceRollout):
         variables = variables_of(desired_spec) | {IMAGE_VARIABLE: image}
         container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
         log_rotation.apply(self._engine, desired_spec)
+        warnings = self._distribute_image(desired_spec)
         self._verify(change)
         change.write()
-        return replace(self._written("updated", restarted=True), was_pinned=False)
+        written = self._written("updated", restarted=True, warnings=warnings)
+        return replace(written, was_pinned=False)

@@ -19,6 +19,7 @@ from funker.backends.swarm.engine.objects import Service, ServiceSpec
 from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
+from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.health_check import has_health_check, set_health_check
 from funker.backends.swarm.services.service_reader import (
@@ -170,11 +171,14 @@ class ServiceEdit(ServiceChange):
 
     def verify(self, *, stable_s: float = 0.0) -> None:
         if is_function(self.before):
+            require_undrained(self._engine)
             with self._engine.errors():
                 super().verify(stable_s=stable_s)
 
     def write(self) -> None:
         """Raises `Overtaken` instead of overwriting a deploy that ran during the preflight."""
+        if is_function(self.before):
+            require_undrained(self._engine)  # `wait` couldn't reach the new replicas
         current = self._services.existing(self.name)
         if any(current["Spec"][key] != self.before["Spec"][key] for key in _NON_SCALING_FIELDS):
             raise Overtaken(

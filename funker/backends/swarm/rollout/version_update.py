@@ -20,11 +20,11 @@ from funker.backends.deployment import (
 from funker.backends.errors import BackendError, NameOfAdoptedService, NameTaken, Removed
 from funker.backends.labelled_store import VersionStore
 from funker.backends.models import Outcome
-from funker.backends.swarm import image_pull_check
+from funker.backends.swarm import image_distribution
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EngineInfo, Service, ServiceSpec
 from funker.backends.swarm.rollout import one_off
-from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL, run_preflight
+from funker.backends.swarm.rollout.preflight import run_preflight
 from funker.backends.swarm.rollout.release import run_release
 from funker.backends.swarm.rollout.replica_readiness import has_loaded, wait_for_tasks
 from funker.backends.swarm.rollout.service_change import ServiceChange
@@ -53,6 +53,8 @@ from funker.spec.labels import CREATED_LABEL
 
 class ServiceRollout:
     """Implements `deployment.Rollout`."""
+
+    _pull_timeout_s = image_distribution.COMMAND_TIMEOUT_S
 
     def __init__(
         self,
@@ -170,7 +172,7 @@ class ServiceRollout:
             log_rotation.apply(self._engine, desired_spec)
         change = self._change = ServiceChange(self._engine, self._before, desired_spec)
         if self._before is None:
-            warnings += self._check_image_pull(desired_spec, info)
+            warnings += self._distribute_image(desired_spec)
             with self._released(change), self._permit():
                 change.write()
             return "created", True, warnings
@@ -186,10 +188,10 @@ class ServiceRollout:
         if specs_equal(desired_spec, current):
             self._services.renew_login(self._before["ID"], spec.image)
             change.after = self._services.existing(spec.name)
+            warnings += self._distribute_image(desired_spec, only_missing=True)
             return "unchanged", False, warnings
         restarted = not specs_equal(desired_spec["TaskTemplate"], current["TaskTemplate"])
-        if restarted:
-            warnings += self._check_image_pull(desired_spec, info)
+        warnings += self._distribute_image(desired_spec, only_missing=not restarted)
         with self._released(change):
             if restarted:
                 self._verify(change)
@@ -227,15 +229,16 @@ class ServiceRollout:
         run_release(self._engine, change.desired_spec, self._spec.release_arguments)
         self._needs_release = False
 
-    def _check_image_pull(self, desired_spec: ServiceSpec, info: EngineInfo) -> tuple[str, ...]:
-        """Report and return a warning if some nodes can't pull the image."""
-        local_node_id = str(info["Swarm"]["NodeID"])
-        warning = image_pull_check.pull_warning(
-            self._engine, desired_spec, local_node_id=local_node_id, label=PREFLIGHT_LABEL
+    def _distribute_image(
+        self, desired_spec: ServiceSpec, *, only_missing: bool = False
+    ) -> tuple[str, ...]:
+        """Pull the image on all nodes that may run it. Reports and returns the warnings."""
+        warnings = image_distribution.distribute(
+            self._engine, desired_spec, timeout_s=self._pull_timeout_s, only_missing=only_missing
         )
-        if warning:
+        for warning in warnings:
             report_progress(f"{desired_spec['Name']}: {warning}")
-        return (warning,) if warning else ()
+        return warnings
 
     def _desired_spec(
         self, spec: FunctionSpec, info: EngineInfo, removed_networks: Collection[str]
@@ -256,6 +259,9 @@ class ServiceRollout:
 
 class Rollback(ServiceRollout):
     """Deploys an earlier version. The current version gets no further calls."""
+
+    #: A rollback is urgent, so it leaves slow nodes to the reconciler.
+    _pull_timeout_s = 10.0
 
     def _verify(self, change: ServiceChange) -> None:
         """Skip the preflight, because a rollback is urgent. `wait` verifies the version instead."""

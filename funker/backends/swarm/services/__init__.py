@@ -3,7 +3,11 @@
 service_spec       builds a service spec from a function spec
 service_settings   writes and reads each setting of a task template
 service_reader     reads service specs, including those of stack files
-service_status     the status of functions and nodes
+service_status     the status of functions
+node_status        the status of nodes
+node_loss          predicts what the loss of a node would take down
+node_images        records which images each node has
+availability       detects that a command's own node is drained
 function_services  lists, creates, updates, scales and removes services
 references         resolves the image, networks, secrets and configs that a spec refers to
 placement          evaluates placement constraints and platforms against nodes

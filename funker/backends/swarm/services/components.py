@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NoReturn
 
 from funker.backends.errors import BackendError, NoController
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import EndpointSpec, Service
+from funker.backends.swarm.services.availability import require_undrained
 from funker.backends.swarm.services.service_reader import (
     container_of,
     is_function,
@@ -122,8 +123,10 @@ def is_anchor_starting(engine: Engine) -> bool:
     return not tasks or any(task.get("NodeID") == node for task in tasks)
 
 
-def no_anchor_error(engine: Engine) -> NoController:
-    return NoController(
+def raise_no_anchor(engine: Engine) -> NoReturn:
+    """Raise `NoController`. If this node is drained, the error says so."""
+    require_undrained(engine)
+    raise NoController(
         f"no controller is up: {engine.host} has no anchor", hint="`funker up` brings it up."
     )
 
@@ -132,7 +135,7 @@ def run_in_anchor(engine: Engine, *command: str) -> bytes:
     """Run a command in this node's anchor, and return its stdout. Raises `NoController`."""
     with engine.errors():
         if not (containers := anchors(engine)):
-            raise no_anchor_error(engine)
+            raise_no_anchor(engine)
     return run_in(engine, containers[0]["Id"], command, place="the anchor")
 
 

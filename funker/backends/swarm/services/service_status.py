@@ -1,22 +1,19 @@
-"""Derives the status of functions and nodes from Docker API objects. Pure."""
+"""Derives the status of functions from Docker API objects. Pure."""
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
-from funker.backends.models import DeployedFunction, NodeReport
+from funker.backends.models import DeployedFunction
 from funker.backends.swarm.engine.objects import ImageConfig, Network, Node, Service, Task
 from funker.backends.swarm.services import lint
-from funker.backends.swarm.services.components import component_of, is_adopted_service
 from funker.backends.swarm.services.network import is_attachable, is_funker_network
 from funker.backends.swarm.services.placement import (
     eligible_nodes,
     hostname,
     last_node,
     node_local_volumes,
-    node_state,
     volume_warning,
 )
 from funker.backends.swarm.services.service_reader import (
@@ -26,7 +23,6 @@ from funker.backends.swarm.services.service_reader import (
     created_at,
     grace_period_of,
     image_of,
-    is_function,
     is_routed,
     labels_of,
     networks_of,
@@ -38,7 +34,7 @@ from funker.backends.swarm.services.service_reader import (
     valid_settings,
     variables_of,
 )
-from funker.backends.swarm.services.tasks import error_of, has_no_image, state_of
+from funker.backends.swarm.services.tasks import error_of, state_of
 from funker.names.lookup import short
 from funker.spec.labels import KEY_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
@@ -180,63 +176,3 @@ def _task(task: Task, name: str, nodes: Mapping[str, str]) -> dict[str, object]:
         "error": error_of(task),
         "image": (task["Spec"].get("ContainerSpec") or {}).get("Image"),
     }
-
-
-#: The global component, which runs on every node that can get the controller's image.
-_GLOBAL_COMPONENT = "anchor"
-
-
-def node_reports(
-    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task]
-) -> list[NodeReport]:
-    services = list(services)
-    functions = {
-        service["ID"]: service["Spec"]["Name"]
-        for service in services
-        if is_function(service) or is_adopted_service(service)
-    }
-    components = {
-        service["ID"]: component_of(service) for service in services if component_of(service)
-    }
-    names = components | functions
-    # By node and service ID, because a function may have the name of a component.
-    running: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    missing_images: defaultdict[str, set[str]] = defaultdict(set)
-    anchor_nodes = set()
-    for task in tasks:
-        node_id = str(task.get("NodeID") or "")
-        service_id = task["ServiceID"]
-        if task.get("DesiredState") == "running":
-            if state_of(task) == "running":
-                running[node_id][service_id] += 1
-            if components.get(service_id) == _GLOBAL_COMPONENT:
-                anchor_nodes.add(node_id)
-        elif has_no_image(task) and service_id in names:
-            missing_images[node_id].add(service_id)
-    reports = []
-    for node in nodes:
-        counts = running[node["ID"]]
-        state = node_state(node)
-        lacks = sorted(
-            f"the image of {names[id]}" for id in missing_images[node["ID"]] if not counts[id]
-        )
-        if state == "ready" and components and node["ID"] not in anchor_nodes:
-            lacks.append("the controller's image")
-        reports.append(
-            NodeReport(
-                name=hostname(node),
-                state=state,
-                role=_role(node),
-                functions=dict(
-                    sorted((name, counts[id]) for id, name in functions.items() if counts[id])
-                ),
-                controller=tuple(sorted(name for id, name in components.items() if counts[id])),
-                lacks=tuple(lacks),
-            )
-        )
-    return sorted(reports, key=lambda report: report.name)
-
-
-def _role(node: Node) -> str:
-    manager = node.get("ManagerStatus") or {}
-    return "leader" if manager.get("Leader") else str(node["Spec"].get("Role") or "")

@@ -37,6 +37,8 @@ from funker.spec.parse.values import MAX_NAME_CHARS
 
 #: The resource limits of one-off programs: 256 MiB of memory.
 ONE_OFF_RESOURCES: ResourceRequirements = {"Limits": {"MemoryBytes": 256 * 2**20}}
+#: Marks a preflight service ("trial" in stored names). The value is the function's name.
+PREFLIGHT_LABEL = "funker.trial"
 #: The prefixes of the names of the services that a backup starts.
 MANUAL_BACKUP = "funker-backup"
 SCHEDULED_BACKUP = "funker-scheduled-backup"

@@ -3,12 +3,13 @@
 Invariant: only a response changes a finding. While a node or the registry is unreachable, its last
 findings remain, and it gets no new ones.
 
+An image that a node has lost is removed from the node's label, and the prefetcher pulls it again.
+
 Images in other registries aren't checked: that needs a login, and counts towards their rate limits.
 """
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import threading
 import time
@@ -17,15 +18,18 @@ from typing import NamedTuple
 
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Node, Service
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services import components, node_images
 from funker.backends.swarm.services.network import STACK_LABEL
 from funker.backends.swarm.services.placement import hostname, matching_nodes, node_state
-from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.services.service_reader import container_of, labels_of
 from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.storage.prefetcher import ImagePrefetcher
 from funker.backends.swarm.storage.registry import Registry, is_in_registry
+from funker.backends.swarm.storage.registry_health import RegistryHealth
 from funker.images.missing_images import is_missing
-from funker.protocol.errors import FunkerError
 from funker.protocol.status import HealthReport
+from funker.spec.labels import UNPUSHED_LABEL
 from funker.telemetry import disk_space
 
 log = logging.getLogger(__name__)
@@ -71,14 +75,35 @@ class StorageMonitor:
         self._missing_here: Mapping[tuple[str, str], str] = {}
         self._missing_elsewhere: Mapping[tuple[str, str], str] = {}
         self._is_registry_full = False
-        self._errors: dict[str, str] = {}
+        self._errors = ErrorLog(engine)
+        self._registry_health = RegistryHealth(engine)
+        self._prefetcher = ImagePrefetcher(engine, self._registry_health.is_unreachable)
         self._local_node_id = ""
         self._nodes: Mapping[str, Node] = {}
 
     def observe(self, services: Mapping[str, Service]) -> None:
         self._services = services
+        self._prefetcher.observe(services)
 
     def health_reports(self) -> list[HealthReport]:
+        return [
+            *self._storage_reports(),
+            *self._unpushed_functions(),
+            *self._registry_health.health_reports(time.monotonic()),
+            *self._prefetcher.health_reports(),
+        ]
+
+    def _unpushed_functions(self) -> Iterator[HealthReport]:
+        """Report the functions that a failed push keeps from running on the other nodes."""
+        nodes = self._nodes
+        if len(nodes) < 2:
+            return
+        for name, service in sorted(self._services.items()):
+            if UNPUSHED_LABEL in labels_of(service) and "@" not in container_of(service)["Image"]:
+                homes = matching_nodes(service["Spec"]["TaskTemplate"], nodes.values())
+                yield HealthReport("unpushed", name, hostname(homes[0]) if len(homes) == 1 else "")
+
+    def _storage_reports(self) -> list[HealthReport]:
         services = self._services
         missing = {**self._missing_elsewhere, **self._missing_here}
         reports = [
@@ -95,58 +120,60 @@ class StorageMonitor:
 
     def run(self, wait_for_image_event: Callable[[float], bool]) -> None:
         """Run until `close`. The argument waits up to a timeout, and returns whether one came."""
+        # A pull or a registry that doesn't respond can block for minutes, so each has a thread.
+        for run in (self._prefetcher.run, self._registry_health.run):
+            threading.Thread(target=run, args=[self._closing], daemon=True).start()
         checked_at = time.monotonic() - CHECK_INTERVAL_S + RECHECK_INTERVAL_S
         collect_at = time.monotonic() + FIRST_COLLECT_DELAY_S
-        is_stale = False
+        is_stale = True
         while not self._closing.wait(_DEBOUNCE_S):
             is_stale |= wait_for_image_event(_TICK_S)
             if self._closing.is_set():
                 return
             if is_stale:
-                with self._logging_errors("check the images of this node"):
+                with self._errors.attempt("check the images of this node"):
                     self.check_this_node()
                     is_stale = False
             if time.monotonic() >= collect_at:
                 self.collect()
                 collect_at = time.monotonic() + COLLECT_INTERVAL_S
-            has_problem = bool(self.health_reports())
+            has_problem = bool(self._storage_reports())
             interval_s = RECHECK_INTERVAL_S if has_problem else CHECK_INTERVAL_S
             if time.monotonic() >= checked_at + interval_s:
                 known = self._missing_elsewhere.keys()
                 self.check_elsewhere()
                 if self._missing_elsewhere.keys() - known:
                     collect_at = 0.0  # restores an image that was deployed during its removal
-                is_stale |= bool(self._missing_here)  # the image may have been loaded again
+                is_stale = True  # an image may have been loaded again, or be unused by now
                 checked_at = time.monotonic()
 
     def check_this_node(self) -> None:
-        """Check the images that only this node has. Raises Docker's errors."""
-        uses = {
-            name: use
-            for name, use in self._read_uses().items()
-            if use.is_local and use.node_id == self._local_node_id
-        }
-        images = {use.image for use in uses.values()}
+        """Check the images that this node has pulled, or alone has. Raises Docker's errors."""
+        all_uses = self._read_uses()
+        node = self._nodes[self._local_node_id]
+        uses = _local_uses(all_uses, node)
+        images = {use.image for use in uses.values()} | _pulled_images(all_uses, node)
         missing = {image for image in images if is_missing(self._engine.client, image)}
-        self._missing_here = _findings(uses, missing, hostname(self._nodes[self._local_node_id]))
+        self._missing_here = _findings(uses, missing, hostname(node))
+        node_images.keep_only(self._engine, node, images - missing)
 
     def check_elsewhere(self) -> None:
-        """Check the registry, and the images that only another node has."""
-        with self._logging_errors("check the images"):
+        """Check the registry, and the images that each other node has pulled, or alone has."""
+        with self._errors.attempt("check the images"):
             controller = self._controller()
             if "reconciler" not in controller:  # it is being removed
                 return
             uses = self._read_uses()
-            with self._logging_errors("check the registry"):
+            with self._errors.attempt("check the registry"):
                 self._check_registry(controller, uses)
             for node_id, node in self._nodes.items():
                 if node_id != self._local_node_id and node_state(node) == "ready":
-                    with self._logging_errors(f"check the images of {hostname(node)}"):
+                    with self._errors.attempt(f"check the images of {hostname(node)}"):
                         self._check_node(controller["reconciler"], node, uses)
 
     def collect(self) -> None:
         """Remove the registry's unused images."""
-        with self._logging_errors("remove unused images from the registry"):
+        with self._errors.attempt("remove unused images from the registry"):
             registry = self._registry(self._controller())
             result = registry.collect() if registry else None
             if result and any(result.values()):
@@ -173,17 +200,16 @@ class StorageMonitor:
         self._replace_findings(disk_space.REGISTRY, without_copy, missing)
 
     def _check_node(self, reconciler: Service, node: Node, uses: Mapping[str, _Use]) -> None:
-        uses = {
-            name: use for name, use in uses.items() if use.is_local and use.node_id == node["ID"]
-        }
-        images = sorted({use.image for use in uses.values()})
+        local_uses = _local_uses(uses, node)
+        images = sorted({use.image for use in local_uses.values()} | _pulled_images(uses, node))
         missing = set()
         if images:
             program = ["funker.images.missing_images", *images]
             socket = container_of(reconciler)["Mounts"]
             result = node_jobs.run(self._engine, reconciler, node, program, socket)
             missing = {images[index] for index in result["missing"]}
-        self._replace_findings(hostname(node), uses, missing)
+        self._replace_findings(hostname(node), local_uses, missing)
+        node_images.keep_only(self._engine, node, set(images) - missing)
 
     def _replace_findings(self, place: str, uses: Mapping[str, _Use], missing: Set[str]) -> None:
         others = {key: other for key, other in self._missing_elsewhere.items() if other != place}
@@ -210,20 +236,14 @@ class StorageMonitor:
         has_registry = controller.keys() >= {"registry", "reconciler"}
         return Registry.find(self._engine, controller) if has_registry else None
 
-    @contextlib.contextmanager
-    def _logging_errors(self, action: str) -> Iterator[None]:
-        """Suppress the errors of a block. Logs each, unless it is the same as the last time."""
-        try:
-            with self._engine.errors():
-                yield
-        except FunkerError as error:
-            if self._errors.get(action) != error.message:
-                log.warning(FunkerError(f"can't {action}: {error.message}", hint=error.hint))
-            self._errors[action] = error.message
-        except Exception:  # a bug must not end the other checks
-            log.exception("can't %s", action)
-        else:
-            self._errors.pop(action, None)
+
+def _local_uses(uses: Mapping[str, _Use], node: Node) -> dict[str, _Use]:
+    """Return the uses of the images that only this node has."""
+    return {name: use for name, use in uses.items() if use.is_local and use.node_id == node["ID"]}
+
+
+def _pulled_images(uses: Mapping[str, _Use], node: Node) -> set[str]:
+    return {use.image for use in uses.values() if node_images.has_image(node, use.image)}
 
 
 def _findings(

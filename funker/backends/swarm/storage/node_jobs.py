@@ -19,7 +19,7 @@ from funker.backends.swarm.services.temporary_service import container_like, run
 
 #: The name of the temporary service.
 NAME = "funker-storage"
-#: Marks the temporary service.
+#: Marks the temporary service, and those of the prefetcher.
 LABEL = "funker.storage-job"
 
 
@@ -46,7 +46,7 @@ def run(
 
 
 def remove(engine: Engine) -> None:
-    """Remove the service that a stopped reconciler has left behind."""
+    """Remove the services that a stopped reconciler has left behind."""
     for service in engine.api.services(filters={"label": LABEL}):
         with contextlib.suppress(docker.errors.NotFound):
             engine.api.remove_service(service["ID"])

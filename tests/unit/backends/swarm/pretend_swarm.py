@@ -6,6 +6,7 @@ the task state and error for each node.
 
 from __future__ import annotations
 
+import copy
 import itertools
 import json
 import re
@@ -24,6 +25,7 @@ CREATED = "2026-01-31T12:00:00.123456789Z"
 NODES = [
     {
         "ID": f"node-{number}",
+        "Version": {"Index": 1},
         "Spec": {"Availability": "active", "Role": "manager", "Labels": {}},
         "Status": {"State": "ready", "Addr": f"192.0.2.{number}"},
         "Description": {
@@ -44,6 +46,7 @@ class PretendSwarm:
         #: The services and configs by ID, as the API shows them.
         self.services: dict[str, dict[str, Any]] = {}
         self.configs: dict[str, dict[str, Any]] = {}
+        self.nodes: list[dict[str, Any]] = copy.deepcopy(NODES)
         #: What clients have created and removed, in order. A created service is JSON.
         self.changes: list[Any] = []
         #: The state and the error of all tasks on a node, by the node's ID.
@@ -80,9 +83,12 @@ class PretendSwarm:
             case "GET", ["info"]:
                 return {"Swarm": {"NodeID": NODES[0]["ID"]}}
             case "GET", ["nodes"]:
-                return NODES
+                return self.nodes
             case "GET", ["nodes", identity]:
-                return next(node for node in NODES if node["ID"] == identity)
+                return next(node for node in self.nodes if node["ID"] == identity)
+            case "POST", ["nodes", identity, "update"]:
+                next(node for node in self.nodes if node["ID"] == identity)["Spec"] = body
+                return b""
             case "GET", ["services"]:
                 return [each for each in self.services.values() if _fits(each, filters)]
             case "GET", ["services", name]:

@@ -32,6 +32,7 @@ from funker.reconciler.api.fleet_function import FleetFunction
 from funker.spec import FunctionSpec, SpecError
 from funker.spec.canary import LABEL
 from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
+from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.versions import DeployInfo, Version
 from tests.deployed import deployed
 from tests.waiting import PATIENCE
@@ -346,6 +347,16 @@ def test_images_go_to_the_registry_if_there_is_one(is_locked: bool, image: str) 
     (spec,) = fleet.backend.made
     assert (spec.image, spec.image_name) == (image, "sub:1")
     assert fleet.backend.base == "python:3.13-slim"
+    assert (UNPUSHED_LABEL in spec.labels) == is_locked
+
+
+def test_a_failed_push_fails_the_deploy_if_the_controller_requires_a_push() -> None:
+    fleet = Fleet()
+    fleet.backend.registry = "reg:5000"
+    fleet.backend.is_locked = fleet.backend.requires_push = True
+    with pytest.raises(FunkerError, match="can't push to reg:5000"):
+        fleet.deploy()
+    assert fleet.backend.made == []
 
 
 def test_a_function_is_listed_while_its_image_is_built(

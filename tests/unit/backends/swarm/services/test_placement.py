@@ -7,14 +7,12 @@ from typing import Any
 import pytest
 
 from funker.backends.errors import ImageMissing, NoNodeFits
-from funker.backends.swarm.image_pull_check import nodes_using_registry
 from funker.backends.swarm.services.placement import (
     cores,
     node_local_volumes,
     place,
     volume_warning,
 )
-from funker.backends.swarm.services.service_status import node_reports
 from funker.spec import FunctionSpec, Mount
 
 ID = "sha256:" + "a" * 64
@@ -152,59 +150,3 @@ def test_only_nodes_that_can_run_replicas_count_as_cores(
     down = sized("n4", 8) | {"Status": {"State": "down"}}
     nodes = [sized("n1", 4), sized("n2", 2.5), drained, down]
     assert cores({"Placement": placed}, nodes) == number
-
-
-def test_a_node_that_runs_an_image_of_a_registry_has_access_to_the_registry() -> None:
-    def of(image: str) -> dict[str, Any]:
-        return {"ContainerSpec": {"Image": image}}
-
-    tasks = [
-        {"NodeID": name, "Status": {"State": state}, "Spec": of(image)}
-        for name, state, image in (
-            ("same", "running", "registry.example/other@sha256:" + "c" * 64),
-            ("starts", "preparing", DIGEST),
-            ("other", "running", "elsewhere.example/add@sha256:" + "b" * 64),
-            ("built", "running", ID),
-        )
-    ]
-    assert nodes_using_registry(of(DIGEST), tasks) == {"same"}
-
-
-def test_a_report_lists_what_runs_on_a_node_and_what_the_node_lacks() -> None:
-    def service(name: str, *, part: str = "") -> dict[str, Any]:
-        labels = {"funker.control": part} if part else {}
-        container = {"Image": DIGEST, "Labels": labels}
-        marks = {} if part else {"funker.function": "true"}
-        spec = {"Name": name, "Labels": marks, "TaskTemplate": {"ContainerSpec": container}}
-        return {"ID": name, "Spec": spec}
-
-    def task(service: str, place: int, state: str = "running", problem: str = "") -> dict[str, Any]:
-        status = {"State": state, "Err": problem}
-        where = {"ServiceID": service, "NodeID": f"id{place}"}
-        return {**where, "Status": status, "DesiredState": "running"}
-
-    nodes = [node(number) for number in (3, 2, 1)]
-    for each in nodes:
-        each["Status"] = {"State": "ready"}
-    nodes[0]["Spec"]["Availability"] = "drain"
-    nodes[2]["ManagerStatus"] = {"Leader": True}
-    services = [service("add"), service("mail"), service("funker_anchor", part="anchor")]
-    tasks = [
-        *(task("add", 1) for _ in range(2)),
-        task("funker_anchor", 1),
-        {**task("add", 2, "rejected", "No such image: add"), "DesiredState": "shutdown"},
-        task("funker_anchor", 2, "starting"),
-        task("mail", 2, "complete"),
-        task("elsewhere", 2),
-        {**task("add", 3), "DesiredState": "shutdown"},
-    ]
-    first, second, third = node_reports(nodes, services, tasks)
-    assert (first.name, first.state, first.role) == ("node1", "ready", "leader")
-    assert (first.functions, first.controller, first.lacks) == ({"add": 2}, ("anchor",), ())
-    assert (second.functions, second.lacks) == ({}, ("the image of add",))
-    assert (third.state, third.lacks) == ("drain", ())
-    (lonely,) = node_reports([nodes[1]], services, [])
-    assert lonely.lacks == ("the controller's image",)
-    namesakes = [service("anchor"), service("funker_anchor", part="anchor")]
-    (mixed,) = node_reports([nodes[1]], namesakes, [task("anchor", 2)])
-    assert (mixed.functions, mixed.controller, mixed.lacks) == ({"anchor": 1}, (), lonely.lacks)

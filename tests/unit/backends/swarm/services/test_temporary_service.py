@@ -20,13 +20,13 @@ import pytest
 
 from funker.backends.errors import ControllerFailed, ImageMissing
 from funker.backends.labelled_store import VERSION_LABEL, Item
-from funker.backends.swarm import image_pull_check, pruning_job
+from funker.backends.swarm import image_distribution, pruning_job
 from funker.backends.swarm.control_plane import jobs_volumes, migrate_0_1, service_writer
 from funker.backends.swarm.control_plane.jobs_volumes import JobsVolume
 from funker.backends.swarm.rollout import preflight, replica_readiness
-from funker.backends.swarm.rollout.preflight import PREFLIGHT_LABEL
 from funker.backends.swarm.services.components import COMPONENT_LABEL
 from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.node_images import has_image
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
 from funker.protocol.messages import Pong
@@ -95,10 +95,8 @@ LOADED_REPLICA = SimpleNamespace(ping=lambda _: Pong(number=0, state="idle"), cl
 #: What creates the services, by the service's name.
 CASES: dict[str, Callable[[PretendSwarm], object]] = {
     "add-trial-0001": lambda swarm: preflight.run_preflight(swarm.engine, function()),
-    "funker-reach-0001": lambda swarm: image_pull_check.pull_warning(
-        swarm.engine, function(), local_node_id="node-1", label=PREFLIGHT_LABEL
-    ),
-    "funker-pull": lambda swarm: image_pull_check.pull_on_nodes(
+    "funker-reach-0001": lambda swarm: image_distribution.distribute(swarm.engine, function()),
+    "funker-pull": lambda swarm: image_distribution.pull_on_nodes(
         swarm.engine, IMAGE, {"node-2"}, labels=LABELS
     ),
     "funker-port": lambda swarm: service_writer.check_port(swarm.engine, gateway()),
@@ -194,18 +192,23 @@ def test_a_port_in_use_is_an_error_that_names_the_node(swarm: PretendSwarm) -> N
 
 def test_nodes_without_a_way_to_the_image_are_named(swarm: PretendSwarm) -> None:
     swarm.troubles = {"node-2": ("rejected", "No such image: add")}
-    warning = image_pull_check.pull_warning(
-        swarm.engine, function(), local_node_id="node-1", label=PREFLIGHT_LABEL
-    )
+    (warning,) = image_distribution.distribute(swarm.engine, function())
     assert "no replica can run on two" in warning
     assert not swarm.services
 
 
+def test_a_deploy_leaves_a_slow_node_to_the_reconciler(swarm: PretendSwarm) -> None:
+    swarm.troubles = {"node-2": ("preparing", "")}
+    (warning,) = image_distribution.distribute(swarm.engine, function(), timeout_s=0)
+    assert "the image hasn't arrived on two yet" in warning
+    assert [has_image(node, IMAGE) for node in swarm.nodes] == [True, False]
+
+
 def test_a_node_that_can_t_pull_an_image_is_an_error(swarm: PretendSwarm) -> None:
     swarm.troubles = {"node-2": ("rejected", "No such image: add")}
-    image_pull_check.pull_on_nodes(swarm.engine, IMAGE, {"node-1"}, labels=LABELS)
+    image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1"}, labels=LABELS)
     with pytest.raises(ImageMissing, match=f"two can't pull {IMAGE}: No such image"):
-        image_pull_check.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
+        image_distribution.pull_on_nodes(swarm.engine, IMAGE, {"node-1", "node-2"}, labels=LABELS)
     assert not swarm.services
 
 

@@ -1,0 +1,78 @@
+"""Records in a node label which images of functions the node has pulled.
+
+A manager's API doesn't show the images of other nodes. Whoever pulls an image adds it to the label.
+The reconciler verifies the label periodically, and drops the images that are gone or unused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, TaskTemplate
+from funker.backends.swarm.services import node_labels
+from funker.backends.swarm.services.placement import eligible_nodes
+
+#: The value is a comma-separated list of short digests, oldest first. `v1` is the format's version.
+LABEL = "funker.images.v1"
+_DIGEST_CHARS = 12
+#: Limits the label's size in a swarm without a reconciler.
+_MAX_IMAGES = 4000
+
+
+def has_image(node: Node, image: str) -> bool:
+    """Whether the node is known to have an image that is given by its digest."""
+    return "@" in image and _short(image) in _digests(node["Spec"].get("Labels") or {})
+
+
+def nodes_needing_image(template: TaskTemplate, nodes: Sequence[Node]) -> list[Node]:
+    """Return the available nodes that should pull the template's image in advance.
+
+    There are none in a swarm of one node, or for an image that no registry has.
+    """
+    if len(nodes) < 2 or "@" not in template["ContainerSpec"]["Image"]:
+        return []
+    return eligible_nodes(template, nodes)
+
+
+def nodes_without_image(template: TaskTemplate, nodes: Sequence[Node]) -> list[Node]:
+    """Return those of `nodes_needing_image` that aren't known to have the image."""
+    image = template["ContainerSpec"]["Image"]
+    return [node for node in nodes_needing_image(template, nodes) if not has_image(node, image)]
+
+
+def add(engine: Engine, node_id: str, image: str) -> None:
+    digest = _short(image)
+    _update(engine, node_id, lambda digests: [*dict.fromkeys([*digests, digest])][-_MAX_IMAGES:])
+
+
+def discard(engine: Engine, node_id: str, images: Iterable[str]) -> None:
+    _discard(engine, node_id, set(map(_short, images)))
+
+
+def keep_only(engine: Engine, node: Node, images: Iterable[str]) -> None:
+    """Drop all other images, except those that were added since `node` was read."""
+    recorded = _digests(node["Spec"].get("Labels") or {})
+    _discard(engine, node["ID"], set(recorded) - set(map(_short, images)))
+
+
+def _discard(engine: Engine, node_id: str, unwanted: set[str]) -> None:
+    if unwanted:
+        _update(engine, node_id, lambda digests: [text for text in digests if text not in unwanted])
+
+
+def _update(engine: Engine, node_id: str, change: Callable[[list[str]], list[str]]) -> None:
+    def relabel(labels: Mapping[str, str]) -> dict[str, str]:
+        others = {name: value for name, value in labels.items() if name != LABEL}
+        digests = change(_digests(labels))
+        return {**others, LABEL: ",".join(digests)} if digests else others
+
+    node_labels.update(engine, node_id, relabel)
+
+
+def _digests(labels: Mapping[str, str]) -> list[str]:
+    return labels.get(LABEL, "").replace(",", " ").split()
+
+
+def _short(image: str) -> str:
+    return image.rpartition(":")[2][:_DIGEST_CHARS]

@@ -1,0 +1,149 @@
+"""Predicts what stays unavailable for as long as a node is down. Pure.
+
+Whatever the swarm restarts on another node, at the same address and with its data, isn't listed.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from funker.backends.models import EVERYTHING
+from funker.backends.swarm.engine.objects import MountSpec, Node, Service, Task
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.node_images import has_image
+from funker.backends.swarm.services.placement import (
+    eligible_nodes,
+    matching_nodes,
+    node_state,
+)
+from funker.backends.swarm.services.service_reader import container_of, is_function, variables_of
+from funker.backends.swarm.services.tasks import is_wanted, state_of
+from funker.spec.attachments import is_shared_volume
+
+#: The components that run on every node, and serve only that node.
+_NODE_AGENTS = ("anchor", "registry-door")
+_COMPONENT_NAMES = {"caddy": "Caddy", "jobs": "the job service"}
+
+
+def single_points_of_failure(
+    nodes: Sequence[Node], services: Iterable[Service], tasks: Iterable[Task]
+) -> dict[str, tuple[str, ...]]:
+    """Return what the loss of each node would take down, by node ID."""
+    if len(nodes) == 1:
+        return {nodes[0]["ID"]: (EVERYTHING,)}
+    tasks_by_service: defaultdict[str, list[Task]] = defaultdict(list)
+    for task in tasks:
+        tasks_by_service[task["ServiceID"]].append(task)
+    placed = [
+        _PlacedService(service, tasks_by_service[service["ID"]], nodes)
+        for service in sorted(services, key=lambda service: service["Spec"]["Name"])
+    ]
+    controller = {each.component: each for each in placed if each.component}
+    functions = [each for each in placed if each.is_function_or_adopted]
+    registry = controller.get("registry")
+    losses = {}
+    for node in nodes:
+        node_id = node["ID"]
+        losses[node_id] = (
+            *(["the swarm's quorum"] if _breaks_quorum(node, nodes) else []),
+            *(loss for each in controller.values() for loss in _component_losses(each, node_id)),
+            *(
+                loss
+                for function in functions
+                for loss in _function_losses(function, node_id, registry)
+            ),
+        )
+    return losses
+
+
+class _PlacedService:
+    """A service, with the IDs of the nodes that it runs on and may move to."""
+
+    def __init__(self, service: Service, tasks: Sequence[Task], nodes: Sequence[Node]) -> None:
+        template = service["Spec"]["TaskTemplate"]
+        self.service = service
+        self.name = service["Spec"]["Name"]
+        self.image = container_of(service)["Image"]
+        self.component = components.component_of(service)
+        self.is_function_or_adopted = is_function(service) or components.is_adopted_service(service)
+        up = {node["ID"] for node in nodes if node_state(node) != "down"}
+        running = [
+            task
+            for task in tasks
+            if is_wanted(task) and state_of(task) == "running" and task.get("NodeID") in up
+        ]
+        self.running_on = {task["NodeID"] for task in running}
+        self.eligible = {node["ID"] for node in eligible_nodes(template, nodes)}
+        #: The nodes that are known to have the image.
+        self.with_image = {node["ID"] for node in nodes if has_image(node, self.image)} | {
+            task["NodeID"]
+            for task in running
+            if task["Spec"]["ContainerSpec"]["Image"] == self.image
+        }
+        #: The nodes with its data. For a sleeping service, the node on which it ran last.
+        self.homes = self.running_on or _last_node(tasks)
+        if not self.homes and len(matching := matching_nodes(template, nodes)) == 1:
+            self.homes = {matching[0]["ID"]}
+
+    def is_confined_to(self, node_id: str) -> bool:
+        return self.eligible | self.running_on == {node_id}
+
+
+def _last_node(tasks: Iterable[Task]) -> set[str]:
+    started = [task for task in tasks if _has_started(task)]
+    newest = max(started, key=lambda task: task["CreatedAt"], default=None)
+    return {newest["NodeID"]} if newest else set()
+
+
+def _has_started(task: Task) -> bool:
+    return bool((task["Status"].get("ContainerStatus") or {}).get("ContainerID"))
+
+
+def _breaks_quorum(node: Node, nodes: Sequence[Node]) -> bool:
+    managers = [each for each in nodes if each.get("ManagerStatus")]
+    reachable = [
+        each for each in managers if each["ManagerStatus"].get("Reachability") == "reachable"
+    ]
+    return node in reachable and len(reachable) - 1 <= len(managers) // 2
+
+
+def _component_losses(placed: _PlacedService, node_id: str) -> Iterator[str]:
+    component = placed.component
+    name = _COMPONENT_NAMES.get(component, f"the {component}")
+    is_only_home = placed.homes == {node_id}
+    if component in _NODE_AGENTS:
+        return
+    if component in ("caddy", "registry"):  # their volumes, and Caddy's address, don't move
+        if is_only_home:
+            yield name
+    elif component == "jobs" and "FUNKER_STORE_FILE" not in variables_of(placed.service["Spec"]):
+        if is_only_home:
+            yield "the job store"
+    elif placed.is_confined_to(node_id):
+        yield name
+    elif is_only_home and components.ports(placed.service):
+        yield f"{name}'s address"
+
+
+def _function_losses(
+    placed: _PlacedService, node_id: str, registry: _PlacedService | None
+) -> Iterator[str]:
+    """`registry` is the built-in one. Other registries are assumed to outlive the node."""
+    is_local = placed.image.startswith("sha256:")
+    if placed.is_confined_to(node_id):
+        yield f"the image of {placed.name}" if is_local else f"the only node for {placed.name}"
+    elif registry and placed.image.startswith(f"{components.BUILTIN_REGISTRY}/"):
+        copies = placed.with_image & (placed.eligible | placed.running_on)
+        if copies | registry.running_on == {node_id}:
+            yield f"the image of {placed.name}"
+    if node_id in placed.homes:
+        for mount in container_of(placed.service).get("Mounts") or ():
+            if _is_node_local_volume(mount):
+                yield f"the volume {mount['Source']} of {placed.name}"
+
+
+def _is_node_local_volume(mount: MountSpec) -> bool:
+    driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
+    is_shared = is_shared_volume(driver.get("Name", ""), driver.get("Options") or {})
+    return mount.get("Type") == "volume" and bool(mount.get("Source")) and not is_shared

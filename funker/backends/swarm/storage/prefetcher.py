@@ -1,0 +1,118 @@
+"""Pulls the images of functions on the nodes that may run them and don't have them.
+
+These are nodes that have joined or returned since the deploy, were too slow for it, or have lost an
+image. The functions of stack files get their images this way, too.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from funker.backends.swarm import image_distribution
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.services import node_images
+from funker.backends.swarm.services.network import STACK, STACK_LABEL
+from funker.backends.swarm.services.placement import hostname
+from funker.backends.swarm.services.service_reader import container_of
+from funker.backends.swarm.storage import node_jobs
+from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.protocol.status import HealthReport
+
+log = logging.getLogger(__name__)
+
+_INTERVAL_S = 10.0
+#: The delay after a failed pull doubles between these limits.
+FIRST_RETRY_DELAY_S = 15.0
+MAX_RETRY_DELAY_S = 300.0
+#: A node is reported after this many failed pulls of an image. The first pulls on a new node fail
+#: until its proxy to the built-in registry has started.
+REPORTED_FAILURES = 3
+
+
+class _Failures(NamedTuple):
+    """The consecutive failed pulls of one image on one node."""
+
+    hostname: str = ""
+    attempts: int = 0
+    retry_at: float = 0.0
+
+
+class ImagePrefetcher:
+    """Runs in its own thread. Other threads may call `observe` and `health_reports`."""
+
+    def __init__(self, engine: Engine, is_unreachable: Callable[[str], bool]) -> None:
+        """`is_unreachable` returns whether the registry of an image is known to be down."""
+        self._engine = engine
+        self._is_unreachable = is_unreachable
+        self._errors = ErrorLog(engine)
+        self._services: Mapping[str, Service] = {}
+        #: By node ID and image. Replaced as a whole, because other threads read it.
+        self._failures: Mapping[tuple[str, str], _Failures] = {}
+
+    def observe(self, services: Mapping[str, Service]) -> None:
+        self._services = services
+
+    def health_reports(self) -> list[HealthReport]:
+        """Return one report that names all nodes that can't pull."""
+        names = {
+            failures.hostname
+            for failures in self._failures.values()
+            if failures.attempts >= REPORTED_FAILURES
+        }
+        return [HealthReport("pull", why=", ".join(sorted(names)))] if names else []
+
+    def run(self, closing: threading.Event) -> None:
+        while not closing.wait(_INTERVAL_S):
+            with self._errors.attempt("pull the images of functions"):
+                self.prefetch(time.monotonic())
+
+    def prefetch(self, now: float) -> None:
+        """Pull each missing image, unless a retry isn't due yet. Raises Docker's errors."""
+        nodes: list[Node] = self._engine.api.nodes()
+        missing = [
+            (service, node_images.nodes_without_image(service["Spec"]["TaskTemplate"], nodes))
+            for service in self._services.values()
+        ]
+        keys = {_key(node, service) for service, targets in missing for node in targets}
+        self._failures = {key: value for key, value in self._failures.items() if key in keys}
+        for service, targets in missing:
+            due = [node for node in targets if self._failures_of(node, service).retry_at <= now]
+            if due and not self._is_unreachable(container_of(service)["Image"]):
+                self._pull(service, due, now)
+
+    def _pull(self, service: Service, nodes: Sequence[Node], now: float) -> None:
+        result = image_distribution.pull_for_function(
+            self._engine,
+            service["Spec"],
+            nodes,
+            timeout_s=image_distribution.PULL_TIMEOUT_S,
+            labels={STACK_LABEL: STACK, node_jobs.LABEL: "true"},
+        )
+        errors = {**dict.fromkeys(result.unfinished, "it takes too long"), **result.failed}
+        name = service["Spec"]["Name"]
+        for node in nodes:
+            if node["ID"] in result.pulled:
+                log.info("%s has the image of %s", hostname(node), name)
+            elif error := errors.get(node["ID"]):
+                attempts = self._failures_of(node, service).attempts + 1
+                if attempts == REPORTED_FAILURES:
+                    log.warning("%s can't pull the image of %s: %s", hostname(node), name, error)
+                failures = _Failures(hostname(node), attempts, now + retry_delay_s(attempts))
+                self._failures = {**self._failures, _key(node, service): failures}
+
+    def _failures_of(self, node: Node, service: Service) -> _Failures:
+        return self._failures.get(_key(node, service), _Failures())
+
+
+def retry_delay_s(attempts: int) -> float:
+    doublings = min(attempts - 1, 16)  # a larger power could overflow a float
+    return min(FIRST_RETRY_DELAY_S * 2.0**doublings, MAX_RETRY_DELAY_S)
+
+
+def _key(node: Node, service: Service) -> tuple[str, str]:
+    return node["ID"], container_of(service)["Image"]

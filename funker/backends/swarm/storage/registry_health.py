@@ -1,0 +1,104 @@
+"""Detects that the registry of the functions' images is down, whether it is built in or not.
+
+The engine asks the registry for an image that doesn't exist. Any answer shows that the registry is
+up, even a refusal, so the check needs no login and pulls nothing.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from typing import NamedTuple
+
+import docker.errors
+import requests
+
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Node, Service
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import STACK_LABEL
+from funker.backends.swarm.services.placement import hostname, matching_nodes, node_state
+from funker.backends.swarm.services.service_reader import variables_of
+from funker.backends.swarm.services.tasks import is_wanted, state_of
+from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.protocol.status import HealthReport
+
+#: Interval between checks. The engine logs an error for each request.
+_INTERVAL_S = 60.0
+#: The shorter interval while the registry is down, and the delay until the first check.
+_RECHECK_INTERVAL_S = 10.0
+#: Matches the engine's errors for a registry that hasn't answered, or whose proxy has no backend.
+_NO_ANSWER = re.compile(
+    r"dial tcp|connection (refused|reset)|no such host|\bEOF\b|timeout|deadline exceeded"
+    r"|closed idle connection|status\b.*\b50[234]\b",
+    re.IGNORECASE,
+)
+
+
+class _Outage(NamedTuple):
+    registry: str
+    reason: str
+    #: The monotonic time of the first failed check.
+    since: float
+
+
+class RegistryHealth:
+    """Runs in its own thread. Other threads may call `health_reports` and `is_unreachable`."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._errors = ErrorLog(engine)
+        self._outage: _Outage | None = None
+
+    def health_reports(self, now: float) -> list[HealthReport]:
+        if (outage := self._outage) is None:
+            return []
+        return [HealthReport("registry", why=outage.reason, age_s=round(now - outage.since, 1))]
+
+    def is_unreachable(self, image: str) -> bool:
+        """Whether the image is in a registry that was down at the last check."""
+        outage = self._outage
+        return outage is not None and image.startswith(f"{outage.registry}/")
+
+    def run(self, closing: threading.Event) -> None:
+        delay_s = _RECHECK_INTERVAL_S
+        while not closing.wait(delay_s):
+            with self._errors.attempt("check whether the registry is up"):
+                self.check()
+            delay_s = _RECHECK_INTERVAL_S if self._outage else _INTERVAL_S
+
+    def check(self) -> None:
+        """Raises Docker's errors."""
+        services = self._engine.api.services(filters={"label": STACK_LABEL})
+        controller = {components.component_of(service): service for service in services}
+        reconciler = controller.get("reconciler")
+        variables = variables_of(reconciler["Spec"]) if reconciler else {}
+        registry = variables.get("FUNKER_REGISTRY", "").rstrip("/")
+        reason = ""
+        if registry == components.BUILTIN_REGISTRY and "registry" in controller:
+            reason = self._why_not_running(controller["registry"])
+        if registry and not reason and not self._responds(registry):
+            reason = f"{registry} doesn't respond"
+        since = self._outage.since if self._outage else time.monotonic()
+        self._outage = _Outage(registry, reason, since) if reason else None
+
+    def _why_not_running(self, service: Service) -> str:
+        tasks = Services(self._engine).tasks(service)
+        if any(is_wanted(task) and state_of(task) == "running" for task in tasks):
+            return ""
+        nodes: list[Node] = self._engine.api.nodes()
+        homes = matching_nodes(service["Spec"]["TaskTemplate"], nodes)
+        if len(homes) == 1 and (state := node_state(homes[0])) != "ready":
+            return f"its node {hostname(homes[0])} is {'drained' if state == 'drain' else state}"
+        return f"{service['Spec']['Name']} has no running replica"
+
+    def _responds(self, registry: str) -> bool:
+        try:
+            self._engine.api.inspect_distribution(f"{registry}/funker-health-check:none")
+        except docker.errors.APIError as error:
+            return not _NO_ANSWER.search(str(error.explanation).replace(registry, ""))
+        except requests.ReadTimeout:  # the engine waits for the registry without a limit
+            return False
+        return True

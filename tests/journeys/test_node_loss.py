@@ -1,0 +1,291 @@
+"""The checklist for three nodes survives the loss of each, and `funker nodes` predicts the rest."""
+
+import contextlib
+import itertools
+import json
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.faults import ledger
+from tests.journeys.day import symptoms
+from tests.journeys.day.judge import COSTS, judge, judge_jobs
+from tests.journeys.day.ledger import Job, Promise, Trouble
+from tests.journeys.day.users.jobs import NOTE
+from tests.journeys.day.users.workflows import PURCHASE
+from tests.journeys.three_nodes import NODES, three_nodes
+from tests.swarm.conftest import _an_engine_with_a_swarm, engine  # noqa: F401
+from tests.waiting import result_of, until
+
+pytestmark = [pytest.mark.swarm, pytest.mark.release]
+
+#: Seconds from the loss of a node until everything answers again.
+RECOVERY_S = COSTS["node"].seconds
+SCHEDULE_S = 20
+#: Seconds between two requests of the visitor, and two jobs of the submitter.
+VISIT_PAUSE_S = 1.0
+SUBMIT_PAUSE_S = 4.0
+SHOP = """
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = f"{self.headers['X-Forwarded-Proto']}://{self.headers['Host']}".encode()
+        self.send_response(200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+ThreadingHTTPServer(("", 8000), Handler).serve_forever()
+"""
+#: Runs on a schedule without a key, and as a submitted job with one.
+REPORT = """
+import funker
+from notes import begin
+
+def handle(key=""):
+    begin(key or funker.job_id())
+"""
+
+
+class Users:
+    """Sends all requests through HAProxy, and keeps the ledger for the judge."""
+
+    def __init__(self, swarm):
+        self.swarm = swarm
+        self.promises = []
+        self.troubles = []
+        self._numbers = itertools.count()
+
+    def attempt(self, user, act, *, runs=1):
+        """Call `act` with a new promise, and return the promise with its outcome."""
+        promise = Promise(user, f"{user}-{next(self._numbers)}", time.time(), runs)
+        self.promises.append(promise)
+        try:
+            act(promise)
+        except Exception as error:  # noqa: BLE001 - the judge decides whether a fault excuses it
+            promise.symptom = symptoms.of_exception(error)
+            promise.error = f"{type(error).__name__}: {error}"
+        promise.ended = time.time()
+        return promise
+
+    def ask(self, path, body=None, **options):
+        began = time.time()
+        status, text = self.swarm.request(path, body, **options)
+        if status != 200:
+            # HAProxy's own 502 or 503 is its report of a broken connection to a gateway.
+            is_haproxys = text.startswith(("<html><body><h1>502", "<html><body><h1>503"))
+            symptom = symptoms.DISCONNECTED if is_haproxys else symptoms.of_response(status, text)
+            raise symptoms.Failure(symptom, f"{path}: {status}: {text[-500:]}", began)
+        return text
+
+    def jobs(self, do, **fields):
+        return self.ask("/function/funker.jobs", {"do": do, **fields})
+
+    def visit(self):
+        def act(_):
+            assert self.ask("/", host="shop.example.com") == "https://shop.example.com"
+
+        return self.attempt("visitor", act, runs=None)
+
+    def call(self, function):
+        def act(promise):
+            assert self.ask(f"/function/{function}", {"key": promise.key}).strip() == promise.key
+
+        return self.attempt(function, act)
+
+    def submit(self, function):
+        def act(promise):
+            response = self.jobs("submit", function=function, value={"key": promise.key})
+            promise.jobs.append(json.loads(response)["id"])
+
+        return self.attempt(function, act)
+
+    def start_workflow(self):
+        """Return the ID of a workflow that has charged, and waits for an approval."""
+        promise = self.submit("purchase")
+        assert not promise.error
+        (job,) = promise.jobs
+
+        def is_waiting():
+            is_charged = promise.key in self.runs()
+            return is_charged and json.loads(self.jobs("status", id=job))["state"] == "waiting"
+
+        until(is_waiting, "a waiting workflow")
+        return job
+
+    def approver(self, job):
+        """Return a function that approves a workflow and fetches its result. It may be repeated."""
+        approval = Promise("purchase", f"approval-of-{job}", time.time(), jobs=[job])
+        self.promises.append(approval)
+
+        def act(_):
+            self.jobs("answer", id=job, name="approved", value=approval.key)
+            until(lambda: json.loads(self.jobs("status", id=job))["state"] == "done", "the result")
+            assert self.jobs("result", id=job).strip() == approval.key
+
+        return lambda: self.attempt("approver", act, runs=None)
+
+    def runs(self):
+        return {run.key: run for run in ledger.read(self.swarm.ledger).started}
+
+    @contextlib.contextmanager
+    def background_load(self):
+        stopping = threading.Event()
+
+        def repeat(act, pause_s):
+            while not stopping.wait(pause_s):
+                act()
+
+        with ThreadPoolExecutor() as threads:
+            threads.submit(repeat, self.visit, VISIT_PAUSE_S)
+            threads.submit(repeat, lambda: self.submit("report"), SUBMIT_PAUSE_S)
+            try:
+                yield
+            finally:
+                stopping.set()
+
+
+@pytest.fixture
+def swarm(engine, tmp_path):  # noqa: F811
+    with three_nodes(engine, tmp_path) as swarm:
+        yield swarm
+
+
+def test_each_node_is_lost_in_turn(swarm):
+    deploy_everything(swarm)
+    users = Users(swarm)
+    until(lambda: not users.visit().error, "the app behind HAProxy")
+    users.promises.clear()
+    first_due = (time.time() // SCHEDULE_S + 1) * SCHEDULE_S
+
+    with users.background_load():
+        for node in NODES:
+            lose(swarm, users, node)
+
+    last_due = time.time() // SCHEDULE_S * SCHEDULE_S
+    times = range(int(first_due), int(last_due) + 1, SCHEDULE_S)
+    with contextlib.suppress(AssertionError):  # the assertion below shows what is missing
+        until(lambda: not any(fault.kind == "lost" for fault in faults(swarm, users, times)))
+    assert [fault.says for fault in faults(swarm, users, times)] == []
+
+
+def deploy_everything(swarm):
+    functions = {
+        "sleeper": (NOTE, "--min", "0", "--max", "1", "--idle", "5s"),
+        "purchase": (PURCHASE, "--max", "1"),
+        "report": (
+            *(REPORT, "--max", "1"),
+            *("--schedule", f"@every {SCHEDULE_S}s", "--schedule-missed", "all"),
+        ),
+        "archive": (
+            *(NOTE, "--max", "1", "--mount", "source=papers,target=/papers"),
+            *("--constraint", "node.hostname==node2"),
+        ),
+    }
+    for name, arguments in functions.items():
+        deployed = swarm.deploy(name, *arguments)
+        assert deployed.code == 0, deployed
+    shop = swarm.directory / "shop"
+    shop.mkdir()
+    (shop / "server.py").write_text(SHOP)
+    web = ("--command", "python3 server.py", "--port", "8000", "--http-host", "shop.example.com")
+    swarm.funker.ok("deploy", shop, *web, "--public", "--replicas", "1")
+    for name in ("sleeper", "purchase", "report", "shop"):
+        assert swarm.nodes_with_image(name) == {*NODES}, name
+    words = ("--call", "*,funker.jobs", "--token", "--key-file", "/dev/null")
+    swarm.token = swarm.funker.ok("keys", "create", "users", *words).stdout.strip()
+
+
+def lose(swarm, users, node):
+    until(lambda: is_settled(swarm), "two gateways, and a sleeping function", within=180)
+    approve = users.approver(users.start_workflow())
+    assert not users.call("archive").error
+    reports = swarm.nodes()
+    assert {name: report["takes_down"] for name, report in reports.items()} == {
+        "node1": ["the registry"],
+        "node2": ["the only node for archive", "the volume papers of archive"],
+        "node3": [],
+    }
+    assert [report["lacks"] for report in reports.values()] == [[], [], []]
+    predicted = reports[node]["takes_down"]
+
+    trouble = Trouble("node", node, time.time())
+    users.troubles.append(trouble)
+    with swarm.without(node):
+        checks = {
+            "the app": users.visit,
+            "the sleeping function": lambda: users.call("sleeper"),
+            "the workflow": approve,
+        }
+        if "the only node for archive" not in predicted:
+            checks["the function with a volume"] = lambda: users.call("archive")
+
+        conditions = {name: lambda act=act: not act().error for name, act in checks.items()}
+        due = trouble.began + SCHEDULE_S
+        conditions["the schedule"] = lambda: has_scheduled_run(users, due)
+
+        def recover(name):
+            remaining_s = trouble.began + RECOVERY_S - time.time()
+            result_of(lambda: until(conditions[name], name, within=remaining_s), within=remaining_s)
+            print(f"without {node}, {name} works after {time.time() - trouble.began:.0f} s")
+
+        print(f"{node} ran {reports[node]['functions']} and {reports[node]['controller']}")
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(recover, conditions))
+
+        listing = until(lambda: listing_with(swarm, f"the node {node} is down"), "the lost node")
+        if "the registry" in predicted:
+            reason = f"can't be pushed or pulled: its node {node} is down"
+            until(lambda: listing_with(swarm, reason), "the lost registry")
+        else:
+            assert "the registry is down" not in listing.stderr
+        is_running = any("archive" in report["functions"] for report in swarm.nodes().values())
+        assert is_running == ("the only node for archive" not in predicted)
+    trouble.ended = time.time()
+
+
+def is_settled(swarm):
+    listed = swarm.funker("nodes", "--json")
+    if listed.code:  # a manager that returns may force an election
+        return False
+    components = [name for report in listed.json for name in report["controller"]]
+    functions = {name for report in listed.json for name in report["functions"]}
+    counts = [components.count(name) for name in ("gateway", "router", "anchor", "registry")]
+    return counts == [2, 2, 3, 1] and functions == {"archive", "purchase", "report", "shop"}
+
+
+def has_scheduled_run(users, since):
+    return any("-" not in key and run.at > since for key, run in users.runs().items())
+
+
+def listing_with(swarm, warning):
+    listing = swarm.funker("ls")
+    return listing if warning in listing.stderr else None
+
+
+def faults(swarm, users, times):
+    """Return the broken promises. Each of the schedule's `times` has to have one job and run."""
+    runs = ledger.read(swarm.ledger).started
+    jobs = [
+        Job.from_json(job)
+        for state in ("waiting", "running", "done", "lost", "dead")
+        for job in swarm.funker.ok("jobs", "ls", "--state", state, "-n", "1000", "--json").json
+    ]
+    due_times = {
+        job.id: int(job.source.rpartition("@")[2])
+        for job in jobs
+        if job.source.startswith("schedule:")
+    }
+    scheduled = [Promise("schedule", f"schedule-{due}", due, due=due) for due in times]
+    judged_runs = [
+        ledger.Started(key=f"schedule-{due_times[run.key]}", run=run.run, at=run.at, node=run.node)
+        if run.key in due_times
+        else run
+        for run in runs
+        if run.key not in due_times or due_times[run.key] in times
+    ]
+    promises = [*users.promises, *scheduled]
+    return [*judge(promises, judged_runs, users.troubles, jobs), *judge_jobs(jobs, users.troubles)]

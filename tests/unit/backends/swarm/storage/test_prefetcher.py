@@ -1,0 +1,70 @@
+"""The reconciler pulls missing images, and retries with a backoff."""
+
+import contextlib
+
+import pytest
+
+from funker.backends.swarm.services import node_images
+from funker.backends.swarm.storage.prefetcher import ImagePrefetcher, retry_delay_s
+from funker.protocol.status import HealthReport
+from tests.unit.backends.swarm.pretend_swarm import PretendSwarm
+
+IMAGE = "registry.example/add@sha256:" + "a" * 64
+ADD = {"Spec": {"Name": "add", "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}}}}
+
+
+@pytest.fixture
+def swarm():
+    with contextlib.closing(PretendSwarm()) as swarm:
+        yield swarm
+
+
+def prefetcher_of(swarm, *, is_registry_down=False):
+    prefetcher = ImagePrefetcher(swarm.engine, lambda _: is_registry_down)
+    prefetcher.observe({"add": ADD})
+    return prefetcher
+
+
+def pulls(swarm):
+    return sum(isinstance(change, dict) for change in swarm.changes)
+
+
+def test_an_image_is_pulled_once(swarm):
+    prefetcher = prefetcher_of(swarm)
+    prefetcher.prefetch(0)
+    prefetcher.prefetch(1000)
+    assert [node_images.has_image(node, IMAGE) for node in swarm.nodes] == [True, True]
+    assert (pulls(swarm), swarm.services) == (1, {})
+
+
+def test_an_image_is_pulled_again_on_a_node_that_has_lost_it(swarm):
+    prefetcher = prefetcher_of(swarm)
+    prefetcher.prefetch(0)
+    node_images.keep_only(swarm.engine, swarm.nodes[1], [])
+    prefetcher.prefetch(1)
+    assert swarm.changes[2]["TaskTemplate"]["Placement"] == {"Constraints": ["node.id!=node-1"]}
+    assert node_images.has_image(swarm.nodes[1], IMAGE)
+
+
+def test_a_node_is_reported_after_three_failed_pulls_and_until_one_succeeds(swarm):
+    swarm.troubles = {"node-2": ("rejected", "No such image: add")}
+    prefetcher = prefetcher_of(swarm)
+    for now in (0, 14, 15, 44):
+        prefetcher.prefetch(now)
+    assert (pulls(swarm), prefetcher.health_reports()) == (2, [])
+    prefetcher.prefetch(45)
+    assert prefetcher.health_reports() == [HealthReport("pull", why="two")]
+
+    swarm.troubles = {}
+    prefetcher.prefetch(105)
+    prefetcher.prefetch(106)
+    assert prefetcher.health_reports() == []
+
+
+def test_nothing_is_pulled_from_a_registry_that_is_down(swarm):
+    prefetcher_of(swarm, is_registry_down=True).prefetch(0)
+    assert swarm.changes == []
+
+
+def test_the_backoff_has_a_limit():
+    assert [retry_delay_s(attempts) for attempts in (1, 2, 6, 100_000)] == [15, 30, 300, 300]
