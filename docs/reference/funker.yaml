@@ -43,6 +43,8 @@ functions:
 
     # port: 3000                  # for a web server: calls are HTTP requests, and isolation is none
     # health_path: /healthz       # the server is ready once this path returns a status below 400
+    # health_interval: 30s        # keep checking that path, and replace replicas that fail
+    # stop_timeout: 10s           # time from the server's SIGTERM to its kill
     # sticky: true                # a cookie sends each client back to its replica
     # forward_identity: true      # pass on X-Forwarded-User and similar headers of a trusted proxy
 
@@ -74,6 +76,7 @@ functions:
       max_inflight: 100           # maximum number of concurrent calls
       record: true                # store the start of each request and result; they may contain secrets
     max_body: 16m                 # maximum size of a request or response body
+    drain_timeout: 2m             # how long a replica that has to stop waits for its running calls
     max_stream: 15m               # idle timeout for a web server's streaming response
 
     # Schedules and events.

@@ -85,15 +85,21 @@ def apply_all(
         raise
 
 
-def restart_one(restart: Restart) -> None:
-    """Replace a function's replicas, provided that a new one passes the preflight."""
+def restart_one(restart: Restart, only_if: Callable[[], bool] | None) -> bool:
+    """Replace a function's replicas after a preflight, unless `only_if` is false by then.
+
+    Return whether they were replaced.
+    """
     try:
         verify_all([restart])
     except BackendError as error:
         error.add_hint(f"The replicas of {restart.name} weren't replaced.")
         raise
+    if only_if is not None and not only_if():
+        return False
     report_progress(f"{restart.name}: replacing its replicas")
     apply_all([restart])
+    return True
 
 
 @contextlib.contextmanager

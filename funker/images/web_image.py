@@ -243,8 +243,9 @@ def _with_runtime(
         is_built = find_planned(docker, plan)
         if not is_built and has_health_check(image["Config"]):
             report_warning(
-                "the image's HEALTHCHECK is dropped, because the runtime probes the server. To "
-                "choose the path, use --health-path, or FUNKER_HEALTH_PATH in a stack file"
+                "the image's HEALTHCHECK is dropped, because the runtime probes the server. Use "
+                "--health-path and --health-interval, or FUNKER_HEALTH_PATH and "
+                "FUNKER_HEALTH_INTERVAL in a stack file"
             )
         if not (is_built or find_planned(docker, directory)):
             ensure_runtime(docker, runtime, files, base)

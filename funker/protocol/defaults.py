@@ -17,6 +17,15 @@ LOAD_FAILURE_DELAY_S = 5.0
 UPSTREAM_BLOCKED_AFTER_S = 0.2
 #: Default limit on the pause between two chunks of a streamed result (the `max_stream` setting).
 DEFAULT_STREAM_IDLE_TIMEOUT_S = 900.0
+#: Default time from a web server's stop signal to its kill (`stop_timeout`), as in Docker.
+DEFAULT_STOP_TIMEOUT_S = 10.0
+#: The least default for how long a web app's replica drains before it stops (`drain_timeout`).
+DEFAULT_DRAIN_TIMEOUT_S = 120.0
+#: Time that a replica gets for graceful shutdown on top of its call timeout: `OUTCOME_RETENTION_S`
+#: for callers to acknowledge outcomes, and 5 s for everything else.
+STOP_GRACE_S = 45.0
+#: Consecutive failed health checks after which a replica is unhealthy, as in Docker.
+UNHEALTHY_AFTER_FAILURES = 3
 #: Limit on the total duration of a stream. Enforced only by routers and callers.
 MAX_STREAM_DURATION_S = 7 * 86400.0
 #: Maximum length of a line in a function's log. Docker's log drivers split longer lines.
@@ -29,3 +38,8 @@ DEFAULT_SHARED_SLOTS = 100
 CATALOGUE_OVERDUE_S = 5.0
 #: The gateway's port for adopted services, which reverse proxies in the swarm connect to.
 PROXY_PORT = 8082
+
+
+def web_drain_timeout(longest_wait_s: float) -> float:
+    """Return a web app's default `drain_timeout`, given the larger of its explicit timeouts."""
+    return max(DEFAULT_DRAIN_TIMEOUT_S, longest_wait_s + STOP_GRACE_S)

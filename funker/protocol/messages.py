@@ -502,6 +502,21 @@ class Crashed(Message, kind="CRASHED"):
     count: Count = 1
 
 
+class Health(Message, kind="HEALTH"):
+    """A replica's health check has failed, or passes again. Not acknowledged."""
+
+    #: Consecutive failed checks. 0 if the last one has passed.
+    failures: Count = 0
+    #: Why the last check failed, such as "/healthz returns status 500".
+    problem: str = ""
+
+
+class Evict(Message, kind="EVICT"):
+    """From a router to an unhealthy replica: drain and exit, so that a new replica starts."""
+
+    session: Id
+
+
 class Bye(Message, kind="BYE"):
     """The replica is draining and accepts no new calls. Acknowledged with an ACK of its session."""
 

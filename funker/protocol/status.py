@@ -56,6 +56,8 @@ class ReplicaStatus(_NestedStatus):
     state: str = ""
     #: Whether the replica is draining: it gets no new calls, but may still be busy.
     leaving: bool = False
+    #: Why the replica is unhealthy. Empty if it isn't.
+    health_problem: str = ""
     #: The ids of the replica's calls.
     calls: list[str] = field(default_factory=list)
 
@@ -155,6 +157,10 @@ class FunctionStatus:
     failing: str | None = None
     #: Why a running task of an adopted service isn't ready. Empty if all are.
     unready: str = ""
+    #: Number of replicas that keep failing their health check, without the draining ones.
+    unhealthy: int = 0
+    #: Why one of them fails it.
+    health_problem: str = ""
     #: Number of crashes that no call caused.
     crashes: int = 0
     #: The ongoing crash loop, if any.
@@ -225,6 +231,16 @@ class FunctionStatus:
     def saturated(self) -> str:
         """Why required replicas can't start, and what to do about it. Empty if they can."""
         return str((self.scaling or {}).get("saturated") or "")
+
+    @property
+    def serving(self) -> int:
+        """The number of responsive replicas that aren't draining."""
+        return max(self.unhealthy, self.free + self.busy + self.leaving - self.draining)
+
+    @property
+    def is_unhealthy(self) -> bool:
+        """Whether the function has replicas, and all of them are unhealthy."""
+        return 0 < self.unhealthy == self.serving
 
     @property
     def is_asleep(self) -> bool:

@@ -13,7 +13,7 @@ from funker.protocol.key_permissions import Key
 
 #: Seconds for which the key of a removed function is retained. Long enough for its replicas to
 #: drain, unless the function has an unusually long timeout.
-KEY_RETENTION_S = 120.0
+KEY_RETENTION_S = 180.0
 #: Seconds for which a new router is sent the retained keys. Long enough for replicas to reconnect.
 RECONNECT_WINDOW_S = 20.0
 

@@ -43,6 +43,7 @@ from funker.reconciler.expiry import Expiry
 from funker.reconciler.planner import Planner
 from funker.reconciler.rollout.executor import RolloutExecutor
 from funker.reconciler.router_link import Link, RouterSilent, SnapshotRefused, open_link
+from funker.reconciler.unhealthy import UnhealthyRestarts
 from funker.util import process_log
 
 log = logging.getLogger(__name__)
@@ -89,7 +90,9 @@ class Reconciler:
         on_observed: Callable[[Sequence[DeployedFunction]], None] = lambda _: None,
         backup_reports: Callable[[], Sequence[HealthReport]] = lambda: (),
         prometheus_url: str = "",
+        on_unhealthy: Callable[[Sequence[str], float], None] = lambda *_: None,
     ) -> None:
+        self._on_unhealthy = on_unhealthy
         self._prometheus = Prometheus(prometheus_url)
         self._adopted: Sequence[DeployedFunction] = ()
         self._observe_adopted_at = math.inf
@@ -250,6 +253,7 @@ class Reconciler:
             status.get("jobs_age_s")
         )
         commands = [*commands, *self._planner.on_status(status, time.monotonic(), time.time())]
+        self._on_unhealthy(self._planner.unhealthy, time.monotonic())
         if await self._execute(commands) or has_jobs_update:
             await self._send_snapshot()
 
@@ -386,6 +390,7 @@ async def _serve() -> None:
             Expiry(backend).observe,
             backups.start(os.environ, backend),
             os.environ.get("FUNKER_PROMETHEUS", ""),
+            UnhealthyRestarts(backend).observe,
         )
         server = fleet_function.serve(os.environ, api_handler)
     except FunkerError as error:

@@ -88,6 +88,8 @@ class Planner:
         #: The backend's reports on missing images and on the registry's disk.
         self.fleet_reports: Sequence[HealthReport] = ()
         self.backup_reports: Sequence[HealthReport] = ()
+        #: The functions whose replicas are all unhealthy. Empty while the router is silent.
+        self.unhealthy: Sequence[str] = ()
         self._key_grace_period = KeyGracePeriod()
         #: The nodes that are down, each with the time at which that was first observed.
         self._lost_nodes: dict[str, float] = {}
@@ -164,6 +166,7 @@ class Planner:
         """
         router = RouterStatus.from_json(status or {})
         commands = self._check_router_epoch(router.epoch, now)
+        self.unhealthy = [name for name, each in router.functions.items() if each.is_unhealthy]
         for name, function_status in router.functions.items():
             if not function_status.is_asleep:
                 self._activate(name)

@@ -23,8 +23,13 @@ from pydantic import (
     model_validator,
 )
 
-from funker.protocol.call_ledger import OUTCOME_RETENTION_S
-from funker.protocol.defaults import DEFAULT_HANDLER_TIMEOUT_S, MAX_SLOTS
+from funker.protocol.defaults import (
+    DEFAULT_HANDLER_TIMEOUT_S,
+    DEFAULT_STOP_TIMEOUT_S,
+    MAX_SLOTS,
+    STOP_GRACE_S,
+    web_drain_timeout,
+)
 from funker.protocol.key_permissions import DEFAULT_CALL_GRANTS
 from funker.spec.attachments import Config, Mount, Network, Secret, Value
 from funker.spec.parse.build_options import (
@@ -59,14 +64,13 @@ from funker.spec.route import (
 )
 from funker.spec.settings_table import Isolation, ReplayCheck, Tool, UpdateOrder
 
-#: Time that a replica gets for graceful shutdown on top of its call timeout: `OUTCOME_RETENTION_S`
-#: for callers to acknowledge outcomes, and 5 s for everything else.
-STOP_GRACE_S = OUTCOME_RETENTION_S + 5
 #: Default limit on processes and threads per replica container. It is high enough for libraries
 #: that start a thread per CPU in every slot, and far below the limit of the machine.
 DEFAULT_PIDS_LIMIT = 4096
-#: Upper bound for `timeout` and `max_stream`, because every update waits for old replicas to drain.
+#: Upper bound for the timeouts, because every update waits for old replicas to drain and stop.
 MAX_TIMEOUT_S = 86_400.0
+#: Lower bound for `health_interval`. A check may query a database and write a log line.
+MIN_HEALTH_INTERVAL_S = 0.1
 #: Default watch period: the time after a deploy in which a crash loop triggers a rollback.
 DEFAULT_WATCH_S = 300.0
 
@@ -85,6 +89,9 @@ _OPTIONAL_FIELDS = (
     "keep_prefix",
     "sticky",
     "forward_identity",
+    "health_interval",
+    "drain_timeout",
+    "stop_timeout",
 )
 _is_health_path = re.compile(r"[-\w.]*(:\d+)?/[!-~]*", re.ASCII).fullmatch
 
@@ -130,8 +137,15 @@ class FunctionSettings(Value):
         default=DEFAULT_HANDLER_TIMEOUT_S, gt=0, le=MAX_TIMEOUT_S
     )
     #: Idle timeout of a web server's streaming response, in seconds. If None, it is 15 minutes, but
-    #: a draining replica only waits for `timeout`.
+    #: a draining replica doesn't wait that long.
     max_stream: Duration = Field(default=None, gt=0, le=MAX_TIMEOUT_S)
+    #: How long a replica that has to stop waits for its calls, in seconds. If None, see
+    #: `stop_grace`.
+    drain_timeout: Duration = Field(default=None, ge=0, le=MAX_TIMEOUT_S)
+    #: Seconds from a web server's stop signal to its kill.
+    stop_timeout: Annotated[float, BeforeValidator(_seconds)] = Field(
+        default=DEFAULT_STOP_TIMEOUT_S, ge=0, le=MAX_TIMEOUT_S
+    )
     #: Number of replicas. With `scale`, only the initial number.
     replicas: int = Field(default=1, ge=0, le=10_000)
     #: Autoscaling policy. None for a fixed number of replicas.
@@ -152,6 +166,8 @@ class FunctionSettings(Value):
     port: int | None = Field(default=None, ge=1, le=65535)
     #: The path of a web server's readiness probe, optionally after a value for the `Host` header.
     health_path: str = ""
+    #: Seconds between two health checks of a ready web server. None for no periodic check.
+    health_interval: Duration = Field(default=None, ge=MIN_HEALTH_INTERVAL_S, le=MAX_TIMEOUT_S)
     #: Whether each call gets a fresh container, a fresh process, or neither.
     isolation: Isolation = "container"
     #: Concurrent calls per replica. If None: one per CPU with isolation `process`, and a default
@@ -232,8 +248,33 @@ class FunctionSettings(Value):
 
     @property
     def stop_grace(self) -> float:
-        """Seconds from SIGTERM to SIGKILL."""
-        return max(self.timeout, self.max_stream or 0) + STOP_GRACE_S
+        """Seconds from a replica's SIGTERM to its SIGKILL: time to drain, and to stop a server."""
+        drain_s = self.max_call_duration
+        if not self.has_long_lived_server:
+            return drain_s + STOP_GRACE_S
+        if self.drain_timeout is None:
+            drain_s = web_drain_timeout(drain_s)
+        return drain_s + self.stop_timeout + STOP_GRACE_S
+
+    @property
+    def min_stop_grace(self) -> float:
+        """The part of `stop_grace` without which an explicit setting isn't honoured."""
+        has_stop_timeout = self.has_long_lived_server and self.stop_timeout > DEFAULT_STOP_TIMEOUT_S
+        return self.stop_grace if has_stop_timeout else self.max_call_duration + STOP_GRACE_S
+
+    @property
+    def max_call_duration(self) -> float:
+        """How long a replica that has to stop must be able to wait for a call, in seconds."""
+        longest_s = max(self.timeout, self.max_stream or 0)
+        return longest_s if self.drain_timeout is None else self.drain_timeout
+
+    @property
+    def is_server(self) -> bool:
+        return self.port is not None or PORT_VARIABLE in self.env
+
+    @property
+    def has_long_lived_server(self) -> bool:
+        return self.is_server and self.isolation == "none"
 
     @property
     def address(self) -> Address | None:
@@ -454,11 +495,19 @@ class FunctionConfig(FunctionSettings):
     @model_validator(mode="after")
     def _check_web_app(self) -> Self:
         # `FunctionSpec` omits these checks, because a stack's service may set its port otherwise.
-        is_server = self.port is not None or PORT_VARIABLE in self.env
-        for field in ("health_path", "sticky", "forward_identity"):
-            if getattr(self, field) and not is_server:
+        given = self.non_defaults()
+        lifecycle = ("health_interval", "stop_timeout")
+        for field in ("health_path", "sticky", "forward_identity", *lifecycle):
+            if field in given and not self.is_server:
                 hint = "Add `--port`, or leave it out."
                 raise SpecError(field.replace("_", "-"), "it only applies to web apps", hint=hint)
+        for field in lifecycle:
+            if field in given and not self.has_long_lived_server:
+                raise SpecError(
+                    field.replace("_", "-"),
+                    f"with isolation `{self.isolation}` a server ends with its only call",
+                    hint="Add `--isolation none`, or leave it out.",
+                )
         is_routed = self.calls.retries or self.calls.idempotent or self.max_calls
         for field in ("sticky", "forward_identity"):
             if getattr(self, field) and (is_routed or self.isolation != "none"):

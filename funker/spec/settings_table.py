@@ -233,6 +233,19 @@ _ROWS = (
         group="HTTP and web apps", metavar="[HOST]/PATH", variable="FUNKER_HEALTH_PATH",
         deployers="set",
         foreign_names="healthcheck health_cmd health_check readiness_probe"),
+    Setting("health_interval", "duration",
+        "Check a web server's health path this often, and replace a replica that fails three "
+        "checks in a row. Default: only at startup.",
+        group="HTTP and web apps", variable="FUNKER_HEALTH_INTERVAL", deployers="set",
+        foreign_names="liveness_probe"),
+    Setting("stop_timeout", "duration",
+        "Time from a web server's SIGTERM to its kill (default: 10s).",
+        group="HTTP and web apps", variable="FUNKER_STOP_TIMEOUT", deployers="set",
+        foreign_names="stop_grace_period kill_timeout termination_grace_period"),
+    Setting("drain_timeout", "duration",
+        "How long a replica that has to stop waits for its running requests. Default: --timeout "
+        "plus 45s, and at least 2m for a web server.",
+        group="HTTP and web apps", variable="FUNKER_DRAIN_TIMEOUT", deployers="set"),
     Setting("isolation", "text",
         "Give each call a fresh container, a fresh process, or neither (default: container). Web "
         "servers keep running: with --port the default is none.",

@@ -55,11 +55,11 @@ class Condition(NamedTuple):
 
     #: One of `LEVELS`.
     level: str
-    #: `start`, `crash`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`, `waiting`,
-    #: `unpushed` (a failed push has pinned it to one node),
-    #: `slow`, `recovering`, `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls),
-    #: `warning` (what limits an adopted service), or for a healthy function without replicas
-    #: `stopped`, `asleep` or `starting`.
+    #: `start`, `crash`, `unhealthy`, `circle` (deadlock), `errors`, `schedule`, `due`, `jobs`,
+    #: `waiting`, `unpushed` (a failed push has pinned it to one node), `slow`, `recovering`,
+    #: `rollback`, `answers` (jobs wait for a signal), `quiet` (no calls), `warning` (what limits an
+    #: adopted service), or for a healthy function without replicas `stopped`, `asleep` or
+    #: `starting`.
     kind: str
     #: The status message.
     says: str
@@ -116,6 +116,7 @@ def diagnose_functions(
         function_conditions = [
             *_check_crash_loop(state),
             *_check_start(state, missing_images.get(name, "")),
+            *_check_health(state),
             *_check_deadlock(name, state),
             *_check_errors(name, state, latency, failing),
             *_check_reports(report for report in reports if report.function == name),
@@ -171,6 +172,15 @@ def _check_start(state: FunctionStatus, place_without_image: str) -> Iterator[Co
         yield Condition("bad", "start", f"{message}. Deploy it again")
     elif reason := start_failure(state):
         yield Condition("bad", "start", f"Can't start: {one_line(reason)}")
+
+
+def _check_health(state: FunctionStatus) -> Iterator[Condition]:
+    problem = one_line(state.health_problem)
+    if state.is_unhealthy:
+        yield Condition("bad", "unhealthy", f"Unhealthy: {problem}")
+    elif state.unhealthy:
+        replicas = f"{state.unhealthy} of {state.serving} replicas"
+        yield Condition("note", "unhealthy", f"{replicas} unhealthy: {problem}")
 
 
 def _check_deadlock(name: str, state: FunctionStatus) -> Iterator[Condition]:

@@ -6,10 +6,12 @@ import contextlib
 import json
 import shutil
 import threading
+import time
 from collections.abc import Iterator
 from typing import Any
 
 from funker.backends.local.backend import Local
+from funker.gateway.proxy.leases import IDLE_TIMEOUT_S
 from tests.command_line import Finished
 from tests.journeys.conftest import Home
 from tests.journeys.hosting import APPS
@@ -56,6 +58,14 @@ class Mirror(Website):
         response = self.ask(method, path, **headers)
         assert response.status == 200, response.body
         return json.loads(response.body)
+
+    def servers(self) -> set[str]:
+        """Return the servers that respond to a few requests, each over a new lease."""
+        servers = set()
+        for _ in range(4):
+            servers.add(self.seen()["server"])
+            time.sleep(2 * IDLE_TIMEOUT_S + 0.1)
+        return servers
 
     def events(self) -> list[str]:
         """Return what the app's processes have done so far, such as `migrate 2` or `serve 2`."""

@@ -17,14 +17,10 @@ def app(home):
     home.funker("rm", "-y", app.name)
 
 
-def servers(app):
-    return {app.seen()["server"] for _ in range(10)}
-
-
 def test_a_restart_replaces_all_replicas_or_none(home, app):
     app.deploy("--public", "--replicas", "2")
     with visitor(app):
-        old = servers(app)
+        old = app.servers()
         (app.data / "broken").touch()
         failed = home.funker("restart", app.name)
         assert (failed.code, "this version can't start" in failed.stderr) == (1, True), failed
@@ -35,7 +31,7 @@ def test_a_restart_replaces_all_replicas_or_none(home, app):
         restarted = home.funker.ok("restart", app.name, app.name)
         assert restarted.stdout == f"{app.name}\n"
         assert "restarted with 2 replicas" in restarted.stderr
-        assert not servers(app) & old
+        assert not app.servers() & old
     assert len(home.backend.versions(app.name)) == 1
     assert "unchanged" in app.deploy("--public", "--replicas", "2").stderr
     assert app.events() == ["serve 1"] * 5  # with the preflight

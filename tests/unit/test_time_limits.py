@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from ruamel.yaml import YAML
 
+from funker.backends import restarts
 from funker.backends.local import forked_module, rollout
 from funker.backends.local.builder import snapshot
 from funker.backends.swarm import fleet
@@ -43,11 +44,13 @@ from funker.router.core.state import liveness, open_calls
 from funker.router.core.stats import health_reports, outbox
 from funker.router.failover import dispatch_log_remote, standby
 from funker.spec import content, parse_duration
-from funker.spec.function import STOP_GRACE_S
+from funker.spec.function import FunctionSettings
+from funker.spec.replica_env import environment
 from funker.telemetry import function_conditions
 from funker_runtime import idle_peers, log, main_loop, replica, router_connection, slot
-from funker_runtime.handlers.web import server_handler
+from funker_runtime.handlers.web import periodic_check, server_handler
 from funker_runtime.isolation import no_isolation, shared_process_starter, worker_events
+from funker_runtime.settings import read_settings
 
 CLONE = Path(__file__).parents[2]
 CADDY = (CLONE / "compose.https.yaml").read_text("utf-8")
@@ -70,6 +73,9 @@ CALLER_CONNECTS = (connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) 
 REPLICA_CONNECTS = (router_connection.RECONNECT_MAX_MS + connection.CONNECT_TIMEOUT_MS) / 1000
 #: Of other programs. Caddy closes idle connections, nginx silent ones, and web servers unused ones.
 CADDY_IDLE, NGINX_SILENT, SERVER_UNUSED = 120, 60, 2
+#: A web app with the defaults, as its backend and its replicas see it.
+DEPLOYED_APP = FunctionSettings(port=80, isolation="none")
+RUNNING_APP = read_settings(environment(DEPLOYED_APP) | {"FUNKER_ROUTER": "direct"})
 #: By how much the clocks of a router and a caller may differ.
 CLOCKS = 1.05
 
@@ -187,13 +193,22 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
     "a replica ends": [
         (server_handler.STOP_GRACE_S, slot.WORKER_EXIT_TIMEOUT_S,
             "a call's own web server may end in order"),
-        (server_handler.LONG_LIVED_STOP_GRACE_S, shared_process_starter.SHUTDOWN_TIMEOUT_S,
+        (RUNNING_APP.stop_timeout, shared_process_starter.shutdown_timeout(RUNNING_APP),
             "so may a lasting web server"),
-        (replica.DRAIN_TIMEOUT_S + main_loop.LINGER_MS / 1000 + worker_events.OUTPUT_TIMEOUT_S,
+        (OUTCOME_RETENTION_S, defaults.STOP_GRACE_S,
+            "a replica holds its last outcome for the usual time"),
+        (RUNNING_APP.drain_timeout + slot.WORKER_EXIT_TIMEOUT_S + OUTCOME_RETENTION_S
+         + RUNNING_APP.stop_timeout, DEPLOYED_APP.stop_grace,
+            "a web server has its stop timeout even after the longest drain"),
+        (replica.ROUTER_WAIT_S + main_loop.LINGER_MS / 1000 + worker_events.OUTPUT_TIMEOUT_S,
             service_reader._DEFAULT_GRACE_PERIOD_S,
             "a replica has left before Docker kills it"),
         (replica.KILLED_EXIT_DELAY_S, defaults.LOAD_FAILURE_DELAY_S,
             "a replica that was killed is replaced sooner than a broken one"),
+    ],
+    "health checks": [
+        (periodic_check.RECOVERY_INTERVAL_S + loop.SNAPSHOT_INTERVAL_S, restarts.PREFLIGHT_STABLE_S,
+            "replicas that recover together with the preflight aren't restarted"),
     ],
     "the controller ends": [
         (router_server.SHUTDOWN_GRACE_S + router_server.LINGER_MS / 1000, killed("router"),
@@ -279,7 +294,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
         (remote._DEPLOY_TIMEOUT_S,
          min(content.UNUSED_GRACE_S, snapshot.UNUSED_SNAPSHOT_TTL_S, unused_images.MIN_AGE_S),
             "so do its files, source and image"),
-        (defaults.DEFAULT_HANDLER_TIMEOUT_S + STOP_GRACE_S, key_grace_period.KEY_RETENTION_S,
+        (DEPLOYED_APP.stop_grace, key_grace_period.KEY_RETENTION_S,
             "old replicas finish their calls with the former key"),
         (heartbeat.MAX_SILENCE_TIMEOUT_S, key_grace_period.RECONNECT_WINDOW_S,
             "they reach a new router with this key"),

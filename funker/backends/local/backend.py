@@ -308,10 +308,10 @@ class Local(StoreBackend, RolloutStore):
         update_record(self._state, self._record(name).spec.name, unpinned)
         notify_agent(self._state)
 
-    def restart(self, name: str) -> int:
+    def restart(self, name: str, *, only_if: Callable[[], bool] | None = None) -> int:
         from funker.backends.local.rollout import restart
 
-        return restart(self._state, self._record(name))
+        return restart(self._state, self._record(name), only_if)
 
     def remove(self, name: str, *, wait: bool = True) -> None:
         from funker.backends.local.rollout import wait_for_removal

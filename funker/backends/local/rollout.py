@@ -6,7 +6,7 @@ The agent starts the new version alongside the old one (see `restart_policy`).
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 
@@ -289,14 +289,18 @@ def wait_for_replicas(state: StateDirectory, record: Record) -> None:
         wait_for_replica(state, name, old_replicas=old_names, timeout_s=_REGISTRATION_TIMEOUT_S)
 
 
-def restart(state: StateDirectory, record: Record) -> int:
+def restart(state: StateDirectory, record: Record, only_if: Callable[[], bool] | None) -> int:
     """See `Backend.restart`."""
     agent_api.send_request(state, "status")
     if not record.spec.replicas:
         return 0
+
+    def is_still_wanted() -> bool:
+        _require_unchanged(state, record)  # a deploy that waits for its replicas would fail
+        return only_if is None or only_if()
+
     change = LocalRestart(state, record)
-    restarts.restart_one(change)
-    return change.after.spec.replicas
+    return change.after.spec.replicas if restarts.restart_one(change, is_still_wanted) else 0
 
 
 def rotate_key(state: StateDirectory, name: str) -> str:

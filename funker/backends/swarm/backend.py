@@ -308,8 +308,8 @@ class Swarm(StoreBackend, RolloutStore):
         with self._engine.errors():
             version_update.scale(self._engine, service, replicas, wait=wait)
 
-    def restart(self, name: str) -> int:
-        return service_change.restart(self._engine, self._services.function(name))
+    def restart(self, name: str, *, only_if: Callable[[], bool] | None = None) -> int:
+        return service_change.restart(self._engine, self._services.function(name), only_if)
 
     def unpin(self, name: str) -> None:
         service = self._services.function(name)

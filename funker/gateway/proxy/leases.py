@@ -27,6 +27,7 @@ from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.errors import (
     CallError,
     FunctionCrashed,
+    FunctionTimeout,
     ProtocolError,
     ReplicaLost,
     Unauthorized,
@@ -220,8 +221,12 @@ class Lease:
         try:
             (await connect(self.address)).transport.close()
         except (OSError, TimeoutError):
-            if self.connection is not None:
-                self.connection.transport.abort()
+            self.abort_connection()
+
+    def abort_connection(self) -> None:
+        """Abort the connection, which fails the request that uses it."""
+        if self.connection is not None:
+            self.connection.transport.abort()
 
     def drop_connection(self, *, is_idle: bool = True) -> None:
         """Close the upstream connection: gracefully if it is idle, otherwise by aborting it."""
@@ -350,6 +355,8 @@ class LeasePool:
         if error is None:
             return
         if was_granted:
+            if error.code == FunctionTimeout.code:  # the replica's drain timeout has passed
+                lease.abort_connection()
             await lease.abort_if_unreachable()
             return
         if error.code in REPLICA_LOST_CODES:
@@ -396,8 +403,7 @@ class LeasePool:
             )
             if reply.get("code") == Unauthorized.code:
                 for lease in [*self.active]:
-                    if lease.connection is not None:
-                        lease.connection.transport.abort()
+                    lease.abort_connection()
         await asyncio.sleep(MAX_LEASE_AGE_S)
 
 

@@ -16,6 +16,7 @@ recovery    locates calls that a previous router may have dispatched
 takeover    decides when a standby router takes over
 leases      replica slots that gateways use to proxy requests to web servers
 call_leases lets gateways send quick calls straight to replicas
+health      takes unhealthy replicas out of the rotation, and has them replaced
 adopted     stand-ins for the tasks of adopted services, and the routes that Traefik has loaded
 long_polls  queries that wait for the next change
 fast_codec  fast paths for the headers of the most frequent messages

@@ -151,7 +151,7 @@ def _select_replicas(pool: FunctionPool, id: str, now: float) -> list[Replica]:
         for replica in pool.replicas.values()
         if replica.ready.call_leases
         and replica.accepted
-        and not (replica.draining or replica.is_suspect(now))
+        and not (replica.draining or replica.is_ejected or replica.is_suspect(now))
     ]
     usable.sort(key=lambda replica: blake2b(replica.peer + id.encode()).digest())
     return usable[:MAX_REPLICAS_PER_LEASE]

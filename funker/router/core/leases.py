@@ -124,7 +124,7 @@ class Leases:
 
 
 def recall_leases(replica: Replica) -> Iterator[Action]:
-    """Request that gateways release their leases on a draining replica."""
+    """Request that gateways release their leases on a draining or ejected replica."""
     for call in replica.calls.values():
         if call.message.visit:
             yield Send(call.caller.peer, Cancel(id=call.id))

@@ -22,6 +22,7 @@ from funker.protocol.messages import (
     Crashed,
     Error,
     Failed,
+    Health,
     Message,
     More,
     Output,
@@ -63,6 +64,7 @@ from funker.router.core.functions.access import STAND_IN_KEY, Access
 from funker.router.core.functions.catalogue import Catalogue, CatalogueChanges, NameResolver
 from funker.router.core.functions.function_lookup import FunctionLookup
 from funker.router.core.functions.grants import Grants
+from funker.router.core.health import HealthPolicy
 from funker.router.core.leases import Leases, recall_leases
 from funker.router.core.long_polls import LongPolls
 from funker.router.core.recovery import Recovery
@@ -138,6 +140,7 @@ class Router:
             grants=self.grants,
             max_body=limits.body,
         )
+        self._health = HealthPolicy(self._replicas)
         self._stand_ins = StandIns(self._replicas)
         #: When the routes of adopted services stop counting as current.
         self._routes_expire_at = now + UNCONFIRMED_ROUTES_TIMEOUT_S
@@ -352,6 +355,9 @@ class Router:
                 self._on_failed(peer, message, now)
             case Crashed():
                 self._on_crashed(peer, message, now)
+            case Health() if (replica := self._replicas.get(peer)) is not None:
+                self._calls.actions += self._health.on_report(replica, message, now)
+                self.long_polls.changed("status", replica.function)
             case Cancel(id=id):
                 self._calls.on_cancel(peer, id, now)
             case Withdraw(id=id):
@@ -598,6 +604,7 @@ class Router:
                         self._calls.abandon(call, now)
             elif caller.calls and caller.is_ping_due(now):
                 self._send(caller.peer, Ping(number=0))
+        self._calls.actions += self._health.on_sweep(now)
         self._calls.fail_blocked_calls(now)
         self._calls.actions += self._call_leases.recall_invalid(now)
         if self._names.is_overdue(now):

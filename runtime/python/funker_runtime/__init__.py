@@ -162,7 +162,7 @@ def _serve(loader: worker.Loader, default_name: str) -> NoReturn:
 
         forked = worker.fork(
             lambda main_link: shared_process_starter.main(
-                main_link, lambda link: concurrent_calls.main(link, loader, settings)
+                main_link, lambda link: concurrent_calls.main(link, loader, settings), settings
             )
         )
     else:

@@ -149,6 +149,13 @@ class SharedProcessCrashed(Event):
     count: int
 
 
+class HealthChecked(Event):
+    """A web server has failed this many health checks in a row. 0 means that it has passed."""
+
+    failures: int
+    problem: str = ""
+
+
 class Terminate(Event):
     """SIGTERM or SIGINT. With `orphaned`, the parent is gone instead, so no SIGKILL will follow."""
 

@@ -27,9 +27,12 @@ Invariants:
   router sees errors, streams, and calls that take long, such as those in a deadlock.
 - A process that exits while it waits for a call has crashed. The replica logs the crash and reports
   it to the router before any BYE.
-- Shutdown is graceful: SIGTERM never interrupts a call, and DRAINING begins only when no running
-  calls or held outcomes are left. If no router is connected then, the replica waits a while for the
-  next one and reports its calls. That proves that the previous router's other calls never ran here.
+- The replica reports failed health checks, but only the router decides what follows. Its EVICT has
+  the effect of SIGTERM.
+- Shutdown is graceful: SIGTERM interrupts no call before the drain timeout, and DRAINING begins
+  only when no running calls or held outcomes are left. If no router is connected then, the replica
+  waits a while for the next one and reports its calls. That proves that the previous router's other
+  calls never ran here.
 - A lease has no time limit, and the message that ends it may be lost. The replica therefore keeps
   reminding the router and the gateway of each lease. After SIGTERM, the replica ends its leases
   itself if no router is left to do so.
@@ -42,7 +45,11 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S, CallLedger, Identity, Verdict
-from funker.protocol.defaults import DEFAULT_SHARED_SLOTS, LOAD_FAILURE_DELAY_S
+from funker.protocol.defaults import (
+    DEFAULT_SHARED_SLOTS,
+    LOAD_FAILURE_DELAY_S,
+    UNHEALTHY_AFTER_FAILURES,
+)
 from funker.protocol.grants.limits import HANDOVER_AFTER_S, MAX_GRANTED_BODY_BYTES
 from funker.protocol.heartbeat import ACCEPT_DELAY_S, NEVER, RouterHeartbeat
 from funker.protocol.messages import (
@@ -52,6 +59,8 @@ from funker.protocol.messages import (
     Cancel,
     Crashed,
     Error,
+    Evict,
+    Health,
     Lease,
     Message,
     More,
@@ -72,6 +81,7 @@ from funker_runtime.events import (
     Exit,
     ExtendWindow,
     FeedBody,
+    HealthChecked,
     Kill,
     Loaded,
     LoadFailed,
@@ -116,7 +126,7 @@ HEALTH_CHECK_MIN_LOAD_S = 1.0
 #: How long to wait after SIGTERM for a router that relies on this replica. By default the engine
 #: kills the container after 10 s. An orphaned replica won't be killed, so it waits as long as it
 #: would hold an outcome, which covers the time in which a router may query it.
-DRAIN_TIMEOUT_S = 8.0
+ROUTER_WAIT_S = 8.0
 #: Maximum running calls plus unacknowledged outcomes. Raised to twice the slots if that is more.
 MAX_HELD_CALLS = 256
 #: Maximum number of prefetched calls.
@@ -185,6 +195,7 @@ class Replica:
         self._ready_at = 0.0
         #: How a process last crashed after it became ready, or "". Read by preflight checks.
         self.crash = ""
+        self._health = Health()
         slots = settings.slots or DEFAULT_SHARED_SLOTS
         self._slots = [Slot(number, once=self._once, now=now) for number in range(slots)]
         # Running calls and calls with a held outcome, by id. In a closed replica, the last call
@@ -203,8 +214,10 @@ class Replica:
         self._closed = False
         # Whether it was closed by SIGTERM.
         self._terminating = False
+        # When to stop the calls that still run after SIGTERM.
+        self._drain_deadline = NEVER
         # How long to wait for a router while draining.
-        self._drain_timeout_s = DRAIN_TIMEOUT_S
+        self._router_wait_s = ROUTER_WAIT_S
         # When a draining replica exits at the latest.
         self._exit_deadline = 0.0
 
@@ -260,12 +273,14 @@ class Replica:
                 self._on_pool_died(event, now)
             case SharedProcessCrashed(how, uptime_s, count):
                 self._report_crash(how, uptime_s, count)
+            case HealthChecked(failures, problem):
+                self._on_health_checked(Health(failures=failures, problem=problem))
             case PoolDied():
                 if event.is_crash:
                     self._on_idle_death(event, now - self._ready_at)
                 self._on_pool_died(_death_before_call(event), now)
             case Terminate(orphaned):
-                self._drain_timeout_s = OUTCOME_RETENTION_S if orphaned else DRAIN_TIMEOUT_S
+                self._router_wait_s = OUTCOME_RETENTION_S if orphaned else ROUTER_WAIT_S
                 self._on_terminate(now)
             case Tick():
                 # Timers run only on a Tick, not after other events: a worker that looks overdue may
@@ -304,7 +319,7 @@ class Replica:
             case State.DRAINING:
                 return min(self._peers.due(), self._exit_deadline)
             case _:
-                return self._next_timer_at
+                return min(self._next_timer_at, self._drain_deadline)
 
     def _schedule(self, changed: Run | Slot) -> None:
         """Schedule the next timer of a call or slot. Call this after every change to either."""
@@ -346,6 +361,9 @@ class Replica:
                 self._send(peer, self._pong(number))
             case Lease() if peer == ROUTER and self._grants_leases and self._accepts_calls():
                 self._on_lease(message, now)
+            case Evict(session=self._identity.session) if peer == ROUTER and not self._closed:
+                self._actions.append(WriteLog("stopping this unhealthy replica, to replace it"))
+                self._on_terminate(now)
             case Cancel(id=id):
                 self._leases.revoke(id)
                 run = self._runs.get(id)
@@ -742,6 +760,18 @@ class Replica:
             )
             self._send(ROUTER, crashed)
 
+    def _on_health_checked(self, health: Health) -> None:
+        if self._stage is not State.IDLE or self._closed or health == self._health:
+            return
+        if health.failures == UNHEALTHY_AFTER_FAILURES:
+            text = f"unhealthy: {health.problem}, in {health.failures} health checks in a row"
+            self._actions.append(WriteLog(text))
+        elif not health.failures and self._health.failures >= UNHEALTHY_AFTER_FAILURES:
+            self._actions.append(WriteLog("the health check passes again"))
+        self._health = health
+        if self._router.is_up:
+            self._send(ROUTER, health)
+
     def _finish(self, run: Run, outcome: Result | Error, now: float) -> None:
         if isinstance(outcome, Error):
             outcome = self._ledger.with_identity(outcome.replace(id=run.call.id))
@@ -794,6 +824,7 @@ class Replica:
             self._reject_call(run, now)
 
     def _on_terminate(self, now: float) -> None:
+        self._drain_deadline = min(self._drain_deadline, now + self._settings.drain_timeout)
         match self._stage:
             case State.BOOT:
                 self._exit(0)
@@ -841,7 +872,7 @@ class Replica:
     def _start_draining(self, now: float) -> None:
         self._stage = State.DRAINING
         self._exit_deadline = now + (
-            self._drain_timeout_s if self._is_awaited(now) else WORKER_EXIT_TIMEOUT_S
+            self._router_wait_s if self._is_awaited(now) else WORKER_EXIT_TIMEOUT_S
         )
         for slot in self._slots:
             self._actions += slot.release()
@@ -861,6 +892,8 @@ class Replica:
         self._actions += self._peers.send_bye(self._identity.bye(self._runs), now)
 
     def _on_tick(self, now: float) -> None:
+        if self._stage is State.IDLE and now >= self._drain_deadline:
+            self._on_drain_timeout(now)
         if self._stage is State.IDLE:
             if now >= self._next_timer_at:
                 for run in list(self._runs.values()):
@@ -883,6 +916,20 @@ class Replica:
             self._actions.append(Reconnect())
         elif self._router.is_ping_due(now):
             self._send(ROUTER, self._router.ping(now))
+
+    def _on_drain_timeout(self, now: float) -> None:
+        """Stop the remaining calls, so that the server's stop timeout fits before SIGKILL."""
+        self._drain_deadline = NEVER
+        remaining = [run for run in self._runs.values() if run.is_undecided]
+        if not remaining:
+            return
+        reason = f"the replica's drain timeout of {self._settings.drain_timeout:g} s has passed"
+        hint = "`--drain-timeout` gives running requests more time"
+        self._actions.append(WriteLog(f"{reason}: stopping {len(remaining)} of its calls. {hint}."))
+        for run in remaining:
+            # A gateway keeps the connection of a lost lease for as long as the server is reachable.
+            code = "function_timeout" if run.call.visit else "replica_lost"
+            self._stop_call(run, Error(code=code, message=reason, hint=hint), now)
 
     def _run_timers(self, run: Run, now: float) -> None:
         if now < run.due() or run.call.id not in self._runs:  # rejected along with another call
@@ -958,6 +1005,8 @@ class Replica:
             parts=True,
         )
         self._send(ROUTER, ready)
+        if self._health.failures:
+            self._send(ROUTER, self._health)
         for run in held:
             run.accept_at = NEVER
         if self._closed:  # without this BYE, the router would dispatch calls to the replica

@@ -9,6 +9,11 @@ FUNKER_CONTENT_TYPE  the content type of a program's output (guessed)
 FUNKER_SERVER_PORT  the program is an HTTP server on this port, and gets calls as requests
 FUNKER_HEALTH_PATH  the path that must return a status below 400 before the server gets requests,
                   as `/PATH` or `HOST/PATH` (`/_/health`, with any status below 500)
+FUNKER_HEALTH_INTERVAL  with `none`: how often the server's health path is checked once it is ready
+                  (never)
+FUNKER_STOP_TIMEOUT  with `none`: the time from the server's stop signal to its kill (10s)
+FUNKER_DRAIN_TIMEOUT  how long running calls may go on after SIGTERM (until SIGKILL; with `none` and
+                  a server: FUNKER_TIMEOUT or FUNKER_MAX_STREAM plus 45s, and at least 2m)
 FUNKER_JAVASCRIPT  the Node.js executable that runs a JavaScript handler
 FUNKER_TIMEOUT    how long a call may run: 500ms, 30s, 5m, 1h (60s)
 FUNKER_MAX_STREAM  how long a web server may pause in the middle of a response (15m)
@@ -52,8 +57,10 @@ from funker.protocol.call_ledger import Identity
 from funker.protocol.defaults import (
     DEFAULT_HANDLER_TIMEOUT_S,
     DEFAULT_LOAD_TIMEOUT_S,
+    DEFAULT_STOP_TIMEOUT_S,
     DEFAULT_STREAM_IDLE_TIMEOUT_S,
     MAX_SLOTS,
+    web_drain_timeout,
 )
 from funker.protocol.errors import FunkerError
 from funker.protocol.http_tokens import credential, http_token
@@ -100,6 +107,14 @@ class Settings(NamedTuple):
     server_port: int = 0
     #: The server's readiness probe as `[HOST]/PATH`. Empty for the default.
     health_path: str = ""
+    #: Seconds between two health checks of a ready server. 0 for none.
+    health_interval: float = 0.0
+    stop_timeout: float = DEFAULT_STOP_TIMEOUT_S
+    drain_timeout: float = math.inf
+
+    @property
+    def has_long_lived_server(self) -> bool:
+        return self.server_port > 0 and self.isolation == "none"
 
     @property
     def is_in_container(self) -> bool:
@@ -109,13 +124,13 @@ class Settings(NamedTuple):
     @property
     def accepts_leases(self) -> bool:
         """Whether gateways may proxy to the server directly, which would bypass `max_calls`."""
-        return self.server_port > 0 and self.isolation == "none" and not self.max_calls
+        return self.has_long_lived_server and not self.max_calls
 
 
 def read_settings(environ: Mapping[str, str]) -> Settings:
     """Read the settings from environment variables. Raises `SettingError`."""
     isolation = _isolation(environ)
-    return Settings(
+    settings = Settings(
         handler=environ.get("FUNKER_HANDLER") or DEFAULT_HANDLER,
         timeout=_seconds(environ, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S),
         max_stream=_seconds(environ, "FUNKER_MAX_STREAM", DEFAULT_STREAM_IDLE_TIMEOUT_S),
@@ -135,7 +150,15 @@ def read_settings(environ: Mapping[str, str]) -> Settings:
         internet=environ.get("FUNKER_INTERNET", "").lower() not in ("false", "0"),
         server_port=_server_port(environ, isolation),
         health_path=environ.get("FUNKER_HEALTH_PATH", ""),
+        health_interval=_seconds(environ, "FUNKER_HEALTH_INTERVAL", 0.0),
+        stop_timeout=_seconds(environ, "FUNKER_STOP_TIMEOUT", DEFAULT_STOP_TIMEOUT_S, or_zero=True),
     )
+    drain_s = math.inf
+    if settings.has_long_lived_server:
+        max_stream = settings.max_stream if environ.get("FUNKER_MAX_STREAM") else 0.0
+        drain_s = web_drain_timeout(max(settings.timeout, max_stream))
+    drain_s = _seconds(environ, "FUNKER_DRAIN_TIMEOUT", drain_s, or_zero=True)
+    return settings._replace(drain_timeout=drain_s)
 
 
 def call_timeout_ms(call: Mapping[str, Any]) -> float:
@@ -282,7 +305,9 @@ def _in_container() -> bool:
     return os.path.exists("/.dockerenv")  # noqa: PTH110 - pathlib costs 5 ms of the start
 
 
-def _seconds(environ: Mapping[str, str], name: str, default: float) -> float:
+def _seconds(
+    environ: Mapping[str, str], name: str, default: float, *, or_zero: bool = False
+) -> float:
     if not (text := environ.get(name)):
         return default
     match = re.fullmatch(r"\s*([0-9.]+)\s*(ms|s|m|h|)\s*", text)
@@ -290,7 +315,7 @@ def _seconds(environ: Mapping[str, str], name: str, default: float) -> float:
         seconds = float(match[1]) * _SECONDS_PER_UNIT[match[2]] if match else math.nan
     except ValueError:
         seconds = math.nan
-    if not 0 < seconds < math.inf:
+    if not (0 < seconds < math.inf or (or_zero and seconds == 0)):
         raise SettingError(f"{name}: expected a time such as 500ms, 30s or 5m, got {text!r}")
     return seconds
 

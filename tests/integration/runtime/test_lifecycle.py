@@ -179,7 +179,7 @@ def test_a_signal_ends_an_idle_replica_with_a_bye(serve, peer, number):
 def test_an_idle_replica_that_nobody_has_asked_leaves_at_once(serve, peer):
     limits = (
         "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S",
-        "funker_runtime.replica:DRAIN_TIMEOUT_S",
+        "funker_runtime.replica:ROUTER_WAIT_S",
     )
     served = serve("def handle(): pass", command=without_limits("funker_runtime", *limits))
     caller = peer(served)

@@ -197,3 +197,28 @@ def test_a_server_that_stays_can_finish_its_work_before_its_end(server, tmp_path
     os.kill(served.front, signal.SIGTERM)
     assert served.next_exit().status == 0
     assert (tmp_path / "said").read_text() == "closed"
+
+
+@pytest.mark.parametrize("is_ready", [True, False], ids=["ready", "starting"])
+def test_a_server_that_outlasts_its_stop_timeout_is_killed_and_that_is_logged(
+    shared, peer, is_ready
+):
+    code = "import signal; signal.signal(signal.SIGTERM, lambda *_: print('saving', flush=True))\n"
+    code += "print('started', flush=True)\n"
+    code += SERVER if is_ready else "while True: signal.pause()"
+    served = shared(
+        "",
+        FUNKER_COMMAND=json.dumps([sys.executable, "-c", code]),
+        FUNKER_SERVER_PORT=str(free_port()),
+        FUNKER_STOP_TIMEOUT="500ms",
+    )
+    served.restarts = False
+    until(lambda: "started" in served.stdout())
+    if is_ready:
+        assert told(served, "a") == "a"
+    else:
+        peer(served).state("boot")  # the replica handles signals by now
+    os.kill(served.front, signal.SIGTERM)
+    assert served.next_exit().status == 0
+    assert "saving" in served.stdout()
+    assert "was killed, because it didn't exit within 0.5 s of SIGTERM" in served.stderr()

@@ -276,7 +276,7 @@ def test_an_idle_replica_leaves_at_once_with_all_its_processes_and_directories(r
     command = without_limits(
         "funker_runtime",
         "funker_runtime.replica:WORKER_EXIT_TIMEOUT_S",
-        "funker_runtime.replica:DRAIN_TIMEOUT_S",
+        "funker_runtime.replica:ROUTER_WAIT_S",
         "funker_runtime.isolation.process_isolation:_SHUTDOWN_TIMEOUT_S",
     )
     served = replica(command=command, TMPDIR="", FUNKER_SLOTS="4")

@@ -194,7 +194,7 @@ class FakeBackend(StoreBackend, RolloutStore):
         if self.specs[name].scale is not None:
             self.pinned.add(name)
 
-    def restart(self, name: str) -> int:
+    def restart(self, name: str, *, only_if: object = None) -> int:
         return self.specs[self._choose(name)].replicas
 
     def unpin(self, name: str) -> None:

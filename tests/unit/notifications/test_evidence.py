@@ -63,6 +63,7 @@ CASES = [
     ("pay", "start", pay(report("image", "n3", "pay"), running=0), "its image is gone from n3"),
     ("pay", "start", pay(unready="refused", waiting_s=99), "its task isn't ready: refused"),
     ("pay", "crash", pay(crash_loop=CrashLoop(how="exited with status 3")), "exited with status 3"),
+    ("pay", "unhealthy", pay(unhealthy=1, health_problem="/up hangs"), "Unhealthy: /up hangs"),
     ("pay", "circle", pay(circle=("pay", "tax")), "pay and tax wait for each other"),
     (
         "pay",

@@ -54,9 +54,9 @@ from funker_runtime.events import (
     Tick,
 )
 from funker_runtime.replica import (
-    DRAIN_TIMEOUT_S,
     LOAD_FAILURE_DELAY_S,
     LONG_ACCEPT_DELAY_S,
+    ROUTER_WAIT_S,
     Replica,
     State,
 )
@@ -502,7 +502,7 @@ def test_a_new_router_keeps_a_replica_from_leaving_for_a_few_seconds() -> None:
 
 @pytest.mark.parametrize(
     ("end", "seconds"),
-    [(Terminate(), DRAIN_TIMEOUT_S), (Terminate(orphaned=True), OUTCOME_RETENTION_S)],
+    [(Terminate(), ROUTER_WAIT_S), (Terminate(orphaned=True), OUTCOME_RETENTION_S)],
 )
 def test_the_next_router_is_awaited_for_some_seconds(end: Terminate, seconds: float) -> None:
     life = Life()

@@ -55,9 +55,9 @@ from funker_runtime.events import (
     WriteLog,
 )
 from funker_runtime.replica import (
-    DRAIN_TIMEOUT_S,
     MAX_HELD_CALLS,
     MAX_REMEMBERED_CALLS,
+    ROUTER_WAIT_S,
     Replica,
     State,
 )
@@ -427,7 +427,7 @@ def test_sigterm_ends_an_idle_replica_after_the_acknowledgement() -> None:
     life = Life(linked=True)  # no peer gets this: the next router may
     life.sees(Terminate())
     assert Exit(0) not in life.waits(BYE_ACK_TIMEOUT_S)
-    assert life.waits(DRAIN_TIMEOUT_S)[-1] == Exit(0)
+    assert life.waits(ROUTER_WAIT_S)[-1] == Exit(0)
     assert Life().sees(Terminate()) == [Exit(0)]
 
 

@@ -9,6 +9,8 @@ from funker.spec.canary import as_canary
 from funker.spec.export import export_settings, with_implied_defaults
 from funker.spec.labels import read_http, read_settings, write_policies
 from funker.spec.release_command import arguments_of
+from funker.spec.replica_env import environment
+from funker_runtime.settings import read_settings as read_replica_settings
 
 ALL = {
     "update_order": "stop-first",
@@ -44,6 +46,7 @@ def test_an_explicit_maximum_survives_export_with_stop_first(maximum):
 def test_earlier_releases_can_read_a_spec_without_these_settings():
     stored = FunctionSpec(name="a", image="sha256:a").model_dump()
     assert not stored.keys() & {*ALL, "health_path"} - {"http_host"}
+    assert not stored.keys() & {"health_interval", "stop_timeout", "drain_timeout"}
 
 
 def test_lists_may_be_written_in_any_form():
@@ -64,6 +67,13 @@ def test_lists_may_be_written_in_any_form():
         ({"health_path": "healthz"}, "health-path"),
         ({"health_path": "/a b"}, "health-path"),
         ({"health_path": "/a", "port": None}, "health-path"),
+        ({"health_interval": "30s", "port": None}, "health-interval"),
+        ({"health_interval": "30s", "isolation": "container"}, "health-interval"),
+        ({"health_interval": 0}, "health_interval"),
+        ({"stop_timeout": 0, "port": None}, "stop-timeout"),
+        ({"stop_timeout": "1m", "isolation": "container"}, "stop-timeout"),
+        ({"stop_timeout": "soon"}, "stop-timeout"),
+        ({"drain_timeout": "2d"}, "drain_timeout"),
         ({"sticky": True, "port": None}, "sticky"),
         ({"sticky": True, "calls": {"retries": 1}}, "sticky"),
         ({"forward_identity": True, "max_calls": 9}, "forward-identity"),
@@ -94,3 +104,21 @@ def test_stop_first_rules_out_a_canary():
 )
 def test_a_release_command_needs_a_shell_only_for_shell_syntax(command, arguments):
     assert arguments_of(command) == arguments
+
+
+@pytest.mark.parametrize(
+    ("fields", "drain_s", "stop_s"),
+    [
+        ({}, 120, 10),
+        ({"timeout": "5s"}, 120, 10),
+        ({"timeout": "10m"}, 645, 10),
+        ({"max_stream": "1h"}, 3645, 10),
+        ({"stop_timeout": "1m"}, 120, 60),
+        ({"timeout": "10m", "drain_timeout": 0, "stop_timeout": 0}, 0, 0),
+    ],
+)
+def test_the_grace_period_covers_what_the_replica_waits_for(fields, drain_s, stop_s):
+    app = config(**fields)
+    replica = read_replica_settings(environment(app) | {"FUNKER_ROUTER": "direct"})
+    assert (replica.drain_timeout, replica.stop_timeout) == (drain_s, stop_s)
+    assert app.stop_grace == drain_s + stop_s + 45

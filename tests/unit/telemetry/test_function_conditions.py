@@ -33,6 +33,12 @@ def said(status: FunctionStatus, **about: Any) -> tuple[str, str]:
         ({"failing": "no module x\nmore"}, "Can't start: no module x", "bad"),
         ({"running": 0, "problem": "no node"}, "Can't start: no node", "bad"),
         ({"problem": "grace"}, "", ""),
+        ({"free": 1, "unhealthy": 1, "health_problem": "/up hangs"}, "Unhealthy: /up hangs", "bad"),
+        (
+            {"free": 1, "busy": 2, "draining": 1, "unhealthy": 1, "health_problem": "/up hangs"},
+            "1 of 2 replicas unhealthy: /up hangs",
+            "note",
+        ),
         ({"running": 0, "problem": "grace", "warned": True}, "Starting", "note"),
         ({"running": 0}, "Starting", "note"),
         # A function with a fresh container for each call has no replica between two calls.

@@ -105,6 +105,11 @@ def preflight_spec(desired_spec: ServiceSpec, nonce: str) -> ServiceSpec:
     }
 
 
+def has_preflight(engine: Engine, function: str) -> bool:
+    with engine.errors():
+        return bool(engine.api.services(filters={"label": f"{PREFLIGHT_LABEL}={function}"}))
+
+
 def remove_preflights(engine: Engine, function: str) -> None:
     """Remove the function's preflights, which killed deploys may have left behind."""
     _remove_matching(engine, f"{PREFLIGHT_LABEL}={function}", lambda _: True)

@@ -18,10 +18,13 @@ from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import NETWORK, network_names
 from funker.backends.swarm.services.service_reader import (
     container_of,
+    grace_period_of,
     spec_of,
     stack_of,
+    stop_settings,
     variables_of,
 )
+from funker.backends.swarm.services.service_spec import NANOSECONDS
 from funker.backends.swarm.services.store import SwarmStore
 from funker.images.references import repository_of
 from funker.images.registry import push
@@ -87,6 +90,9 @@ class _RuntimeUpgrade(ServiceRollout):
         container["Image"] = image
         variables = variables_of(desired_spec) | {IMAGE_VARIABLE: image}
         container["Env"] = [f"{key}={value}" for key, value in sorted(variables.items())]
+        # The current runtime may drain for longer than the one that the service was made for.
+        grace = max(grace_period_of(desired_spec), stop_settings(desired_spec).stop_grace)
+        container["StopGracePeriod"] = round(grace * NANOSECONDS)
         log_rotation.apply(self._engine, desired_spec)
         warnings = self._distribute_image(desired_spec)
         self._verify(change)

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import contextlib
 import copy
+from collections.abc import Callable
 from typing import Final
 
 from funker.backends import restarts
 from funker.backends.errors import BackendError, NoNodeFits, Overtaken
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service, ServiceSpec
-from funker.backends.swarm.rollout.preflight import run_preflight
+from funker.backends.swarm.rollout.preflight import has_preflight, run_preflight
 from funker.backends.swarm.rollout.replica_readiness import wait_for_update
 from funker.backends.swarm.services import function_keys
 from funker.backends.swarm.services.availability import require_undrained
@@ -195,13 +196,16 @@ class ServiceEdit(ServiceChange):
             super().wait()
 
 
-def restart(engine: Engine, service: Service) -> int:
+def restart(engine: Engine, service: Service, only_if: Callable[[], bool] | None) -> int:
     """See `Backend.restart`."""
     if desired_replicas(service["Spec"]) == 0:
         return 0
     edit = ServiceEdit(engine, service)
     edit.is_forced = True
-    restarts.restart_one(edit)
+    if only_if is not None and has_preflight(engine, edit.name):  # a second one would end it
+        raise Overtaken(f"a deploy of {edit.name} is running")
+    if not restarts.restart_one(edit, only_if):
+        return 0
     replicas = desired_replicas(edit.desired_spec)
     if replicas is None:  # a global service
         with engine.errors():

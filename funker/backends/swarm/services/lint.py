@@ -27,9 +27,9 @@ from funker.backends.swarm.services.service_reader import (
     has_key,
     is_routed,
     isolation_of,
-    max_call_duration,
     network_aliases,
     networks_of,
+    stop_settings,
     variables_of,
 )
 from funker.backends.swarm.services.service_spec import (
@@ -42,8 +42,7 @@ from funker.backends.swarm.services.update_config import UPDATE_IN_PLACE
 from funker.images.dockerfiles.runtime_dockerfile import AWAIT_READY
 from funker.images.plan import has_runtime
 from funker.images.web_image import has_health_check, has_relocatable_runtime
-from funker.protocol.defaults import LOAD_FAILURE_DELAY_S
-from funker.spec.function import STOP_GRACE_S
+from funker.protocol.defaults import LOAD_FAILURE_DELAY_S, STOP_GRACE_S
 from funker.spec.labels import PORT_LABEL, read_policies, read_port
 from funker.spec.policies.schedule import schedule_warnings
 from funker.spec.reserved_variables import PORT_VARIABLE
@@ -168,15 +167,20 @@ def _is_in_stack(spec: ServiceSpec) -> bool:
 
 
 def _grace(spec: ServiceSpec) -> Iterator[Advice]:
-    required = max_call_duration(spec) + STOP_GRACE_S
+    settings = stop_settings(spec)
     grace = grace_period_of(spec)
-    if grace < required:
-        yield Advice(
-            f"stop_grace_period is {grace:g}s: an update or a drain kills calls that may run "
-            f"for {required - STOP_GRACE_S:g}s",
-            f"stop_grace_period: {required:g}s",
-            serious=True,
+    if grace >= settings.stop_grace:
+        return
+    effect = "after a long response, the server may be killed before its stop timeout"
+    if grace < settings.max_call_duration + STOP_GRACE_S:
+        effect = (
+            f"an update or a drain kills calls that may run for {settings.max_call_duration:g}s"
         )
+    yield Advice(
+        f"stop_grace_period is {grace:g}s: {effect}",
+        f"stop_grace_period: {settings.stop_grace:g}s",
+        serious=grace < settings.min_stop_grace,
+    )
 
 
 def _restart(policy: RestartPolicy) -> Iterator[Advice]:

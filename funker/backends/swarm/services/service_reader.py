@@ -150,10 +150,17 @@ def timeout_of(spec: ServiceSpec) -> float:
     return _duration(spec, "FUNKER_TIMEOUT", DEFAULT_HANDLER_TIMEOUT_S)
 
 
-def max_call_duration(spec: ServiceSpec) -> float:
-    """Return the larger of `--timeout` and `--max-stream` in seconds, to check the stop grace."""
-    limits = [setting.variable for setting in SETTINGS.values() if setting.unit == "duration"]
-    return max(timeout_of(spec), *(_duration(spec, variable, 0.0) for variable in limits))
+def stop_settings(spec: ServiceSpec) -> FunctionSettings:
+    """Return the settings that determine `stop_grace`. They aren't validated."""
+    durations: dict[str, Any] = {
+        setting.field: seconds
+        for setting in SETTINGS.values()
+        if setting.unit == "duration" and (seconds := _duration(spec, setting.variable, -1.0)) >= 0
+    }
+    port = read_port(spec.get("Labels") or {})
+    return FunctionSettings.model_construct(
+        **durations | {"isolation": isolation_of(spec)}, port=port, env=variables_of(spec)
+    )
 
 
 def _duration(spec: ServiceSpec, variable: str, default: float) -> float:

@@ -33,6 +33,8 @@ def prefetch_count(replica: Replica) -> int:
     service_s = pool.demand.service.value
     if not replica.running or replica.draining or not replica.accepted or service_s is None:
         return 0
+    if replica.is_ejected:
+        return 0
     if pool.spare_concurrency < math.inf or pool.deadlock is not None:
         return 0  # for a concurrency limit or a deadlock, the router decides when each call starts
     limit = replica.ready.prefetch

@@ -2,8 +2,8 @@
 
 Only this module changes the counts of free slots and running calls.
 
-- A replica is in `FunctionPool.free` only while it has a free slot. The replica that has been idle
-  longest comes first.
+- A replica is in `FunctionPool.free` only while it has a free slot, and isn't ejected. The replica
+  that has been idle longest comes first.
 - Free slots plus running calls never exceed a replica's `slots`, except that a replica without a
   free slot may have prefetched calls among its `running` ones.
 - A direct call may occupy a slot unknown to the router. The replica then responds with BUSY, and
@@ -36,6 +36,7 @@ from funker.router.core.state.liveness import REPLICA_RECONNECT_GRACE_S, Peer
 from funker.router.core.state.load_failures import LoadFailures
 from funker.router.core.state.open_calls import OpenCall
 from funker.router.core.state.queue import Budget, Limits, Queue
+from funker.router.core.state.replica_health import ReplicaHealth
 
 #: Initial delay before retrying a slot after an unexpected BUSY.
 BUSY_BACKOFF_S = 0.002
@@ -59,6 +60,8 @@ class Replica(Peer):
         "draining",
         "free",
         "function",
+        "health",
+        "is_ejected",
         "joined_at",
         "last_busy_at",
         "last_outcome_at",
@@ -81,6 +84,9 @@ class Replica(Peer):
         #: The id by which sticky sessions refer to this replica. Empty without a web server.
         self.affinity = affinity_id(ready.replica) if ready.visits else ""
         self.draining = False
+        self.health = ReplicaHealth(now)
+        #: Whether the replica is out of the rotation, because it is unhealthy.
+        self.is_ejected = False
         #: Whether the replica may receive calls. False if it is incompatible with this router.
         self.accepted = True
         #: The total number of slots.
@@ -147,6 +153,7 @@ class Replica(Peer):
             protocol=ready.protocol,
             state=self.state(now),
             leaving=self.draining,
+            health_problem=self.health.problem if self.health.is_unhealthy else "",
             calls=list(self.calls),
         )
 
@@ -232,6 +239,14 @@ class FunctionPool:
     def starting(self) -> int:
         return max(0, self.desired_replicas - len(self.replicas) + self.draining)
 
+    def serving(self, now: float) -> list[Replica]:
+        """Return the responsive replicas that aren't draining."""
+        return [
+            replica
+            for replica in self.replicas.values()
+            if replica.accepted and not (replica.draining or replica.is_suspect(now))
+        ]
+
     def job_with_turn(self, now: float) -> OpenCall | None:
         """Return the next job's call if it has waited long enough to come before other calls."""
         job = self.queue.first_background()
@@ -257,6 +272,7 @@ class FunctionPool:
         prefetched = sum(replica.prefetched for replica in self.replicas.values())
         run_times = self._run_times(now)
         overdue_after_s = demand.overdue_after_s
+        unhealthy = [replica for replica in self.serving(now) if replica.health.is_unhealthy]
         return FunctionStatus(
             queued=len(self.queue) + prefetched + self.jobs.backlog,
             queued_bytes=self.queue.size,
@@ -282,6 +298,8 @@ class FunctionPool:
             start_s=_rounded(self.cold_start_s),
             last_call_s=None if demand.last_at is None else _rounded(now - demand.last_at),
             failing=failure.message if failure else None,
+            unhealthy=len(unhealthy),
+            health_problem=unhealthy[0].health.problem if unhealthy else "",
             crashes=self.crashes.total,
             crash_loop=self.crashes.loop(now),
             circle=self.deadlock.functions if self.deadlock else (),
@@ -504,10 +522,18 @@ class Replicas:
     def make_available(self, replica: Replica) -> bool:
         """Make the replica available if it has a free slot. Return whether that is a change."""
         free = replica.pool.free
-        if not replica.free or replica.peer in free:
+        if not replica.free or replica.peer in free or replica.is_ejected:
             return False
         free[replica.peer] = replica
         return True
+
+    def set_ejected(self, replica: Replica, *, is_ejected: bool) -> None:
+        """Take the replica out of the rotation, or put it back. Its calls go on."""
+        replica.is_ejected = is_ejected
+        if is_ejected:
+            self.make_unavailable(replica)
+        elif self.make_available(replica):
+            self.unblocked.add(replica.pool)
 
     def take_slot(self, replica: Replica, id: str) -> None:
         pool = replica.pool
@@ -551,7 +577,8 @@ class Replicas:
         if has_unaccounted_slot and replica.accepted and not replica.draining:
             # Otherwise the slot may have been freed already, and the outcome is a duplicate.
             replica.free += 1
-            replica.pool.free[replica.peer] = replica
+            if not replica.is_ejected:
+                replica.pool.free[replica.peer] = replica
 
     # Slots occupied by direct calls
 

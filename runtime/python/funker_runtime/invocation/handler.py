@@ -43,6 +43,9 @@ class RawHandler:
     def wait(self, link: socket.socket) -> None:
         """Block until the main process has sent a message over `link`."""
 
+    def watch_health(self, report: Callable[[int, str], None]) -> None:
+        """Begin periodic health checks, which `report` their consecutive failures and a problem."""
+
     def stop(self, thread: int) -> None:
         """Interrupt the `handle` call that is running in `thread`."""
 

@@ -5,6 +5,7 @@
     worker → main   {"slot", "heard": id}, which acknowledges a stop
                     {"slot", "answer" | "oversized" | "error" | "stopped"} + body, as in `worker`
                     {"slot", "printed": 1 or 2, "id"} + text, if there are several slots
+                    {"health": {"failures", "problem"}}, from a web server's health check
 
 "alone" means that the process holds a port, so its successor can't run alongside it. "sequential"
 means that it takes batches (`call_batch`), and that `STOP_SIGNAL` must follow a stop message.
@@ -212,9 +213,13 @@ class ThreadRunner(_Runner):
         self._ensure_idle_thread()
         self._send_loaded()
         if isinstance(self._function, RawHandler):
+            self._function.watch_health(self._report_health)
             self._function.wait(shutdown_reader)
         shutdown_reader.recv(1)
         worker.exit_process(0)
+
+    def _report_health(self, failures: int, problem: str) -> None:
+        worker_link.send(self._link, {"health": {"failures": failures, "problem": problem}})
 
     def _ensure_idle_thread(self) -> None:
         with self._lock:

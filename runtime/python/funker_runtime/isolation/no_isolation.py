@@ -38,6 +38,7 @@ from funker_runtime import linux
 from funker_runtime.events import (
     Died,
     Event,
+    HealthChecked,
     Loaded,
     PoolDied,
     ResultStreamStarted,
@@ -50,7 +51,7 @@ from funker_runtime.isolation.concurrent_calls import STOP_SIGNAL
 from funker_runtime.isolation.crash_attribution import CrashAttribution
 from funker_runtime.isolation.recycling import RecyclingPolicy
 from funker_runtime.isolation.shared_process import NEVER, RunningCall, SharedProcess
-from funker_runtime.isolation.shared_process_starter import SHUTDOWN_TIMEOUT_S
+from funker_runtime.isolation.shared_process_starter import SHUTDOWN_TIMEOUT_S, shutdown_timeout
 from funker_runtime.isolation.worker_events import (
     OUTPUT_TIMEOUT_S,
     describe_exit,
@@ -235,10 +236,18 @@ class NoIsolation:
                     process.signal(STOP_SIGNAL)
 
     def close(self) -> None:
+        self._wait_for_shutdown()
+        if self._settings.has_long_lived_server:  # its last lines say how it has ended
+            for process in self._processes.values():
+                if process.status is None:
+                    process.output.finish()
+            self._log.flush(OUTPUT_TIMEOUT_S)
+
+    def _wait_for_shutdown(self) -> None:
         for process in self._processes.values():
             process.send({"end": True})
         self._control.shutdown(socket.SHUT_WR)
-        deadline = time.monotonic() + 2 * SHUTDOWN_TIMEOUT_S
+        deadline = time.monotonic() + shutdown_timeout(self._settings) + SHUTDOWN_TIMEOUT_S
         while (remaining_s := deadline - time.monotonic()) > 0:
             if select.select([self._control], [], [], remaining_s)[0] and not self._control.recv(
                 4096
@@ -280,6 +289,10 @@ class NoIsolation:
             return
         if "failed" in message:
             self._on_failed(process, message["failed"], events)
+            return
+        if "health" in message:
+            if process is self._current and not process.is_shutting_down:
+                events.append(HealthChecked(**message["health"]))
             return
         slot = message["slot"]
         if process.is_hung:
@@ -522,7 +535,8 @@ class NoIsolation:
         if process.kill_at == NEVER and process.status is None:
             process.is_shutting_down = True
             process.send({"end": True})
-            process.kill_at = time.monotonic() + (0 if process.calls else SHUTDOWN_TIMEOUT_S)
+            timeout_s = 0 if process.calls else shutdown_timeout(self._settings)
+            process.kill_at = time.monotonic() + timeout_s
             self._due = min(self._due, process.kill_at)
 
     def _on_exit(self, process: SharedProcess, status: int, events: list[Event]) -> None:

@@ -7,7 +7,7 @@ process (`concurrent_calls`) at once, and another for each byte from the main pr
     {"started": pid} + link, stdout, stderr, pidfd
     {"died": pid, "status": …}   the `waitpid` status; the rest of the process group has been killed
 
-When the main process closes the socket or dies, all processes have `SHUTDOWN_TIMEOUT_S` to exit.
+When the main process closes the socket or dies, all processes have `shutdown_timeout` to exit.
 """
 
 from __future__ import annotations
@@ -21,11 +21,14 @@ import socket
 import sys
 import time
 from collections.abc import Callable
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from funker_runtime import linux
 from funker_runtime.isolation import worker
 from funker_runtime.sandbox import cleanup
+
+if TYPE_CHECKING:
+    from funker_runtime.settings import Settings
 
 #: Grace period for closing connections, flushing metrics and running `atexit` functions.
 SHUTDOWN_TIMEOUT_S = 5.0
@@ -33,7 +36,14 @@ SHUTDOWN_TIMEOUT_S = 5.0
 CLEANUP_TIMEOUT_S = 10.0
 
 
-def main(main_link: socket.socket, target: Callable[[socket.socket], NoReturn]) -> NoReturn:
+def shutdown_timeout(settings: Settings) -> float:
+    """Return how long a shared process has to exit, which includes the stop of its web server."""
+    return SHUTDOWN_TIMEOUT_S + (settings.stop_timeout if settings.has_long_lived_server else 0)
+
+
+def main(
+    main_link: socket.socket, target: Callable[[socket.socket], NoReturn], settings: Settings
+) -> NoReturn:
     # EOF on the socket signals shutdown. A signal handler could interrupt the cleanup.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     linux.signal_on_parent_death(
@@ -55,7 +65,7 @@ def main(main_link: socket.socket, target: Callable[[socket.socket], NoReturn]) 
     except BaseException:  # noqa: BLE001 - logged
         sys.excepthook(*sys.exc_info())
     finally:
-        starter.shut_down()
+        starter.shut_down(settings)
         os._exit(0)
 
 
@@ -82,8 +92,11 @@ class _Starter:
                 else:
                     return
 
-    def shut_down(self) -> None:
-        deadline = time.monotonic() + SHUTDOWN_TIMEOUT_S
+    def shut_down(self, settings: Settings) -> None:
+        deadline = time.monotonic() + shutdown_timeout(settings)
+        if settings.has_long_lived_server:
+            for pid in self._running.values():
+                os.kill(pid, signal.SIGTERM)  # it reads no message while its server is starting
         self._poller.unregister(self._main_link)
         while self._running and (remaining_s := deadline - time.monotonic()) > 0:
             for fd, _ in self._poller.poll(remaining_s * 1000):

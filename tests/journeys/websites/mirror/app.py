@@ -3,6 +3,7 @@
 import fcntl
 import json
 import os
+import signal
 import socket
 import sys
 import time
@@ -11,6 +12,7 @@ from pathlib import Path
 
 DATA = Path(os.environ["DATA"])
 VERSION = os.environ.get("VERSION", "1")
+SERVER = f"{socket.gethostname()}:{os.getpid()}"
 
 
 def note(event):
@@ -23,6 +25,13 @@ def lock():
     file = (DATA / "lock").open("w")
     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     return file
+
+
+def save(*_):
+    """Take STOP_S seconds to stop."""
+    time.sleep(float(os.environ["STOP_S"]))
+    note("saved")
+    os._exit(0)
 
 
 class Mirror(BaseHTTPRequestHandler):
@@ -40,7 +49,12 @@ class Mirror(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("content-length", 0)))
         if self.path == "/events":
             return self.stream()
+        if self.path.startswith("/download/"):
+            return self.download(int(self.path.rpartition("/")[2]))
         status = 200
+        is_sick = (DATA / "database-down").exists() or (DATA / f"sick-{SERVER}").exists()
+        if self.path == "/healthz" and is_sick:
+            status = 500
         if self.path == "/ready" and not (DATA / "ready").exists():
             status = 404
         if "/broken" in self.path:
@@ -53,7 +67,7 @@ class Mirror(BaseHTTPRequestHandler):
             "target": self.path,
             "headers": {name.lower(): value for name, value in self.headers.items()},
             "version": VERSION,
-            "server": f"{socket.gethostname()}:{os.getpid()}",
+            "server": SERVER,
         }
         body = json.dumps(seen).encode()
         self.send_response(status)
@@ -65,6 +79,14 @@ class Mirror(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
         return None
+
+    def download(self, seconds):
+        self.send_response(200)
+        self.send_header("Content-Length", str(2 * seconds))
+        self.end_headers()
+        for _ in range(2 * seconds):
+            self.wfile.write(b"x")
+            time.sleep(0.5)
 
     def stream(self):
         self.send_response(200)
@@ -84,5 +106,7 @@ if sys.argv[1:] == ["migrate"]:
     sys.exit(int(os.environ.get("MIGRATION_STATUS", "0")))
 if os.environ.get("BROKEN") or (DATA / "broken").exists():
     sys.exit("this version can't start")
+if os.environ.get("STOP_S"):
+    signal.signal(signal.SIGTERM, save)
 note("serve")
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Mirror).serve_forever()

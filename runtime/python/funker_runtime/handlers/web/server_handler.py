@@ -20,19 +20,20 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from funker.protocol.defaults import UPSTREAM_BLOCKED_AFTER_S
 from funker.protocol.http_headers import connection_options, is_connection_login
 from funker.protocol.messages import strip_partial_utf8
+from funker.util.signal_names import signal_name
 from funker_runtime.codec import request_stream
 from funker_runtime.codec.results import EncodedResult, guess_stream_type, guess_type
 from funker_runtime.handlers.child_process import SubprocessHandler
 from funker_runtime.handlers.command import executable
 from funker_runtime.handlers.loader import HandlerError
 from funker_runtime.handlers.program_handler import READ_SIZE
-from funker_runtime.handlers.web import port_owner
+from funker_runtime.handlers.web import periodic_check, port_owner
 from funker_runtime.handlers.web.leases import HOST, ServerLeases
 from funker_runtime.handlers.web.readiness import (
     PROBE_TIMEOUT_S,
@@ -61,8 +62,6 @@ EXIT_WAIT_S = 0.5
 DIAGNOSE_INTERVAL_S = 5.0
 #: How long a per-call server has after its stop signal, to write its last log lines.
 STOP_GRACE_S = 0.1
-#: How long a long-lived server (`isolation: none`) has after its stop signal, to close connections.
-LONG_LIVED_STOP_GRACE_S = 4.0
 #: How long an idle keep-alive connection may be reused. Servers close theirs after 2 s or more, and
 #: a request sent at that moment would be lost.
 KEEP_ALIVE_TIMEOUT_S = 1.0
@@ -102,6 +101,7 @@ class Server(SubprocessHandler):
         self._leases: ServerLeases | None = None
         self._probe = ReadinessProbe(settings.health_path)
         self._is_loaded = False
+        self._stopping = threading.Event()
         #: The connection in use, by thread.
         self._connections: dict[int, HTTPConnection] = {}
         #: The pool of idle connections, each with the time of its last use.
@@ -119,6 +119,13 @@ class Server(SubprocessHandler):
         self._port = port
         self.launch(self._command, self._directory)
         atexit.register(self._shut_down)
+        if self._settings.has_long_lived_server:
+            signal.signal(signal.SIGTERM, self._stop_loading)
+
+    def _stop_loading(self, *_: object) -> None:
+        """Handle SIGTERM. Once the server is ready, a message starts the shutdown instead."""
+        if not (self._is_loaded or self._stopping.is_set()):
+            sys.exit(0)
 
     def reads_stream(self, _content_type: str) -> bool:
         return True
@@ -163,6 +170,20 @@ class Server(SubprocessHandler):
                 f"the server on port {self._port} doesn't respond with HTTP/1. "
                 f"{UNSUPPORTED_PROTOCOL_HINT}"
             )
+
+    def watch_health(self, report: Callable[[int, str], None]) -> None:
+        if interval_s := self._settings.health_interval:
+            threading.Thread(
+                target=lambda: periodic_check.run(
+                    self._probe,
+                    self._port,
+                    interval_s=interval_s,
+                    stopping=self._stopping,
+                    report=report,
+                ),
+                name="health",
+                daemon=True,
+            ).start()
 
     def handle(self, call: Mapping[str, Any], body: bytes) -> EncodedResult:
         """Raises `ErrorStatus` or `NoResponse`. If the server dies, so does this worker."""
@@ -285,11 +306,22 @@ class Server(SubprocessHandler):
             self.mirror_exit()
 
     def _shut_down(self) -> None:
+        """Send the server its stop signal, and wait. This worker's exit then kills what is left."""
+        self._stopping.set()
         self._close_idle_connections()  # a graceful shutdown waits for open connections
+        signum = _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", ""))
         with contextlib.suppress(ProcessLookupError):
-            os.kill(self._pid, _stop_signal(os.environ.get("FUNKER_STOP_SIGNAL", "")))
-            is_long_lived = self._settings.isolation == "none"
-            self.wait_for(seconds=LONG_LIVED_STOP_GRACE_S if is_long_lived else STOP_GRACE_S)
+            os.kill(self._pid, signum)
+            if not self._settings.has_long_lived_server:
+                self.wait_for(seconds=STOP_GRACE_S)
+            elif not self.wait_for(seconds=self._settings.stop_timeout):
+                os.kill(self._pid, signal.SIGKILL)
+                print(
+                    f"funker: the server was killed, because it didn't exit within "
+                    f"{self._settings.stop_timeout:g} s of {signal_name(signum)}. `--stop-timeout` "
+                    "gives it more time.",
+                    file=sys.stderr,
+                )
 
 
 def _stop_signal(text: str) -> int:

@@ -322,3 +322,21 @@ def test_a_single_web_server_with_data_should_stop_first(labels, replicas, order
 def test_a_schedule_with_the_fields_of_aws_is_reported(labels, is_reported):
     problems = [advice.problem for advice in advise(service(labels=STACK | labels))]
     assert any("`cron(0 12 * * ? *)`" in problem for problem in problems) is is_reported
+
+
+@pytest.mark.parametrize(
+    ("grace_s", "env", "expected"),
+    [
+        (175, (), []),
+        (105, (), [("stop_grace_period: 175s", False)]),  # the advice of earlier releases
+        (10, (), [("stop_grace_period: 175s", True)]),
+        (175, ("FUNKER_STOP_TIMEOUT=1m",), [("stop_grace_period: 225s", True)]),
+        (175, ("FUNKER_DRAIN_TIMEOUT=10m",), [("stop_grace_period: 655s", True)]),
+        (60, ("FUNKER_DRAIN_TIMEOUT=5s", "FUNKER_HEALTH_INTERVAL=1h"), []),
+    ],
+)
+def test_a_web_app_s_grace_period_covers_its_drain_and_its_stop(grace_s, env, expected):
+    spec = service(labels=WEB, env=env)
+    spec["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] = grace_s * 10**9
+    advice = [(each.lines, each.serious) for each in advise(spec) if "grace" in each.lines]
+    assert advice == expected

@@ -1,0 +1,53 @@
+"""`--health-interval`: unhealthy replicas are replaced, unless new ones would fail as well."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.journeys.mirror import Mirror, visitor
+from tests.waiting import until
+
+pytestmark = pytest.mark.release(on="swarm")
+
+CHECKED = ("--public", "--health-path", "/healthz", "--health-interval", "500ms")
+
+
+@pytest.fixture
+def app(home):
+    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+    yield app
+    home.funker("rm", "-y", app.name)
+
+
+@pytest.mark.parametrize(
+    "replicas",
+    [pytest.param(2, marks=pytest.mark.smoke), pytest.param(1, marks=pytest.mark.release)],
+)
+def test_a_sick_replica_is_replaced_without_a_failed_request(app, replicas):
+    app.deploy(*CHECKED, "--replicas", str(replicas))
+    with visitor(app):
+        old = until(lambda: len(servers := app.servers()) == replicas and servers)
+        sick = old.pop()
+        (app.data / f"sick-{sick}").touch()
+        new = until(
+            lambda: sick not in (servers := app.servers()) and len(servers) == replicas and servers
+        )
+    assert old < new
+    assert len(app.events()) == 3  # the only replica is replaced after a preflight
+
+
+@pytest.mark.release
+def test_all_replicas_keep_serving_while_their_database_is_down(home, app):
+    app.deploy(*CHECKED, "--replicas", "2", "-e", "STOP_S=0")
+    with visitor(app):
+        old = until(lambda: len(servers := app.servers()) == 2 and servers)
+        (app.data / "database-down").touch()
+        status = "Unhealthy: /healthz returns status 500"
+        until(lambda: status in home.funker.ok("ls").stdout)
+        until(lambda: len(app.events()) == 3, "the preflight")
+        until(lambda: app.servers() == old)
+        (app.data / "database-down").unlink()
+        until(lambda: "Unhealthy" not in home.funker.ok("ls").stdout)
+        until(lambda: "saved 1" in app.events(), "the end of the preflight")
+        assert until(lambda: len(servers := app.servers()) == 2 and servers) == old
+    assert app.events().count("serve 1") == 3

@@ -1,0 +1,115 @@
+"""A web app's replica finishes its responses, and then its server has time to stop."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from funker.backends.local.backend import Local
+from tests.journeys.mirror import Mirror
+from tests.waiting import until
+
+pytestmark = pytest.mark.release(on="swarm")
+
+#: The server needs 8 s of the 10 s that it has by default.
+SLOW = ("--public", "-e", "STOP_S=8")
+STOP_FIRST = ("--update-order", "stop-first")
+
+
+def command(*words):
+    return lambda app: app.home.funker.ok(*(word.format(app.name) for word in words))
+
+
+#: By occasion: the app's options, what stops a replica, and how many servers must then have saved.
+OCCASIONS = {
+    "sleep": (("--min", "0", "--idle", "2s"), lambda _: None, 1),
+    "scale-down": (("--replicas", "2"), command("scale", "{}=1"), 1),
+    "deploy": ((), lambda app: app.deploy(*SLOW, "-e", "EDITED=1"), 1),
+    "stop-first": (STOP_FIRST, lambda app: app.deploy(*SLOW, *STOP_FIRST, "-e", "EDITED=1"), 1),
+    "restart": ((), command("restart", "{}"), 2),  # with the preflight
+    "rm": ((), command("rm", "-y", "{}"), 1),
+}
+
+
+@pytest.fixture
+def app(home):
+    app = Mirror(home, f"app{len([*home.sources.iterdir()])}")
+    yield app
+    home.funker("rm", "-y", app.name)
+
+
+def stop_on(occasion, app):
+    options, stop, stopped = OCCASIONS[occasion]
+    try:
+        app.deploy(*SLOW, *options)
+        until(lambda: app.ask("GET", "/").status == 200)
+        stop(app)
+        until(lambda: app.events().count("saved 1") >= stopped, occasion)
+        if occasion == "stop-first":
+            assert app.events() == ["serve 1", "saved 1", "serve 1"]
+    finally:
+        app.home.funker("rm", "-y", app.name)
+    until(lambda: app.events().count("saved 1") == app.events().count("serve 1"), occasion)
+
+
+@pytest.mark.parametrize(
+    "occasions",
+    [
+        pytest.param(["sleep", "rm"], id="sleep-rm"),
+        pytest.param(
+            ["scale-down", "deploy", "stop-first", "restart"],
+            id="replacements",
+            marks=pytest.mark.release,
+        ),
+    ],
+)
+def test_a_server_that_needs_eight_seconds_always_gets_them(home, occasions):
+    apps = [Mirror(home, f"slow-{occasion}") for occasion in occasions]
+    with ThreadPoolExecutor(len(apps)) as threads:
+        list(threads.map(stop_on, occasions, apps))
+
+
+@pytest.mark.release
+def test_a_server_gets_its_time_when_the_local_controller_stops(home, app):
+    """This is the local backend's node drain. See `tests/swarm/test_drained_node.py`."""
+    if not isinstance(home.backend, Local):
+        pytest.skip("a swarm's replicas outlive the controller")
+    app.deploy(*SLOW)
+    home.funker.ok("down", "-y")
+    events = app.events()
+    home.funker.ok("up", "--backend", "local")
+    assert events == ["serve 1", "saved 1"]
+
+
+@contextlib.contextmanager
+def download(app, seconds):
+    until(lambda: app.ask("GET", "/").status == 200)
+    with contextlib.closing(app.connection()) as connection:
+        connection.request("GET", f"/download/{seconds}", headers={"Host": app.host})
+        yield connection.getresponse()
+
+
+@pytest.mark.release
+def test_a_download_outlasts_the_timeout_and_a_deploy(app):
+    options = ("--public", "--timeout", "1s", "-e", "STOP_S=0")
+    app.deploy(*options)
+    with download(app, 80) as response:
+        app.deploy(*options, "-e", "VERSION=2")
+        assert "saved 1" not in app.events()
+        assert len(response.read()) == 160
+    until(lambda: "saved 1" in app.events())
+
+
+def test_the_drain_timeout_ends_a_download_before_the_server_stops(home, app):
+    app.deploy("--public", "--drain-timeout", "1s", "-e", "STOP_S=3")
+    with download(app, 600) as response, home.funker.started("scale", f"{app.name}=0") as scale:
+        with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
+            response.read()
+        assert "saved 1" not in app.events()
+        assert scale.wait(60) == 0
+    until(lambda: "saved 1" in app.events())
+    if isinstance(home.backend, Local):  # a swarm drops the logs of the replicas that it removes
+        assert "drain timeout of 1 s" in "".join(line.text for line in home.backend.logs(app.name))
