@@ -32,7 +32,7 @@ x-deploy: &deploy
 
 services:
   registry:
-    image: ${FUNKER_REGISTRY_IMAGE:-registry:3}
+    image: ${FUNKER_REGISTRY_IMAGE:-registry:3.1}
     init: true
     read_only: true
     cap_drop: [ALL]

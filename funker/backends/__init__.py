@@ -12,6 +12,8 @@ backup_worker        the process that makes a scheduled backup
 labelled_store       storage for versions, keys, and projects' secrets and configs
 rollout_store        storage for the records of rollouts
 controller_settings  the table of controller settings and `funker up` options
+controller_config    parses the options of one `funker up`
+controller_plan      the part of its plan that both backends share
 job_stores           warns of jobs that a change of the store leaves behind, or moves them
 route_conflicts      decides which function owns a contested host name and path
 traefik_labels       finds Traefik labels that conflict with the gateway

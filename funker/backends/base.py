@@ -379,6 +379,9 @@ class ControllerManager(Protocol):
         default.
         """
 
+    def preview_up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
+        """Return the steps that `up` would take, without any secret. Change nothing."""
+
     def down(self) -> list[str]:
         """Stop the controller but keep the functions, and wake adopted services.
 

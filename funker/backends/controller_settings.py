@@ -1,13 +1,15 @@
 """The table of controller settings: environment variable, `funker up` option and help text.
 
 To add a setting, add a row here, and pass the variable to the process that reads it in
-compose.yaml. The local backend passes variables to all processes, unless the row names one.
+compose.yaml. The local backend passes variables to all processes, unless the row names one. A row
+with `secret=` needs no entry in compose.yaml: its process gets a file.
 
 This module is plain data without slow imports, because `funker up --help` loads it.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple
 
@@ -23,6 +25,32 @@ Group = Literal[
     "Notifications",
     "Backups",
 ]
+#: The value that disables an option.
+OFF = "off"
+#: Stands for a value that is never shown.
+HIDDEN = "(hidden)"
+
+#: Matches a URL with a login or a query, which may hold a password. A bucket's region is public.
+_URL_WITH_CREDENTIALS = re.compile(r"://.*(@|\?(?!region=[\w-]+$))", re.DOTALL)
+
+
+class SecretFile(NamedTuple):
+    """How the backends store a value with credentials, which is never saved as a setting."""
+
+    #: Names the secret in messages. `{}` stands for `SecretValue.detail`.
+    description: str
+    #: The variable that gives the process the file's path.
+    variable: str
+    #: The label that marks the swarm secret, and from which its name is derived.
+    label: str
+    #: The path in the container, absolute or in /run/secrets. `{}` stands for the secret's name.
+    target: str
+    #: The path in the local backend's state directory. `{}` stands for a digest of the content.
+    local_path: str = ""
+    #: The service that gets the swarm secret.
+    component: str = "reconciler"
+    #: Whether `variable` has the path of the file's directory instead.
+    is_in_directory: bool = False
 
 
 class ControllerSetting(NamedTuple):
@@ -50,14 +78,19 @@ class ControllerSetting(NamedTuple):
     process: Literal["agent", "jobs"] | None = None
     #: An older name of the flag.
     alias: str = ""
+    secret: SecretFile | None = None
+    #: Whether the value is saved as a setting, but never shown.
+    is_hidden: bool = False
 
     @property
     def flag(self) -> str:
         return f"--{self.option.replace('_', '-')}"
 
     def as_typed(self, value: str) -> str:
-        """Format the setting as it is typed on a command line."""
-        if self.read_by in ("up", "both"):
+        """Format the setting as it is typed on a command line, but without credentials."""
+        if self.secret or self.is_hidden or _URL_WITH_CREDENTIALS.search(value):
+            value = HIDDEN
+        if self.read_by in ("up", "both") or not self.option:
             return f"{self.variable}={value}"
         if self.unit == "list":
             return " ".join(f"{self.flag} {item}" for item in value.split())
@@ -80,7 +113,9 @@ _ROWS = (
     ControllerSetting("FUNKER_REGISTRY_AUTH", "with_registry_auth", "text",
         "Store your `docker login` credentials for these registries, for deploys with a key. "
         "`off` removes them.",
-        group="Images and registry", metavar="HOST[,HOST]", only="swarm", read_by="nobody"),
+        group="Images and registry", metavar="HOST[,HOST]", only="swarm", read_by="nobody",
+        secret=SecretFile("the login for {}", "DOCKER_CONFIG",
+            label="funker.registry-auth", target="config.json", is_in_directory=True)),
     ControllerSetting("FUNKER_REQUIRE_PUSH", "require_push", "switch",
         "Fail a deploy if its image can't be pushed to the registry. By default, the function "
         "then runs only on the node that built it. Swarm only.",
@@ -108,12 +143,14 @@ _ROWS = (
     ControllerSetting("FUNKER_ACME", "acme", "text",
         "Enable --https, with certificates from this ACME server instead of Let's Encrypt.",
         group="HTTP and HTTPS", metavar="URL"),
-    # Backends get the PEM text of certificate and key in FUNKER_TLS_CERT, and don't save it as a
-    # setting.
+    # The `up` command replaces the path with the PEM text of certificate and key.
     ControllerSetting("FUNKER_TLS_CERT", "tls_cert", "text",
         "Enable --https, and use this PEM certificate for the host names that it covers, such as "
         "*.example.com. `off` removes it.",
-        group="HTTP and HTTPS", metavar="FILE", read_by="nobody"),
+        group="HTTP and HTTPS", metavar="FILE", read_by="nobody",
+        secret=SecretFile("the TLS certificate", "FUNKER_CERTIFICATES",
+            label="funker.certificate", target="/run/secrets/certificates/own.pem",
+            local_path="certificates/{}/own.pem", component="caddy", is_in_directory=True)),
     ControllerSetting("FUNKER_TLS_KEY", "tls_key", "text",
         "The private key of --tls-cert, if that file doesn't contain it.",
         group="HTTP and HTTPS", metavar="FILE", read_by="nobody"),
@@ -161,11 +198,13 @@ _ROWS = (
         "Limit the size of container logs, unless Docker's logging is configured, and locally of "
         "the controller's log. On by default.",
         group="High availability and recovery", default="1", read_by="option", process="agent"),
-    # These URLs contain credentials. Backends store them as secrets, never as settings.
     ControllerSetting("FUNKER_NOTIFY", "notify", "list",
         "Report problems to this URL: Slack, Discord, ntfy, email, a webhook, or another service "
         "of Apprise. `off` disables this.",
-        group="Notifications", metavar="URL", read_by="option"),
+        group="Notifications", metavar="URL", read_by="option",
+        secret=SecretFile("the notification URLs", "FUNKER_NOTIFY_FILE",
+            label="funker.notify", target="funker-notify",
+            local_path="notifications/notify-{}.json")),
     ControllerSetting("FUNKER_NOTIFY_NAME", "notify_name", "text",
         "The name of this swarm in notifications, such as `production`. Default: the host name of "
         "the node that sends them.",
@@ -173,7 +212,10 @@ _ROWS = (
     ControllerSetting("FUNKER_HEARTBEAT", "heartbeat", "text",
         "Request this URL every minute while the controller and its notifications work, for an "
         "external monitor. `off` disables this.",
-        group="Notifications", metavar="URL", read_by="option"),
+        group="Notifications", metavar="URL", read_by="option",
+        secret=SecretFile("the heartbeat URL", "FUNKER_HEARTBEAT_FILE",
+            label="funker.heartbeat", target="funker-heartbeat",
+            local_path="notifications/heartbeat-{}.json")),
     ControllerSetting("FUNKER_BACKUP", "backup", "text",
         "Make scheduled backups to a directory, or to an S3-compatible bucket like "
         "https://HOST/BUCKET/PREFIX with FUNKER_BACKUP_LOGIN=ID:SECRET. `off` disables this.",
@@ -189,14 +231,17 @@ _ROWS = (
         "Include the functions' images in scheduled backups. On by default. Swarm only.",
         group="Backups", default="1", only="swarm", read_by="option"),
 
-    # The `up` command passes this variable on. Backends store it as a secret, never as a setting.
-    ControllerSetting("FUNKER_BACKUP_LOGIN", read_by="nobody"),
+    # The `up` command passes this variable on.
+    ControllerSetting("FUNKER_BACKUP_LOGIN", read_by="nobody",
+        secret=SecretFile("the bucket's login", "FUNKER_BACKUP_LOGIN_FILE",
+            label="funker.backup-login", target="{}",
+            local_path="scheduled-backups/login-{}.json")),
     ControllerSetting("FUNKER_BACKUP_LOGIN_FILE", only="local", read_by="nobody"),
     ControllerSetting("FUNKER_BACKUP_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_JOBS_REPLICAS", only="swarm"),
-    ControllerSetting("FUNKER_STORE", only="local", process="jobs",
+    ControllerSetting("FUNKER_STORE", only="local", process="jobs", is_hidden=True,
         replaces="FUNKER_STORE_FILE"),
     ControllerSetting("FUNKER_STORE_FILE", only="local", process="jobs",
         replaces="FUNKER_STORE"),
@@ -228,10 +273,15 @@ _ROWS = (
     ControllerSetting("FUNKER_HEARTBEAT_FILE", only="local", read_by="nobody"),
     ControllerSetting("FUNKER_CADDY_PLACEMENT", only="swarm"),
     ControllerSetting("FUNKER_CADDY_IMAGE", only="swarm"),
+    ControllerSetting("FUNKER_REGISTRY_IMAGE", only="swarm"),
+    ControllerSetting("FUNKER_REGISTRY_PLACEMENT", only="swarm"),
+    ControllerSetting("FUNKER_REGISTRY_SUBNET", only="swarm"),
 )  # fmt: skip
 
 #: All settings by variable. Within a group, `--help` lists them in this order.
 CONTROLLER_SETTINGS = {row.variable: row for row in _ROWS}
+#: The settings that are stored as secrets, by variable.
+SECRETS = {row.variable: row.secret for row in _ROWS if row.secret}
 
 
 def without_defaults(settings: Mapping[str, str]) -> dict[str, str]:
@@ -247,6 +297,16 @@ def kept_on_reset(saved: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in saved.items() if name == "FUNKER_PAUSED"}
 
 
+def given_settings(
+    backend: Backend, *, environ: Mapping[str, str], overrides: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the settings that a `funker up` gets from its options and its environment."""
+    rows = {name: row for name, row in CONTROLLER_SETTINGS.items() if row.only in (None, backend)}
+    read_from_environ = {name for name, row in rows.items() if row.read_by in ("up", "both")}
+    given = {name: environ[name] for name in read_from_environ if name in environ}
+    return given | {name: value for name, value in overrides.items() if name in rows}
+
+
 def effective_settings(
     backend: Backend,
     *,
@@ -260,11 +320,8 @@ def effective_settings(
     the settings `saved` by an earlier `up`. Raises `SpecError` for values that would make a
     controller process fail.
     """
-    rows = {name: row for name, row in CONTROLLER_SETTINGS.items() if row.only in (None, backend)}
-    read_from_environ = {name for name, row in rows.items() if row.read_by in ("up", "both")}
-    updates = {name: environ[name] for name in read_from_environ if name in environ}
-    updates |= {name: value for name, value in overrides.items() if name in rows}
-    replaced = {rows[name].replaces for name in updates}
+    updates = given_settings(backend, environ=environ, overrides=overrides)
+    replaced = {CONTROLLER_SETTINGS[name].replaces for name in updates}
     retained = {name: value for name, value in saved.items() if name not in replaced}
     settings = without_defaults({**retained, **updates})
     _validate(settings)

@@ -19,7 +19,7 @@ OK = 0
 FUNCTION_FAILED = 1
 #: The command line is invalid. Nothing was done.
 USAGE = 2
-#: `--dry-run`: a deploy would change something.
+#: `--dry-run`: the command would change something.
 CHANGES_PENDING = 3
 #: The key is unknown, or lacks the required permission.
 NOT_AUTHORISED = 4

@@ -56,14 +56,26 @@ def pull_or_build(*, docker: DockerClient, base: str | None = None) -> Image:
     if not published or base:
         return build(docker=docker, base=base)
     with engine_errors(f"can't pull {published}"):
-        attrs = None
-        # Keep using an image that was built earlier. Switching to the published one when the
-        # registry is reachable again would restart the controller for no reason.
-        if not _was_built(docker):
-            attrs = inspect_image(docker, published) or _try_pull(docker, published)
+        if image := find(docker=docker):
+            return image
+        attrs = _try_pull(docker, published)
     if attrs is None:
         return build(docker=docker)
     return Image(str(attrs["Id"]), published, NAME, platform_of(attrs))
+
+
+def find(*, docker: DockerClient, base: str | None = None) -> Image | None:
+    """Return the image of `pull_or_build` if the engine already has it."""
+    # Keep using an image that was built earlier. Switching to the published one when the registry
+    # is reachable again would restart the controller for no reason.
+    if base_attrs := inspect_image(docker, base or DEFAULT_BASE):
+        planned = _plan_on(base_attrs, context())
+        if built := find_planned(docker, planned):
+            return Image(built, planned.tag, NAME, platform_of(base_attrs))
+    published = "" if base else packaged.controller_image()
+    if published and (attrs := inspect_image(docker, published)):
+        return Image(str(attrs["Id"]), published, NAME, platform_of(attrs))
+    return None
 
 
 def build(*, docker: DockerClient, base: str | None = None) -> Image:
@@ -90,11 +102,6 @@ def plan(dockerfile: str, files: Mapping[str, bytes], *, base_id: str, platform:
 def _plan_on(base: Mapping[str, Any], files: Mapping[str, bytes]) -> Plan:
     dockerfile = packaged.text("Dockerfile")
     return plan(dockerfile, files, base_id=str(base["Id"]), platform=platform_of(base))
-
-
-def _was_built(docker: DockerClient) -> bool:
-    base = inspect_image(docker, DEFAULT_BASE)
-    return base is not None and find_planned(docker, _plan_on(base, context())) is not None
 
 
 def _try_pull(docker: DockerClient, reference: str) -> Mapping[str, Any] | None:

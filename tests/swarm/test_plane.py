@@ -8,6 +8,7 @@ import json
 import os
 import socket
 import subprocess
+import time
 import urllib.request
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -90,6 +91,18 @@ def specs(engine: Engine) -> dict[str, dict[str, Any]]:
     return {name: spec for name, spec in found.items() if name in PARTS}
 
 
+def dry_run(engine, funker, *options, **variables):
+    """Return the steps of `up --dry-run`, during which the engine must not change any object."""
+    since = time.time()
+    done = funker("up", "--dry-run", "--json", *options, env=variables)
+    assert done.code in (0, 3), done.stderr
+    events = engine.api.events(since=f"{since:.6f}", until=f"{time.time():.6f}", decode=True)
+    writes = ("create", "update", "remove", "pull", "push", "tag")
+    assert [event for event in events if event["Action"] in writes] == []
+    assert (done.code == 3) == bool(done.json["changes"])
+    return done.json["changes"]
+
+
 def stack_deploy(engine: Engine, *files: str, **variables: str) -> None:
     """Run `docker stack deploy` with the settings that `up` finds by itself."""
     reconciler = specs(engine)["funker_reconciler"]["TaskTemplate"]["ContainerSpec"]
@@ -137,6 +150,7 @@ def free_port(engine: Engine) -> int:
 def test_up_lists_its_changes_and_a_second_up_changes_nothing(
     engine: Engine, funker: Funker
 ) -> None:
+    planned = dry_run(engine, funker)
     made = funker.ok("up").stdout.splitlines()
     if made[0] == "created the network funker":  # unless another test has already done so
         del made[0]
@@ -151,12 +165,38 @@ def test_up_lists_its_changes_and_a_second_up_changes_nothing(
         "created the service funker_gateway",
         "created the service funker_anchor",
     ]
+    steps = [step for step in planned if step != "create the network funker"]
+    assert steps == [line.replace("created", "create") for line in made]
+    assert dry_run(engine, funker) == []
     before = tasks(engine)
     assert set(before.values()) == set(PARTS)
     again = funker.ok("up")
     assert again.stdout == UNCHANGED
     assert funker.ok("up", "--gateways", "1", "--json").json == {"changes": []}
     assert tasks(engine) == before
+
+
+def test_a_dry_run_names_what_up_would_pull_build_and_update(engine, funker):
+    funker.ok("up")
+    assert dry_run(engine, funker, "--access-log", "--notify", "json://127.0.0.1:1/secret") == [
+        "set --access-log",
+        "store the notification URLs",
+        "test the notification URLs",
+        "update the service funker_reconciler (settings)",
+        "update the service funker_gateway (settings)",
+    ]
+    missing = "127.0.0.1:1/missing:1"
+    steps = dry_run(
+        engine, funker, "--with-registry", "--base", missing, FUNKER_REGISTRY_IMAGE=f"{missing}0"
+    )
+    assert {
+        f"pull {missing}0",
+        "build the controller's image",
+        "push the controller's image to 127.0.0.1:5000",
+        "create the network funker-registry",
+        "create the service funker_registry",
+        "update the service funker_router (image, placement)",
+    } <= set(steps)
 
 
 def test_nothing_is_published_and_the_router_has_no_docker_socket(

@@ -12,7 +12,8 @@ from funker.backends import restarts
 from funker.backends.local import forked_module, rollout
 from funker.backends.local.builder import snapshot
 from funker.backends.swarm import fleet
-from funker.backends.swarm.control_plane import component_update, stack
+from funker.backends.swarm.control_plane import component_update
+from funker.backends.swarm.control_plane.up import apply as apply_up
 from funker.backends.swarm.relay import client, process
 from funker.backends.swarm.services import service_reader, tasks
 from funker.cli.commands import call
@@ -298,7 +299,7 @@ ORDER: dict[str, list[tuple[float, float, str]]] = {
             "old replicas finish their calls with the former key"),
         (heartbeat.MAX_SILENCE_TIMEOUT_S, key_grace_period.RECONNECT_WINDOW_S,
             "they reach a new router with this key"),
-        (heartbeat.MAX_SILENCE_TIMEOUT_S, stack._JOBS_READY_TIMEOUT_S,
+        (heartbeat.MAX_SILENCE_TIMEOUT_S, apply_up.JOBS_READY_TIMEOUT_S,
             "`funker up` waits until the jobs' process has found the router"),
         (killed("gateway") + heartbeat.MAX_SILENCE_TIMEOUT_S, component_update.REPLICA_TIMEOUT_S,
             "and until an old replica has stopped, and the new one has found the router"),

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import socket
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -20,18 +19,14 @@ from typing import TYPE_CHECKING, NoReturn
 
 from funker.backends import access_change, deployment
 from funker.backends.base import Controller, Permit, Transport
-from funker.backends.controller_settings import CONTROLLER_SETTINGS, without_defaults
 from funker.backends.errors import BackendError, NoController, NoPolicy, Removed, Unsupported
 from funker.backends.labelled_store import StoreBackend
 from funker.backends.local import agent_api, function_secrets, logs
 from funker.backends.local.backup import files as backup_files
 from funker.backends.local.control_plane import (
-    certificate,
     lifecycle,
-    notification_urls,
     saved_settings,
 )
-from funker.backends.local.control_plane.saved_settings import UpOptions
 from funker.backends.local.fleet import (
     deployed_function,
     deployed_functions,
@@ -424,28 +419,24 @@ class Local(StoreBackend, RolloutStore):
 
         Raises `Unsupported`, `StateUnusable` or `ControllerFailed`.
         """
-        from funker.backends.local.control_plane import backup_settings, job_store
+        from funker.backends.local.control_plane import up
 
         require_complete(backup_files.read_marker(self._state))
-        _refuse_swarm_settings(overrides)
-        saved_options = saved_settings.read(self._state, lifecycle.agent_status(self._state))
-        overrides = dict(certificate.stored(self._state, overrides))
-        move_jobs = bool(overrides.pop("FUNKER_MOVE_JOBS", ""))
-        new_urls = notification_urls.NewUrls(self._state, overrides)
-        options = saved_options.updated(new_urls.overrides, self._environ, reset=reset)
-        if options.https:
-            _require_caddy(options, self._environ)
-        options, changes = backup_settings.test_and_store(
-            self._state, options, overrides, self.backup_key
+        plan = up.prepare(
+            self._state, self._environ, overrides, reset=reset, backup_key=self.backup_key
         )
-        changes += new_urls.test_and_store(options.settings)
-        stores = job_store.LocalJobStores(self._state, self._environ, saved_options, options)
-        changes += stores.up(move_jobs=move_jobs)
-        certificate.remove_unused(self._state, options.settings)
-        notification_urls.remove_unused(self._state, options.settings)
-        backup_settings.remove_unused(self._state, options.settings)
+        changes = up.apply(self._state, self._environ, plan)
         backup_files.remove_marker(self._state)
         return changes
+
+    def preview_up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
+        from funker.backends.local.control_plane import up
+
+        require_complete(backup_files.read_marker(self._state))
+        plan = up.prepare(
+            self._state, self._environ, overrides, reset=reset, backup_key=self.backup_key
+        )
+        return up.describe(self._state, self._environ, plan)
 
     def runtime_versions(self, names: Collection[str]) -> dict[str, str]:
         """Return the controller's runtime version, which all local functions use."""
@@ -516,8 +507,9 @@ class Local(StoreBackend, RolloutStore):
 
     def import_archive(self, archive: Archive, overrides: Mapping[str, str]) -> list[str]:
         from funker.backends.local.backup import importer
+        from funker.backends.local.control_plane.up import refuse_swarm_settings
 
-        _refuse_swarm_settings(overrides)
+        refuse_swarm_settings(overrides)
         importer.import_archive(self._state, archive)
         return []
 
@@ -559,27 +551,6 @@ def _require_supported(spec: FunctionSpec) -> None:
     for setting in SETTINGS.values():
         if setting.swarm_only_hint and setting.field in non_default_fields:
             _raise_unsupported(setting.option, setting.swarm_only_hint)
-
-
-def _require_caddy(options: UpOptions, environ: Mapping[str, str]) -> None:
-    if not options.address:
-        raise BackendError(
-            "HTTPS needs the gateway", hint="Add `--http 8080`, or turn HTTPS off: `--no-https`."
-        )
-    if shutil.which("caddy", path=environ.get("PATH")) is None:
-        raise BackendError(
-            "HTTPS needs the program caddy, which isn't on the PATH",
-            hint="Install it: `apt install caddy && systemctl disable --now caddy`, "
-            "`brew install caddy`, or see https://caddyserver.com/docs/install.",
-        )
-
-
-def _refuse_swarm_settings(overrides: Mapping[str, str]) -> None:
-    for name in without_defaults(overrides):
-        row = CONTROLLER_SETTINGS[name]
-        # `base` and `registry` are also function settings, so their variables may be set.
-        if row.only == "swarm" and row.option not in SETTINGS:
-            _raise_unsupported(row.option, "Remove it: it applies only to a controller on a swarm.")
 
 
 def _raise_unsupported(option: str, hint: str = _NO_IMAGES_HINT) -> NoReturn:

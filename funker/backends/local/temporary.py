@@ -104,7 +104,7 @@ def _up_with_gateway(
     candidates = [http] if http else []
     candidates += [] if http and is_required else map(str, DEFAULT_PORTS)
     for candidate in candidates:
-        options = UpOptions().updated({"FUNKER_HTTP": candidate}, environ)
+        options = UpOptions.temporary(candidate, environ)
         # Probe first, because functions learn the address from the agent's first start.
         if not (problem := _bind_error(options.address)):
             try:

@@ -384,13 +384,23 @@ class Swarm(StoreBackend, RolloutStore):
 
     def up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
         from funker.backends.swarm.backup import records
-        from funker.backends.swarm.control_plane import stack
+        from funker.backends.swarm.control_plane.up import command
 
         require_active(self._engine)
         with records.restore_finished(self._engine):
-            changes = stack.up(self._engine, overrides, reset=reset, backup_key=self.backup_key)
+            changes = command.up(self._engine, overrides, reset=reset, backup_key=self.backup_key)
         image_distribution.distribute_missing(self._engine)  # a restore ends here, too
         return changes
+
+    def preview_up(self, overrides: Mapping[str, str], *, reset: bool = False) -> list[str]:
+        from funker.backends.swarm.backup import records
+        from funker.backends.swarm.control_plane.up import command
+        from funker.backup.restore_state import require_complete
+
+        self._engine.require_manager()
+        require_active(self._engine)
+        require_complete(records.read_marker(self._engine))
+        return command.dry_run(self._engine, overrides, reset=reset, backup_key=self.backup_key)
 
     def down(self) -> list[str]:
         from funker.backends.swarm.control_plane import stack

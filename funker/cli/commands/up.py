@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from funker.backends.controller_settings import CONTROLLER_SETTINGS, ControllerSetting
-from funker.cli import options, output
+from funker.cli import exit_codes, options, output
 from funker.cli.exit_codes import UsageError
 from funker.cli.function_options import option_parameter
 from funker.cli.output import Format, as_data
@@ -88,6 +88,12 @@ def up(
         bool,
         typer.Option("--resume", help="Run jobs and schedules again, after a restore or a pause."),
     ] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option(
+            "--dry-run", help="Show what would change, and exit with status 3 if anything would."
+        ),
+    ] = False,
     format: options.Output = None,
     json: options.Json = False,
 ) -> None:
@@ -116,6 +122,11 @@ def up(
     if host := variables.get("FUNKER_PAGE_HOST"):
         _require_free(host, backend)
         variables["FUNKER_PAGE_HOST"] = host.lower()
+    if dry_run:
+        with output.progress():
+            steps = backend.preview_up(variables, reset=reset)
+        print_changes(steps, output_format, if_unchanged="Nothing would change.")
+        raise typer.Exit(exit_codes.CHANGES_PENDING if steps else exit_codes.OK)
 
     from funker.backends.errors import JobsOnSeveralNodes
 

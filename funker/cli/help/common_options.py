@@ -9,7 +9,7 @@ COMMON_OPTIONS: dict[str, tuple[str, ...]] = {
     "dev": ("--http", "--name", "--environment"),
     "up": (
         *("--backend", "--http", "--https", "--email", "--with-registry", "--notify", "--backup"),
-        "--reset",
+        *("--reset", "--dry-run"),
     ),
     "deploy": ("--image", "--environment", "--keep", "--dry-run"),
     "call": (

@@ -18,8 +18,8 @@ from unittest import mock
 
 from ruamel.yaml import YAML
 
-from funker import packaged
 from funker.backends.base import Backend
+from funker.backends.controller_settings import SecretFile
 from funker.backends.errors import NoController
 from funker.backends.job_stores import StoreReport
 from funker.backends.local import agent_api
@@ -39,23 +39,36 @@ from funker.backends.swarm.control_plane import (
     rolling_update,
     saved_settings,
     stack,
+    stack_images,
 )
 from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
-from funker.backends.swarm.services import components, log_rotation
-from funker.backends.swarm.services.placement import Placement
+from funker.backends.swarm.control_plane.up import apply, checks, plan
+from funker.backends.swarm.services import components, log_rotation, placement
+from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.service_reader import (
     constraints_of,
     container_of,
     desired_replicas,
     variables_of,
 )
+from funker.backends.swarm.services.store import SwarmStore
 from funker.cli import main, session
+from funker.cli.exit_codes import CHANGES_PENDING, OK
+from funker.images import controller_image, registry
+from funker.images.builder import Image
 from funker.images.runtime import program_version
 from tests.unit.backends.swarm.control_plane.test_secrets import Engine
+from tests.unit.backends.swarm.pretend_swarm import NODES
 
 _yaml_load = YAML.load
 #: The environment of each process, and other details of its service, by name.
 Details = dict[str, str]
+INFO = {
+    "Name": "one",
+    "Architecture": "x86_64",
+    "LoggingDriver": "json-file",
+    "Swarm": {"NodeID": NODES[0]["ID"]},
+}
 NETWORKS = [
     {"Id": "1", "Name": "proxy", "Driver": "overlay"},
     {"Id": "2", "Name": "edge", "Driver": "overlay"},
@@ -88,18 +101,22 @@ class Controller(ABC):
         if words == ["down"]:
             self.down()
             return {}
-        errors = io.StringIO()
+        output, errors = io.StringIO(), io.StringIO()
         with (
             mock.patch.dict(os.environ, self._environ | given, clear=True),
             mock.patch.object(session, "open_backend", self._open_backend),
             mock.patch.object(YAML, "load", _load),
             contextlib.ExitStack() as patches,
-            contextlib.redirect_stdout(io.StringIO()),
+            contextlib.redirect_stdout(output),
             contextlib.redirect_stderr(errors),
         ):
             for place, name, value in self.replaced():
                 patches.enter_context(mock.patch.object(place, name, value))
             code = main.run(words)
+        #: What the last command has printed.
+        self.output, self.errors = output.getvalue(), errors.getvalue()
+        if "--dry-run" in words and code in (OK, CHANGES_PENDING):
+            return {"exit": str(code)}
         if code:
             lines = errors.getvalue().splitlines()
             return {"error": next(line for line in lines if line.startswith("error: "))}
@@ -131,6 +148,14 @@ class Controller(ABC):
         """Take over the options that an earlier release has stored."""
 
     @abstractmethod
+    def secrets(self, file: SecretFile) -> list[str]:
+        """Return the names of the stored values of a secret."""
+
+    @abstractmethod
+    def snapshot(self) -> object:
+        """Return everything that an `up` can change."""
+
+    @abstractmethod
     def down(self) -> None: ...
 
 
@@ -139,9 +164,11 @@ class SwarmController(Controller):
         super().__init__(directory)
         self.engine: Any = Engine()
         self.engine.host = "unix:///var/run/docker.sock"
-        self.engine.require_manager = dict
+        self.engine.client = None
+        self.engine.require_manager = self.engine.info = lambda: INFO
         self.engine.services = lambda **_: self.services
-        self.engine.nodes = _nothing
+        self.engine.nodes = lambda: self.nodes
+        self.nodes = NODES[:1]
         self.engine.networks = lambda **_: NETWORKS
         self.services: list[dict[str, Any]] = []
 
@@ -149,17 +176,21 @@ class SwarmController(Controller):
         return Swarm(self.engine)
 
     def replaced(self) -> Iterator[tuple[object, str, object]]:
-        yield stack, "_image", _image
-        yield stack, "reference_for_nodes", lambda _engine, image, *_: image
-        yield stack, "_placement", lambda *_: Placement()
+        yield controller_image, "pull_or_build", _built_image
+        yield controller_image, "find", _built_image
+        yield registry, "push", lambda image, target, **_: _pushed(target, image.id)
+        yield registry, "find_pushed", lambda _name, target, version, **_: _pushed(target, version)
+        yield stack_images, "reference_for_nodes", lambda _engine, image, *_: image
+        yield stack_images, "inspect_image", lambda *_: True
         yield log_rotation, "is_needed", lambda *_: True
+        yield plan, "_pinning", lambda *_: placement.Placement()
         yield rolling_update, "prepare", _nothing
-        yield stack, "_check_ports", _nothing
-        yield stack, "_apply_stack", self._make
-        yield stack, "_remove_caddy", _nothing
+        yield checks, "check_ports", _nothing
+        yield apply, "_write_services", self._make
+        yield Services, "remove", _nothing
         yield builtin_registry, "up", self._add_registry
         yield jobs_node, "label_node", _nothing
-        yield stack, "_network", lambda *_: ("", [])
+        yield apply, "_ensure_network", lambda *_: ("", [])
         yield SwarmJobStores, "run", _no_old_store
         yield jobs_node, "problem", lambda _: None
         yield readiness, "wait", _nothing
@@ -167,15 +198,15 @@ class SwarmController(Controller):
         yield readiness, "wait_for_gateways", _nothing
         yield components, "address", lambda *_: ""
 
-    def _make(self, _: object, wanted: Mapping[str, Any], *__: object) -> list[str]:
+    def _make(self, _: object, desired: plan.Plan, *__: object) -> list[str]:
         nothing = compose.ResourceIds(networks=defaultdict(str), secrets=defaultdict(str))
-        specs = compose.service_specs(wanted, "funker", nothing)
-        self._subnet = compose.subnet(wanted)
+        specs = desired.specs_with_ids(nothing)
+        self._subnet = compose.subnet(desired.stack)
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
         return []
 
-    def _add_registry(self, _: object, settings: Mapping[str, str], *__: object) -> list[str]:
-        stack_file = compose.load([packaged.text("compose.registry.yaml")], settings)
+    def _add_registry(self, engine: Any, images: stack_images.ImageProvider) -> list[str]:
+        stack_file = builtin_registry.desired_stack(engine, images)
         nothing = compose.ResourceIds(networks=defaultdict(str), secrets={})
         specs = compose.service_specs(stack_file, "funker", nothing)
         self.services = [{"ID": "", "Spec": spec} for spec in specs]
@@ -211,6 +242,12 @@ class SwarmController(Controller):
     def open(self, stored: Mapping[str, Any]) -> None:
         content = json.dumps(stored).encode()
         self.engine.create_config("funker-memory-0", content, {saved_settings.LABEL: "1"})
+
+    def secrets(self, file: SecretFile) -> list[str]:
+        return [item.name for item in SwarmStore(self.engine).items("secret", file.label)]
+
+    def snapshot(self) -> object:
+        return self.engine.names(), json.dumps(self.services)
 
     def down(self) -> None:
         saved_settings.save(
@@ -274,6 +311,14 @@ class LocalController(Controller):
         self._state.create()
         self._state.options.write_text(json.dumps(stored))
 
+    def secrets(self, file: SecretFile) -> list[str]:
+        root = self._state.root
+        return [str(path.relative_to(root)) for path in root.glob(file.local_path.format("*"))]
+
+    def snapshot(self) -> object:
+        files = {path: path.stat().st_mtime_ns for path in self._directory.rglob("*")}
+        return files, self._is_up, self.details()
+
     def down(self) -> None:
         self._end()
 
@@ -302,10 +347,13 @@ def _load(_: YAML, text: str) -> Any:
     return _loaded(text)
 
 
-def _image(_: object, settings: Mapping[str, str], *__: object) -> str:
-    """Name the base image and the registry in place of building and pushing."""
-    registry = settings.get("FUNKER_REGISTRY", "nowhere")
-    return f"{registry}/{settings.get('FUNKER_BASE', 'python')}@sha256:1"
+def _built_image(*, docker: object, base: str | None) -> Image:
+    """Name the base image in place of building."""
+    return Image(base or "python", _pushed("nowhere", base or "python"), "", "linux/amd64")
+
+
+def _pushed(target: str, image: str) -> str:
+    return f"{target}/{image}@sha256:1"
 
 
 def _no_old_store(*_: object) -> StoreReport:

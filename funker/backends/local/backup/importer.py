@@ -20,7 +20,7 @@ from funker.backends.errors import NoController
 from funker.backends.labelled_store import ALERTS_LABEL, KeyStore
 from funker.backends.local import agent_api
 from funker.backends.local.backup import files
-from funker.backends.local.control_plane import certificate, saved_settings
+from funker.backends.local.control_plane import saved_settings
 from funker.backends.local.process import remove_tree
 from funker.backends.local.state import StateDirectory
 from funker.backends.local.store import FileStore
@@ -122,8 +122,8 @@ def _adapt(staged: StateDirectory, state: StateDirectory) -> None:
             staged.write(path, _ROUTER_ADDRESS.sub(lambda _: address, path.read_text()))
     options = saved_settings.read(staged, None)
     settings = {**options.settings, "FUNKER_PAUSED": "1"}
-    if directory := settings.get(certificate.VARIABLE):
-        settings[certificate.VARIABLE] = str(state.certificates / Path(directory).name)
+    if directory := settings.get("FUNKER_CERTIFICATES"):
+        settings["FUNKER_CERTIFICATES"] = str(state.certificates / Path(directory).name)
     saved_settings.write(staged, replace(options, settings=settings))
     store = FileStore(staged)
     for item in store.items("config", ALERTS_LABEL)[:1]:

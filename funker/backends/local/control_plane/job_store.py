@@ -38,6 +38,9 @@ class LocalJobStores:
         self._lock_descriptors: tuple[int, ...] = ()
         self._stored = self._read()
 
+    def has_new_store(self) -> bool:
+        return self._store_of(self._new) not in (None, self._history().in_use)
+
     def up(self, *, move_jobs: bool) -> list[str]:
         """Run `lifecycle.up`, and move the jobs first, or warn of them afterwards."""
         history, store = self._history(), self._store_of(self._new)
@@ -53,7 +56,7 @@ class LocalJobStores:
         elif move_jobs:
             self._state.create()
             changes = job_stores.move_jobs(self, history, store)
-        elif store != history.in_use and self._saved.settings == self._new.settings:
+        elif self.has_new_store() and self._saved.settings == self._new.settings:
             with lifecycle.stopped(self._state):  # only the content of FUNKER_STORE_FILE is new
                 pass
         changes += lifecycle.up(self._state, environ=self._environ, options=self._new)

@@ -67,7 +67,7 @@ def up(
     Raises `StateUnusable`, or `ControllerFailed` with the agent's output.
     """
     state.create()
-    new_options = options or UpOptions().updated({"FUNKER_HTTP": OFF}, environ)
+    new_options = options or UpOptions.temporary(OFF, environ)
     status = agent_status(state)
     old_options = saved_settings.read(state, status) if options else new_options
     changes = []
@@ -77,11 +77,7 @@ def up(
                 "the local controller is shutting down",
                 hint="Try again when `funker down` is done.",
             )
-        # The oldest releases report no version.
-        if (
-            status.get("program") != program_version()
-            or new_options.settings != old_options.settings
-        ):
+        if needs_restart(status, old_options, new_options):
             report_progress("restarting the local controller: its version or settings have changed")
             # The agent's children detect the kill and exit. Replicas and the gateway first finish
             # their calls through the next router. A graceful shutdown could deadlock: the agent
@@ -106,6 +102,12 @@ def up(
             host = "localhost" if port == 443 else f"localhost:{port}"
             changes.append(f"functions have HTTPS: https://{host}/function/NAME")
     return changes
+
+
+def needs_restart(status: agent_api.Status, old: UpOptions, new: UpOptions) -> bool:
+    """Whether the running agent has another version or other settings."""
+    # The oldest releases report no version.
+    return status.get("program") != program_version() or new.settings != old.settings
 
 
 def agent_status(state: StateDirectory) -> agent_api.Status | None:

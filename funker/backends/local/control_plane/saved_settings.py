@@ -16,7 +16,6 @@ from funker import __version__
 from funker.backends.controller_settings import (
     CONTROLLER_SETTINGS,
     effective_settings,
-    kept_on_reset,
 )
 from funker.backends.local.state import NotUnderstood, StateDirectory
 from funker.spec.parse.values import parse_address
@@ -61,14 +60,21 @@ class UpOptions:
         # FUNKER_HTTP_ADDRESS is for functions that start before the gateway does.
         return {**inherited, **self.settings, "FUNKER_HTTP_ADDRESS": self.address}
 
-    def updated(
-        self, overrides: Mapping[str, str], environ: Mapping[str, str], *, reset: bool = False
-    ) -> UpOptions:
-        """Return the options after another `up`. Raises `SpecError` for an invalid address."""
-        saved = (
-            kept_on_reset(self.settings) if reset else {**self.settings, "FUNKER_HTTP": self.http}
-        )
-        settings = effective_settings("local", saved=saved, environ=environ, overrides=overrides)
+    @property
+    def variables(self) -> dict[str, str]:
+        """All settings, including the gateway's address."""
+        return {**self.settings, "FUNKER_HTTP": self.http}
+
+    @classmethod
+    def temporary(cls, http: str, environ: Mapping[str, str]) -> UpOptions:
+        """Return the options of a controller that lasts for one command. Raises `SpecError`."""
+        overrides = {"FUNKER_HTTP": http}
+        settings = effective_settings("local", saved={}, environ=environ, overrides=overrides)
+        return cls().with_variables(settings)
+
+    def with_variables(self, variables: Mapping[str, str]) -> UpOptions:
+        """Replace all `variables`. Raises `SpecError` for an invalid address."""
+        settings = dict(variables)
         http = _normalize_address(settings.pop("FUNKER_HTTP", ""))
         return UpOptions(http=http, settings=settings, unknown=self.unknown)
 

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import base64
 import itertools
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
 import docker.auth
 
+from funker.backends.controller_config import parse_config
 from funker.backends.labelled_store import KeyStore
 from funker.backends.swarm.backup import image_files, records, swarm_state, volumes
 from funker.backends.swarm.backup.relocation import Relocation
 from funker.backends.swarm.backup.swarm_state import SwarmState
 from funker.backends.swarm.control_plane import builtin_registry, jobs_node, saved_settings
+from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services import components
@@ -67,8 +70,8 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         if "jobs" in state.volumes:
             jobs_node.assign(engine, local_node)
         if "FUNKER_WITH_REGISTRY" in settings:  # functions pull their images from it
-            given = {name: value for name, value in overrides.items() if value}
-            builtin_registry.up(engine, settings | given, components.services(engine))
+            config = parse_config("swarm", saved=settings, environ=os.environ, overrides=overrides)
+            builtin_registry.up(engine, ImageProvider(engine, config, components.services(engine)))
         _create_services(engine, state, relocation)
         records.write_marker(engine, RestoreMarker(archive=digest, is_imported=True))
     return [*warnings, *relocation.warnings]

@@ -78,6 +78,7 @@ class Relocation:
         """Return the settings for `funker up`, with the pause."""
         settings = {name: self._with_new_ids(text) for name, text in self._state.settings.items()}
         settings.pop("FUNKER_DOCKER_SOCKET", None)
+        settings.pop("FUNKER_REGISTRY_PLACEMENT", None)  # its data is restored on this node
         for name in ("FUNKER_PLACEMENT", "FUNKER_JOBS_PLACEMENT", "FUNKER_CADDY_PLACEMENT"):
             placement: TaskTemplate = {"Placement": {"Constraints": [settings.get(name, "")]}}
             if not eligible_nodes(placement, [self._local_node]):
@@ -92,9 +93,10 @@ class Relocation:
             name = hostname(self._local_node)
             settings["FUNKER_BACKUP_PLACEMENT"] = f"node.hostname=={name}"
             self.warnings.append(f"scheduled backups need the directory {directory} on {name}")
-        caddy_image = self._state.settings.get("FUNKER_CADDY_IMAGE", "")
-        if caddy_image.startswith("sha256:") and caddy_image not in self._state.images:
-            del settings["FUNKER_CADDY_IMAGE"]
+        for name in ("FUNKER_CADDY_IMAGE", "FUNKER_REGISTRY_IMAGE"):
+            image = self._state.settings.get(name, "")
+            if image.startswith("sha256:") and image not in self._state.images:
+                del settings[name]
         available = len(eligible_nodes({}, self._nodes))
         if int(settings.get("FUNKER_GATEWAYS", 1)) > available:
             settings["FUNKER_GATEWAYS"] = str(available)

@@ -1,6 +1,8 @@
 """The control plane on a swarm: `funker up`, `funker down` and the controller's keys.
 
-stack              deploys and removes the `funker` stack
+up                 `funker up`: its plan, and the steps that apply it
+stack              removes the `funker` stack, and reads its settings
+stack_images       provides the stack's images, or only looks them up for a dry run
 compose            converts compose.yaml to service specs
 current_settings   recovers the settings of `funker up` from the running services
 saved_settings     settings that outlive the services
@@ -12,11 +14,7 @@ node_hold          pins a service to its nodes during its update
 readiness          readiness checks of the controller's components
 proxy_networks     attaches the gateway to the networks of reverse proxies
 builtin_registry   an image registry for swarms that have none
-optional_secret    a secret that an option adds, replaces or removes
-certificate        the operator's own TLS certificate
 registry_auth      the reconciler's credentials for private registries
-notification_urls  the secrets with the URLs of `--notify` and `--heartbeat`
-backup_settings    tests the destination of `--backup`, and stores its login
 backup_service     runs a scheduled backup as a temporary service
 jobs_node          chooses the node that runs the job service
 jobs_volumes       inspects the job store's volume on every node

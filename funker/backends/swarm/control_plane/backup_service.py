@@ -34,6 +34,7 @@ from funker.backup.scheduled.task import (
     parse_output,
     timed_out,
 )
+from funker.protocol.pause import is_paused
 
 #: The name of the worker's service, and the prefix of the services that it starts.
 NAME = temporary_service.SCHEDULED_BACKUP
@@ -63,9 +64,9 @@ def back_up(engine: Engine, request: Request) -> Backup | None:
         return _run(engine, spec, BACKUP_TIMEOUT_S)
 
 
-def check_access(engine: Engine, reconciler: ServiceSpec, login_ids: Mapping[str, str]) -> None:
+def check_access(engine: Engine, reconciler: ServiceSpec, secret_ids: Mapping[str, str]) -> None:
     """Test the destination in the reconciler's spec. Raises `BackupError` or `BackendError`."""
-    _run(engine, _spec(engine, _TEST_NAME, reconciler, login_ids), _START_TIMEOUT_S)
+    _run(engine, _spec(engine, _TEST_NAME, reconciler, secret_ids), _START_TIMEOUT_S)
 
 
 def running(engine: Engine) -> list[Service]:
@@ -82,6 +83,16 @@ def stop(engine: Engine) -> None:
     """Abort a running backup, and remove what a killed one has left."""
     for service in running(engine):
         Services(engine).remove(service, wait=True, quietly=True)
+
+
+def stop_if_outdated(engine: Engine, reconciler: ServiceSpec) -> None:
+    """Abort a running backup that is no longer wanted, or that uses the previous login."""
+    current = variables_of(reconciler)
+    for service in running(engine)[:1]:
+        used = variables_of(service["Spec"])
+        names = (settings.DESTINATION, settings.LOGIN_FILE)
+        if is_paused(current) or any(used.get(name, "") != current.get(name, "") for name in names):
+            stop(engine)
 
 
 def _wait_for_controller(engine: Engine) -> dict[str, Service]:

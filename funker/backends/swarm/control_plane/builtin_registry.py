@@ -5,19 +5,19 @@ Every node reaches it at the same loopback address, which Docker trusts without 
 
 from __future__ import annotations
 
-import os
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 
 import docker.errors
 
 from funker import packaged
+from funker.backends.controller_config import ControllerConfig
 from funker.backends.errors import ControllerFailed
 from funker.backends.swarm.control_plane import compose, readiness, rolling_update
+from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Service
-from funker.backends.swarm.images import reference_for_nodes
-from funker.backends.swarm.services import components, log_rotation
+from funker.backends.swarm.services import components
 from funker.backends.swarm.services.network import (
     STACK,
     ensure_network,
@@ -33,31 +33,36 @@ NETWORK = "funker-registry"
 #: The registry, and the proxy (`registry-door`) that forwards to it on each node.
 COMPONENTS = ("registry", "registry-door")
 
-_DEFAULT_IMAGE = "registry:3"
+_IMAGE = "FUNKER_REGISTRY_IMAGE"
+_PLACEMENT = "FUNKER_REGISTRY_PLACEMENT"
 #: Timeout for a started registry to respond.
 _READY_TIMEOUT_S = 30.0
 
 
-def up(engine: Engine, settings: Mapping[str, str], before: Sequence[Service]) -> list[str]:
-    """Deploy the registry, and wait until this node's engine can push to it.
-
-    `settings` are those of `funker up`, and `before` are the controller's current services. Returns
-    a line for each change.
-    """
+def desired_stack(engine: Engine, images: ImageProvider) -> compose.File:
+    """Return the interpolated stack file."""
+    config = images.config
     current = next(
-        (service for service in before if components.component_of(service) == "registry"), None
+        (service for service in images.services if components.component_of(service) == "registry"),
+        None,
     )
-    images = {
-        "FUNKER_REGISTRY_IMAGE": os.environ.get("FUNKER_REGISTRY_IMAGE") or _image(current),
-        "FUNKER_BASE": settings.get("FUNKER_BASE") or DEFAULT_BASE,
+    text = packaged.text("compose.registry.yaml")
+    variables = {
+        _IMAGE: images.reference(_image(config, current) or compose.default_of(text, _IMAGE)),
+        "FUNKER_BASE": images.reference(config.settings.get("FUNKER_BASE") or DEFAULT_BASE),
+        _PLACEMENT: _placement(config, current)
+        or f"node.id=={engine.api.info()['Swarm']['NodeID']}",
     }
-    variables = {name: reference_for_nodes(engine, image, before) for name, image in images.items()}
-    variables["FUNKER_REGISTRY_PLACEMENT"] = _placement(engine, current)
-    variables["FUNKER_REGISTRY_SUBNET"] = os.environ.get("FUNKER_REGISTRY_SUBNET", "")
-    stack = compose.load([packaged.text("compose.registry.yaml")], variables)
-    if not log_rotation.is_needed(engine, settings, variables["FUNKER_BASE"]):
-        stack = compose.without_logging(stack)
-    rolling_update.prepare(engine, compose.specs_by_component(stack, STACK), before)
+    stack = compose.load([text], {**config.settings, **variables})
+    if images.rotates_logs(variables["FUNKER_BASE"]):
+        return stack
+    return compose.without_logging(stack)
+
+
+def up(engine: Engine, images: ImageProvider) -> list[str]:
+    """Deploy the registry, and wait until this node can push to it. Returns a line per change."""
+    stack = desired_stack(engine, images)
+    rolling_update.prepare(engine, compose.specs_by_component(stack, STACK), images.services)
 
     def attempt(removed_networks: Collection[str]) -> list[str]:
         network = ensure_network(
@@ -86,19 +91,22 @@ def dependent_services(services: Sequence[Service]) -> list[str]:
     ]
 
 
-def _image(current: Service | None) -> str:
-    """Return the registry's current image, or the default if there is none or it is local."""
-    image = str(container_of(current)["Image"]) if current else ""
-    return image if "@" in image else _DEFAULT_IMAGE
+def _image(config: ControllerConfig, current: Service | None) -> str:
+    """Return the image, or an empty string for the default.
+
+    A running registry keeps its image until the setting changes, so an upgrade never replaces it.
+    """
+    setting = config.settings.get(_IMAGE, "")
+    is_changed = _IMAGE in config.given or setting != config.previous.get(_IMAGE, "")
+    return container_of(current)["Image"] if current and not is_changed else setting
 
 
-def _placement(engine: Engine, current: Service | None) -> str:
-    """Return the placement constraint that keeps the registry on the node with its data."""
-    if constraint := os.environ.get("FUNKER_REGISTRY_PLACEMENT"):
-        return constraint
-    if current is not None:
-        return constraints_of(current["Spec"])[0]
-    return f"node.id=={engine.api.info()['Swarm']['NodeID']}"
+def _placement(config: ControllerConfig, current: Service | None) -> str:
+    """Return the constraint that keeps the registry on the node with its data, if there is one."""
+    setting = config.settings.get(_PLACEMENT, "")
+    if current is None or (setting and _PLACEMENT in config.given):
+        return setting
+    return constraints_of(current["Spec"])[0]
 
 
 def _wait_until_ready(engine: Engine) -> None:

@@ -64,6 +64,11 @@ def load(texts: Sequence[str], variables: Mapping[str, str]) -> dict[str, Any]:
     return interpolated
 
 
+def default_of(text: str, variable: str) -> str:
+    """Return the default that a stack file gives a variable."""
+    return next(match[3] for match in _VARIABLE.finditer(text) if match[2] == variable)
+
+
 def without_logging(stack: File) -> dict[str, Any]:
     """Return the stack with the engine's log settings for all services."""
     services = {name: {**service, "logging": {}} for name, service in stack["services"].items()}

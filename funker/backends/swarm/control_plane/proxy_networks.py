@@ -1,4 +1,4 @@
-"""Attaches the gateway to the networks of reverse proxies: `funker up --proxy-network`.
+"""Attaches the gateway to the networks of reverse proxies: `funker up --proxy-network`. Pure.
 
 The option adds to the saved networks. If it replaced them, joining a second proxy's network would
 cut off the services behind the first.
@@ -6,49 +6,48 @@ cut off the services behind the first.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping, Sequence
+from collections.abc import Sequence
+from typing import NamedTuple
 
+from funker.backends.controller_settings import OFF
 from funker.backends.errors import MissingResource, NetworkUnusable
-from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import Network, NetworkAttachment, ServiceSpec
 from funker.backends.swarm.services.components import component_of
 from funker.backends.swarm.services.network import NETWORK, find_network
-from funker.progress_log import report_warning
 
 #: The setting with the networks' names, separated by white space.
 SETTING = "FUNKER_PROXY_NETWORK"
 #: The gateway's label with the IDs of these networks. Its other networks belong to the operator.
 LABEL = "funker.proxy-networks"
-_OFF = "off"
 
 
-def resolve(
-    engine: Engine, settings: MutableMapping[str, str], *, saved: str, given: str
-) -> list[str]:
-    """Return the IDs of the networks to join, and put their names into `settings`.
+class Resolved(NamedTuple):
+    #: The networks to save.
+    names: list[str]
+    #: The networks to join.
+    ids: list[str]
+    warnings: list[str]
+
+
+def resolve(existing: Sequence[Network], *, given: Sequence[str], saved: Sequence[str]) -> Resolved:
+    """Look up the networks by name.
 
     Raises `MissingResource` or `NetworkUnusable` for a network in `given`, but only warns about a
     saved one. That stays saved, so that the gateway joins it again once it is back.
     """
-    given_names = [name for name in given.split() if name != _OFF]
-    saved_names = [] if _OFF in given.split() else saved.split()
-    settings.pop(SETTING, None)
-    if not (given_names or saved_names):
-        return []
-    with engine.errors():
-        existing = engine.api.networks()
-    networks = [_overlay(existing, name) for name in given_names]
-    names = sorted({*saved_names, *(network["Name"] for network in networks)})
-    for name in saved_names:
+    warnings = []
+    networks = [_overlay(existing, name) for name in given]
+    names = sorted({*saved, *(network["Name"] for network in networks)})
+    for name in saved:
         try:
             networks.append(_overlay(existing, name))
         except (MissingResource, NetworkUnusable):
-            report_warning(
+            warnings.append(
                 f"the gateway can't join the proxy network {name}, which has been removed. Create "
-                f"it and repeat `funker up`, or discard all with `--proxy-network {_OFF}`"
+                f"it and repeat `funker up`, or discard all with `--proxy-network {OFF}`"
             )
-    settings[SETTING] = " ".join(names)
-    return sorted({network["Id"] for network in networks if network["Name"] != NETWORK})
+    ids = sorted({network["Id"] for network in networks if network["Name"] != NETWORK})
+    return Resolved(names, ids, warnings)
 
 
 def _overlay(networks: Sequence[Network], name: str) -> Network:

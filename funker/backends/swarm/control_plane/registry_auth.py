@@ -9,44 +9,26 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Mapping
-from contextlib import AbstractContextManager
-from functools import partial
-from typing import Any
 
 import docker.auth
 import docker.errors
 
+from funker.backends.controller_config import SecretValue
 from funker.backends.errors import BackendError
-from funker.backends.labelled_store import Item
-from funker.backends.swarm.control_plane import optional_secret
-from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
 from funker.backends.swarm.engine.client import Engine
 from funker.spec import SpecError
 
-#: Marks the secret. The value lists its registry hosts, separated by commas.
-LABEL = "funker.registry-auth"
-#: The value of `--with-registry-auth` that removes the credentials.
-OFF = "off"
 #: The option's name, for error messages.
 _OPTION = "with-registry-auth"
 
 
-def updated(engine: Engine, hosts: str, *, reset: bool) -> AbstractContextManager[OptionalSecret]:
-    """Return a context with the credentials to use in a block that updates the reconciler.
+def read_logins(engine: Engine, text: str) -> SecretValue:
+    """Return this machine's credentials for the hosts in the option's value.
 
-    `hosts` is the value of `--with-registry-auth`. If it is empty, the stored credentials are kept,
-    unless `reset` is set. Raises `SpecError` or `BackendError`.
+    Raises `SpecError` or `BackendError`.
     """
-    create = None if hosts in ("", OFF) else partial(_store_logins, engine, parse_hosts(hosts))
-    return optional_secret.updated(
-        engine, LABEL, create, keep=not (hosts or reset), description="the login for {}"
-    )
-
-
-def added_to(stack: Mapping[str, Any], auth: OptionalSecret) -> dict[str, Any]:
-    """Return the stack with the secret mounted as the reconciler's Docker config."""
-    return auth.added_to(stack, "reconciler", "config.json", {"DOCKER_CONFIG": "/run/secrets"})
+    auths = {host: _config_entry(engine, host) for host in parse_hosts(text)}
+    return SecretValue(json.dumps({"auths": auths}).encode(), ",".join(auths))
 
 
 def parse_hosts(text: str) -> list[str]:
@@ -57,13 +39,6 @@ def parse_hosts(text: str) -> list[str]:
         hint = "Write it like `ghcr.io` or `ghcr.io,10.0.0.1:5000`, after `docker login`."
         raise SpecError(_OPTION, "expected the hosts of registries", hint=hint)
     return sorted(hosts)
-
-
-def _store_logins(engine: Engine, hosts: list[str]) -> Item:
-    """Return the secret with this machine's credentials for the hosts, creating it if necessary."""
-    auths = {host: _config_entry(engine, host) for host in hosts}
-    content = json.dumps({"auths": auths}).encode()
-    return optional_secret.store(engine, LABEL, content, ",".join(hosts))
 
 
 def _config_entry(engine: Engine, host: str) -> dict[str, str]:

@@ -40,22 +40,35 @@ _CONTINUE_HINT = "Repeat `funker up` to continue, or remove the services with `f
 _ROLLED_BACK_HINT = "The controller was rolled back, and has its previous version and settings."
 
 
+def check_schedulable(
+    engine: Engine, specs: Mapping[str, ServiceSpec], before: Sequence[Service]
+) -> None:
+    """Raise `BackendError` if an update needs nodes that the swarm lacks. Changes nothing."""
+    current = {components.component_of(service): service for service in before}
+    if not current.keys() & specs.keys():
+        return
+    nodes = engine.api.nodes()
+    for component, spec in specs.items():
+        if component != "jobs":  # the job service may wait for its node to come back
+            eligible = eligible_nodes(spec["TaskTemplate"], nodes)
+            _check_nodes(engine, spec, eligible, current.get(component))
+
+
 def prepare(engine: Engine, specs: Mapping[str, ServiceSpec], before: Sequence[Service]) -> None:
     """Check that the new specs are schedulable, and pre-pull new images on the eligible nodes.
 
     `specs` are keyed by component. Changes no service. Raises `BackendError`.
     """
+    check_schedulable(engine, specs, before)
     current = {components.component_of(service): service for service in before}
     if not current.keys() & specs.keys():
         return
     nodes = engine.api.nodes()
     targets: dict[str, set[str]] = {}
     for component, spec in specs.items():
-        eligible = eligible_nodes(spec["TaskTemplate"], nodes)
-        if component != "jobs":  # the job service may wait for its node to come back
-            _check_nodes(engine, spec, eligible, current.get(component))
         image = spec["TaskTemplate"]["ContainerSpec"]["Image"]
         if component not in current or image != container_of(current[component])["Image"]:
+            eligible = eligible_nodes(spec["TaskTemplate"], nodes)
             targets.setdefault(image, set()).update(node["ID"] for node in eligible)
     for image, node_ids in targets.items():
         image_distribution.pull_on_nodes(engine, image, node_ids, labels={STACK_LABEL: STACK})

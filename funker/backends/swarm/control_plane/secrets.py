@@ -37,6 +37,7 @@ STORE_LABEL = "funker.store"
 GATEWAY_SECRET = f"{GATEWAY}-key"
 #: The swarm secret with which the gateway's own Caddy authenticates its requests to the gateway.
 CADDY_SECRET = "funker-caddy-key"  # noqa: S105
+KEY_SECRETS = (ROUTER_SECRET, CLIENT_SECRET, GATEWAY_SECRET, CADDY_SECRET)
 
 #: How long to wait for a concurrent `funker up` to create the second secret of the pair.
 _PAIR_TIMEOUT_S = 5.0
@@ -64,23 +65,22 @@ def ensure(engine: Engine, *, image: str = "") -> list[str]:
     return [*_ensure_gateway(engine, public), *lines]
 
 
-def ensure_store_secret(engine: Engine, url: str) -> dict[str, str]:
-    """Return `{name: ID}` of the secret with the database URL, if any. Creates it for a new `url`.
+def ensure_store_secret(engine: Engine, url: str) -> None:
+    """Create the secret with the database URL, unless it exists. Raises like `check_store_url`."""
+    SwarmStore(engine).put("secret", STORE_SECRET, url.encode(), {STORE_LABEL: store_digest(url)})
+    check_store_url(url, _named(engine, STORE_SECRET)[STORE_SECRET])
 
-    Raises `SpecError` if `url` isn't a PostgreSQL URL, or if the secret has a different one.
-    """
-    digest = store_digest(url) if url else ""
-    if url:
-        SwarmStore(engine).put("secret", STORE_SECRET, url.encode(), {STORE_LABEL: digest})
-    existing = _named(engine, STORE_SECRET)
-    if url and existing[STORE_SECRET].labels.get(STORE_LABEL, digest) != digest:
+
+def check_store_url(url: str, secret: Item | None) -> None:
+    """Raise `SpecError` if `url` isn't a PostgreSQL URL, or if the secret has a different one."""
+    digest = store_digest(url)
+    if secret and secret.labels.get(STORE_LABEL, digest) != digest:
         raise SpecError(
             "FUNKER_STORE",
             f"it differs from the secret {STORE_SECRET}, which takes precedence",
             hint="Unset it, or switch to it with `funker up --move-jobs`. To switch without the "
             f"jobs: `funker down`, `docker secret rm {STORE_SECRET}`, and try again.",
         )
-    return {name: item.id for name, item in existing.items()}
 
 
 def store_digest(url: str) -> str:
@@ -103,6 +103,11 @@ def remove_unused_store(engine: Engine) -> None:
     if all(secret["SecretName"] != STORE_SECRET for secret in used):
         for item in _named(engine, STORE_SECRET).values():
             SwarmStore(engine).remove(item)
+
+
+def all_ids(engine: Engine) -> dict[str, str]:
+    """Return the IDs of all secrets of the swarm by name."""
+    return {item.name: item.id for item in SwarmStore(engine).items("secret")}
 
 
 def secret_ids(engine: Engine) -> dict[str, str]:
@@ -187,7 +192,7 @@ def _pair(engine: Engine) -> dict[str, Item]:
 
 
 def _all(engine: Engine) -> dict[str, Item]:
-    return _named(engine, ROUTER_SECRET, CLIENT_SECRET, GATEWAY_SECRET, CADDY_SECRET)
+    return _named(engine, *KEY_SECRETS)
 
 
 def _named(engine: Engine, *names: str) -> dict[str, Item]:

@@ -44,9 +44,13 @@ def is_needed(engine: Engine, settings: Mapping[str, str], image: str) -> bool:
 
     `settings` are the controller's. `image` is one that the engine is likely to have.
     """
-    if settings.get(VARIABLE) == "0" or engine.api.info()["LoggingDriver"] != LOG_DRIVER["Name"]:
-        return False
-    return "max-size" not in _default_options(engine, image)
+    return is_enabled(engine, settings) and "max-size" not in _default_options(engine, image)
+
+
+def is_enabled(engine: Engine, settings: Mapping[str, str]) -> bool:
+    """Whether rotation is on, and applies to the engine's log driver."""
+    is_on = settings.get(VARIABLE) != "0"
+    return is_on and engine.api.info()["LoggingDriver"] == LOG_DRIVER["Name"]
 
 
 def _settings(engine: Engine) -> Mapping[str, str]:

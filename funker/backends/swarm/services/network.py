@@ -115,6 +115,18 @@ def find_network(networks: Sequence[Network], name: str) -> Network | None:
     return matches[0] if matches else None
 
 
+def check_subnet(network: Network, required: str) -> None:
+    """Raise `NetworkUnusable` if a subnet is required, and the network has another."""
+    configs = (network.get("IPAM") or {}).get("Config") or [{}]
+    current = configs[0].get("Subnet")
+    if required and current and parse_subnet(required) != parse_subnet(current):
+        raise NetworkUnusable(
+            f"the network {network['Name']} has {current}, and that can't be changed",
+            hint="Leave --subnet out. Or remove the network's services, run `funker down`, and "
+            "bring the controller up again.",
+        )
+
+
 def is_funker_network(network: Network) -> bool:
     return bool(network["Name"] == NETWORK and network.get("Scope") == "swarm")
 

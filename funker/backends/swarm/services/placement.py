@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from funker.backends.errors import ImageMissing, NoNodeFits
-from funker.backends.swarm.engine.objects import Node, Platform, Task, TaskTemplate
+from funker.backends.swarm.engine.objects import EngineInfo, Node, Platform, Task, TaskTemplate
 from funker.spec import FunctionSpec, Mount
 from funker.spec.attachments import is_shared_volume
 from funker.spec.labels import UNPUSHED_LABEL
@@ -71,6 +71,18 @@ def place(spec: FunctionSpec, nodes: Sequence[Node], *, builder: str, pinned: bo
         warning=f"{spec.name} runs on {builder_name} only, which has its image; "
         f"{remedy}, it could run on {names}",
     )
+
+
+def architecture_constraint(platform: str, builder: EngineInfo) -> str:
+    """Return the constraint for the nodes that can run an image for `platform`, like `linux/arm64`.
+
+    Empty unless that is the builder's own platform. Constraints need the kernel's name for it.
+    """
+    architecture = builder.get("Architecture", "")
+    is_native = bool(platform) and (
+        _normalize_architecture(platform.split("/")[1]) == _normalize_architecture(architecture)
+    )
+    return f"node.platform.arch=={architecture}" if is_native else ""
 
 
 def node_local_volumes(mounts: Iterable[Mount]) -> list[str]:
@@ -203,6 +215,7 @@ def _node_attribute(key: str, node: Node) -> str | None:
         "node.id": node.get("ID"),
         "node.hostname": description.get("Hostname"),
         "node.role": spec.get("Role"),
+        "node.platform.arch": (description.get("Platform") or {}).get("Architecture"),
     }
     return attributes.get(lowered)
 

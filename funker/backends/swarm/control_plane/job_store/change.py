@@ -34,13 +34,11 @@ _SETTING = "job_stores"
 _VOLUME_FILE = "/var/lib/funker/jobs.db"
 
 
-def uses_database(engine: Engine, url: str | None) -> bool:
-    """Whether a move goes to PostgreSQL. `url` is FUNKER_STORE, or None if that is unset."""
-    return url_secrets.in_use(engine) is not None if url is None else bool(url)
-
-
 class SwarmJobStores:
-    """`stack` is the desired stack, `before` are the controller's services, `url` is as above."""
+    """The change to the desired `stack` from the controller's services `before`.
+
+    `url` is FUNKER_STORE, or None if that is unset.
+    """
 
     def __init__(
         self, engine: Engine, stack: Mapping[str, Any], before: Sequence[Service], url: str | None
@@ -147,7 +145,8 @@ class SwarmJobStores:
             SwarmStore(self._engine).remove(secret)
         self._has_switched = True
         if store != DEFAULT:
-            secrets.ensure_store_secret(self._engine, self._url or "")
+            if self._url:
+                secrets.ensure_store_secret(self._engine, self._url)
             jobs_node.label_node(self._engine, self._specs, jobs_node.StoreChoice())
         elif self._new_node:
             jobs_node.assign(self._engine, self._new_node)
@@ -160,7 +159,7 @@ class SwarmJobStores:
         return spec
 
     def _new_spec(self) -> ServiceSpec:
-        secret_ids = {item.name: item.id for item in SwarmStore(self._engine).items("secret")}
+        secret_ids = secrets.all_ids(self._engine)
         ids = compose.ResourceIds(
             networks={NETWORK: funker_network_id(self._engine.api.networks())},
             secrets=defaultdict(str, secret_ids),  # other services' secrets may not exist yet

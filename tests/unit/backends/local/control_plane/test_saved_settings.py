@@ -53,7 +53,7 @@ def test_fields_of_a_later_release_stay(state: StateDirectory) -> None:
     saved_settings.write(state, SAID)
     fields = json.loads(state.options.read_text())
     state.options.write_text(json.dumps({**fields, "colour": "red"}))
-    saved_settings.write(state, saved_settings.read(state, None).updated({}, {}, reset=True))
+    saved_settings.write(state, saved_settings.read(state, None).with_variables({}))
     assert json.loads(state.options.read_text())["colour"] == "red"
     state.options.write_text(json.dumps({**fields, "format": 2, "funker": "9.0"}))
     with pytest.raises(NotUnderstood, match=r"needs funker 9\.0"):

@@ -1,4 +1,4 @@
-"""Storing and replacing the reconciler's registry credentials. No engine."""
+"""Reading the reconciler's registry credentials. No engine."""
 
 from __future__ import annotations
 
@@ -14,27 +14,19 @@ import docker.errors
 import pytest
 
 from funker.backends.errors import BackendError
-from funker.backends.swarm.control_plane.optional_secret import OptionalSecret
-from funker.backends.swarm.control_plane.registry_auth import updated
+from funker.backends.swarm.control_plane.registry_auth import read_logins
 from funker.spec import SpecError
-from tests.unit.backends.controllers import controller_of
 from tests.unit.backends.swarm.control_plane.test_secrets import Engine
 
 Configure = Callable[..., None]
 
 
 class EngineWithRegistry(Engine):
-    """Accepts every password except `typo`, and keeps the content of the newest secret."""
-
-    content = b""
+    """Accepts every password except `typo`."""
 
     def login(self, _username: str, password: str, **_: object) -> None:
         if password == "typo":
             raise docker.errors.APIError("", explanation="401 Unauthorized")
-
-    def create_secret(self, name: str, content: bytes, labels: Any) -> dict[str, Any]:
-        self.content = content
-        return super().create_secret(name, content, labels)
 
 
 @pytest.fixture
@@ -58,43 +50,11 @@ def login(password: str) -> dict[str, str]:
     return {"auth": base64.b64encode(f"ann:{password}".encode()).decode()}
 
 
-def up(engine: Any, hosts: str = "", *, reset: bool = False) -> OptionalSecret:
-    with updated(engine, hosts, reset=reset) as auth:
-        return auth
-
-
 @pytest.mark.usefixtures("configure")
-def test_only_the_named_login_is_stored_and_later_ups_keep_it(engine: Any) -> None:
-    first = up(engine, "ghcr.io/me")
-    assert first.changes == ["stored the login for ghcr.io"]
-    assert json.loads(engine.content) == {"auths": {"ghcr.io": login("first")}}
-    for again in (up(engine), up(engine, "ghcr.io")):
-        assert (again.ids, again.changes) == (first.ids, [])
-
-
-def test_a_new_login_replaces_the_old_one(engine: Any, configure: Configure) -> None:
-    first = up(engine, "ghcr.io")
-    configure(auths={"ghcr.io": login("second")})
-    second = up(engine, "ghcr.io")
-    assert engine.names() == {*second.ids} != {*first.ids}
-
-
-@pytest.mark.usefixtures("configure")
-@pytest.mark.parametrize(("hosts", "reset"), [("off", False), ("", True)])
-def test_the_login_can_be_removed(engine: Any, hosts: str, reset: bool) -> None:
-    up(engine, "ghcr.io")
-    auth = up(engine, hosts, reset=reset)
-    assert (auth.ids, auth.changes) == ({}, ["removed the login for ghcr.io"])
-    assert engine.names() == set()
-
-
-@pytest.mark.parametrize("hosts", ["ghcr.io", "off"])
-def test_a_failed_up_keeps_the_old_login(engine: Any, configure: Configure, hosts: str) -> None:
-    first = up(engine, "ghcr.io")
-    configure(auths={"ghcr.io": login("second")})
-    with pytest.raises(BackendError), updated(engine, hosts, reset=False):
-        raise BackendError("the reconciler doesn't start")
-    assert engine.names() == {*first.ids}
+def test_only_the_named_login_is_read(engine: Any) -> None:
+    secret = read_logins(engine, "ghcr.io/me")
+    assert json.loads(secret.content) == {"auths": {"ghcr.io": login("first")}}
+    assert secret.detail == "ghcr.io"
 
 
 @pytest.mark.parametrize(
@@ -108,15 +68,13 @@ def test_a_failed_up_keeps_the_old_login(engine: Any, configure: Configure, host
     ],
 )
 @pytest.mark.filterwarnings("ignore:docker-credential-not-installed")
-def test_an_unusable_login_changes_nothing(
+def test_an_unusable_login_is_refused(
     engine: Any, configure: Configure, config: dict[str, object], hosts: str, problem: str
 ) -> None:
-    first = up(engine, "ghcr.io")
     configure(**config)
     with pytest.raises((SpecError, BackendError), match=problem) as refused:
-        up(engine, hosts)
+        read_logins(engine, hosts)
     assert "typo" not in f"{refused.value} {refused.value.hint}"
-    assert engine.names() == {*first.ids}
 
 
 @pytest.mark.parametrize(("username", "field"), [("ann", "password"), ("<token>", "IdentityToken")])
@@ -134,21 +92,7 @@ def test_a_credential_helper_runs_on_the_operator_s_machine(
     helper.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     configure(credsStore="vault")
-    up(engine, "docker.io")
-    reconcilers_config = docker.auth.load_config(config_dict=json.loads(engine.content))
+    secret = read_logins(engine, "docker.io")
+    reconcilers_config = docker.auth.load_config(config_dict=json.loads(secret.content))
     assert reconcilers_config.creds_store is None
     assert reconcilers_config.resolve_authconfig("docker.io")[field] == "from-helper"
-
-
-def test_up_gives_the_login_to_the_reconciler_alone(configure: Configure, tmp_path: Path) -> None:
-    configure(auths={"ghcr.io": {"identitytoken": "token"}})
-    with controller_of("swarm") as controller:
-        for command in (f"DOCKER_CONFIG={tmp_path} up --with-registry-auth ghcr.io", "up"):
-            assert controller.run(command)["reconciler DOCKER_CONFIG"] == "/run/secrets"
-            mounts = [
-                (service["Spec"]["Name"], secret["File"]["Name"])
-                for service in controller.services
-                for secret in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Secrets", ())
-                if secret["SecretName"].startswith("funker-registry-auth-")
-            ]
-            assert mounts == [("funker_reconciler", "config.json")]

@@ -92,15 +92,10 @@ def engine() -> Any:
 
 
 def test_another_database_than_the_stored_one_is_an_error(engine: Any) -> None:
-    assert ensure_store_secret(engine, "") == {}
     first = "postgresql://funker:one@db/jobs"
-    found = {STORE_SECRET: "id1"}
-    assert (
-        ensure_store_secret(engine, first)
-        == ensure_store_secret(engine, first)
-        == ensure_store_secret(engine, "")
-        == found
-    )
+    ensure_store_secret(engine, first)
+    ensure_store_secret(engine, first)
+    assert secrets.all_ids(engine) == {STORE_SECRET: "id1"}
     with pytest.raises(SpecError, match="differs from the secret funker-store"):
         ensure_store_secret(engine, "postgresql://funker:two@db/jobs")
     with pytest.raises(SpecError, match="PostgreSQL"):

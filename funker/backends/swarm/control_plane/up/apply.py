@@ -1,0 +1,174 @@
+"""Carries out the plan of a `funker up`.
+
+Invariant: no service changes before all checks have passed, and no secret is removed before the
+updated controller is ready.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterator, Mapping
+
+from funker.backends.controller_settings import without_defaults
+from funker.backends.errors import BackendError
+from funker.backends.swarm.control_plane import (
+    backup_service,
+    compose,
+    current_settings,
+    jobs_node,
+    readiness,
+    rolling_update,
+    saved_settings,
+    secrets,
+)
+from funker.backends.swarm.control_plane.job_store.change import SwarmJobStores
+from funker.backends.swarm.control_plane.rolling_update import RollingUpdate
+from funker.backends.swarm.control_plane.up import checks
+from funker.backends.swarm.control_plane.up.plan import Plan
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import Service, ServiceSpec
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.function_services import Services
+from funker.backends.swarm.services.network import (
+    NETWORK,
+    check_subnet,
+    ensure_network,
+    retry_without_removed_networks,
+)
+from funker.backends.swarm.services.store import SwarmStore
+
+#: Timeout for the job service to connect to a new router and respond.
+JOBS_READY_TIMEOUT_S = 60.0
+#: The shorter timeout for a job service that is already known to be unable to run.
+_BLOCKED_JOBS_TIMEOUT_S = 3.0
+
+
+def apply(engine: Engine, plan: Plan) -> list[str]:
+    """Update the controller, and wait until it is ready. Returns a line for each change."""
+    config, specs = plan.options.config, plan.specs
+    with _secrets_stored(engine, plan):
+        rolling_update.prepare(engine, specs, plan.state.services)
+        port_conflicts = checks.check_ports(engine, plan)
+        lines = [*checks.test_backups(engine, plan), *checks.test_urls(engine, plan)]
+        stores = SwarmJobStores(engine, plan.stack, plan.state.services, config.store_url)
+        choice = jobs_node.StoreChoice(node=config.jobs_node, new=config.new_jobs)
+        if config.move_jobs:
+            lines += _ensure_network(engine, plan, ())[1]  # the database may be on it
+            lines += stores.move_jobs(choice)
+            if stores.has_chosen_node:
+                choice = jobs_node.StoreChoice()
+        lines += jobs_node.label_node(engine, specs, choice)
+        before = components.services_by_component(engine)
+        with (
+            RollingUpdate(engine) as update,
+            _jobs_label_restored(engine, update, before, specs),
+            engine.errors(),
+        ):
+            lines += _write_services(engine, plan, update, port_conflicts)
+            if not before.keys() & specs.keys():
+                _save_settings(engine, plan)  # so that a retry can resume a failed first `up`
+            are_jobs_blocked = jobs_node.problem(engine) is not None
+            unneeded = [] if "caddy" in specs else ["caddy"]
+            readiness.wait(engine, skip=[*unneeded, "jobs"] if are_jobs_blocked else unneeded)
+        for service in plan.obsolete_services:
+            Services(engine).remove(service)
+            lines.append(f"removed the service {service['Spec']['Name']}")
+        _save_settings(engine, plan)
+        if not config.move_jobs:
+            stores.warn_of_jobs_left()
+        timeout_s = _BLOCKED_JOBS_TIMEOUT_S if are_jobs_blocked else JOBS_READY_TIMEOUT_S
+        if not readiness.job_service_responds(engine, timeout_s):
+            raise jobs_node.problem(engine) or readiness.unresponsive_jobs_error(engine)
+        readiness.wait_for_gateways(engine)
+        backup_service.stop_if_outdated(engine, specs["reconciler"])
+    for secret in plan.options.secrets.values():
+        lines += secret.changes("stored", "removed")
+    return lines
+
+
+@contextlib.contextmanager
+def _secrets_stored(engine: Engine, plan: Plan) -> Iterator[None]:
+    """Create the new secrets for a block. Remove them if it fails, and the old ones otherwise."""
+    store = SwarmStore(engine)
+    config, planned = plan.options.config, plan.options.secrets.values()
+    # A move replaces the job store's secret itself, after the jobs have arrived.
+    is_store_new = config.store_url and not (config.move_jobs or plan.state.store_secret)
+    try:
+        for secret in planned:
+            if secret.after and secret.content:
+                labels = {secret.file.label: secret.after.detail}
+                store.put("secret", secret.after.name, secret.content, labels)
+        if is_store_new:
+            secrets.ensure_store_secret(engine, config.store_url or "")
+        yield
+    except BaseException:
+        new = {secret.after.name for secret in planned if secret.after and secret.is_new}
+        for name in new:
+            with contextlib.suppress(BackendError):  # a service already uses the new secret
+                _remove_secrets(store, {name})
+        if is_store_new:
+            secrets.remove_unused_store(engine)
+        raise
+    old = {old.name for secret in planned for old in secret.before}
+    _remove_secrets(store, old - {secret.after.name for secret in planned if secret.after})
+
+
+def _remove_secrets(store: SwarmStore, names: Collection[str]) -> None:
+    for item in store.items("secret"):
+        if item.name in names:
+            store.remove(item)
+
+
+def _write_services(
+    engine: Engine, plan: Plan, update: RollingUpdate, port_conflicts: Mapping[str, Collection[str]]
+) -> list[str]:
+    """Create or update the network, the keys and the services. Returns a line for each change."""
+    lines: list[str] = []
+
+    def attempt(removed_networks: Collection[str]) -> None:
+        network_id, network_lines = _ensure_network(engine, plan, removed_networks)
+        image = plan.stack["services"]["router"]["image"]
+        lines.extend([*network_lines, *secrets.ensure(engine, image=image)])
+        ids = compose.ResourceIds(networks={NETWORK: network_id}, secrets=secrets.all_ids(engine))
+        lines.extend(update.apply(plan.specs_with_ids(ids), port_conflicts))
+
+    retry_without_removed_networks(attempt)
+    return lines
+
+
+def _ensure_network(
+    engine: Engine, plan: Plan, removed_networks: Collection[str]
+) -> tuple[str, list[str]]:
+    """Return the network's ID, and a line if it is new."""
+    before = {network["Id"] for network in engine.api.networks()}
+    subnet = compose.subnet(plan.stack)
+    network_id = ensure_network(engine, subnet=subnet, removed_networks=removed_networks)
+    if network_id not in before:
+        return network_id, [f"created the network {NETWORK}"]
+    if required := plan.options.config.required_subnet:
+        check_subnet(engine.api.inspect_network(network_id), required)
+    return network_id, []
+
+
+def _save_settings(engine: Engine, plan: Plan) -> None:
+    current = current_settings.read_settings(components.services(engine))
+    settings = without_defaults({**plan.options.config.settings, **current})
+    saved_settings.save(engine, {"settings": settings})
+
+
+@contextlib.contextmanager
+def _jobs_label_restored(
+    engine: Engine,
+    update: RollingUpdate,
+    before: Mapping[str, Service],
+    specs: Mapping[str, ServiceSpec],
+) -> Iterator[None]:
+    """If a switch to PostgreSQL fails, pin the job service to its volume's node again."""
+    previous = {**specs, **{component: service["Spec"] for component, service in before.items()}}
+    is_switch = jobs_node.in_database(specs["jobs"]) and not jobs_node.in_database(previous["jobs"])
+    try:
+        yield
+    except BaseException:
+        if is_switch and not update.has_changed_store:
+            jobs_node.label_node(engine, previous, jobs_node.StoreChoice())
+        raise

@@ -1,0 +1,116 @@
+"""The steps of `funker up` and of its dry run.
+
+compose.yaml defines the services. `up` writes the same specs as `docker stack deploy` would, so
+users can alternate between the two commands.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from funker.backends.controller_config import parse_config
+from funker.backends.controller_plan import OptionsPlan
+from funker.backends.swarm.control_plane import (
+    builtin_registry,
+    node_hold,
+    registry_auth,
+    rolling_update,
+    stack,
+)
+from funker.backends.swarm.control_plane.job_store import worker as job_store_worker
+from funker.backends.swarm.control_plane.service_writer import check_owners
+from funker.backends.swarm.control_plane.stack_images import ImageLookup, ImageProvider
+from funker.backends.swarm.control_plane.up import apply, plan
+from funker.backends.swarm.control_plane.up.plan import SwarmState
+from funker.backends.swarm.engine.client import Engine
+from funker.backends.swarm.engine.objects import EngineInfo
+from funker.backends.swarm.services import components
+from funker.backends.swarm.services.store import SwarmStore
+from funker.progress_log import report_progress, report_warning
+
+_SOCKET = "/var/run/docker.sock"
+
+
+def up(
+    engine: Engine, overrides: Mapping[str, str], *, reset: bool, backup_key: Callable[[], str]
+) -> list[str]:
+    """Deploy the controller, and wait until it is ready. Returns a line for each change.
+
+    A running controller gets a rolling update, which is rolled back on failure.
+    """
+    with engine.errors():
+        state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
+        node_hold.release(engine)
+        job_store_worker.remove_leftover(engine)
+        images = ImageProvider(engine, options.config, state.services)
+        lines = []
+        # The registry comes first, because the plan needs the digest of the image in it.
+        if "FUNKER_WITH_REGISTRY" in options.config.settings:
+            lines = builtin_registry.up(engine, images)
+        desired = plan.plan_stack(options, state, images.for_stack())
+        lines += apply.apply(engine, desired)
+    if lines and (address := components.address(engine, "gateway")):
+        lines.append(f"functions have URLs: http://{address}/function/NAME")
+    if lines and (address := components.address(engine, "caddy")):
+        host = address.rpartition(":")[0]
+        lines.append(f"functions with a host name have HTTPS, if the name leads to {host}")
+    return [*lines, desired.warning] if lines and desired.warning else lines
+
+
+def dry_run(
+    engine: Engine, overrides: Mapping[str, str], *, reset: bool, backup_key: Callable[[], str]
+) -> list[str]:
+    """Return the steps that `up` would take, and change nothing."""
+    with engine.errors():
+        state, options = _prepare(engine, overrides, reset=reset, backup_key=backup_key)
+        lookup = ImageLookup(engine, options.config, state.services)
+        registry = None
+        if "FUNKER_WITH_REGISTRY" in options.config.settings:
+            registry = builtin_registry.desired_stack(engine, lookup)
+        desired = plan.plan_stack(options, state, lookup.for_stack())
+        rolling_update.check_schedulable(engine, desired.specs, state.services)
+    steps = [*lookup.steps, *desired.describe(registry)]
+    if steps and desired.warning:
+        report_warning(f"after this command: {desired.warning}")
+    return steps
+
+
+def _prepare(
+    engine: Engine, overrides: Mapping[str, str], *, reset: bool, backup_key: Callable[[], str]
+) -> tuple[SwarmState, OptionsPlan]:
+    """Read the swarm, and check the options. Changes nothing."""
+    info = engine.require_manager()
+    state = SwarmState(
+        info=info,
+        socket=_socket(engine, info),
+        services=components.services(engine),
+        nodes=engine.api.nodes(),
+        networks=engine.api.networks(),
+        secrets=SwarmStore(engine).items("secret"),
+    )
+    check_owners(state.services)
+    config = parse_config(
+        "swarm",
+        saved=stack.previous_settings(engine, state.services),
+        environ=os.environ,
+        overrides=overrides,
+        reset=reset,
+        encoders={"FUNKER_REGISTRY_AUTH": partial(registry_auth.read_logins, engine)},
+    )
+    options = plan.plan_settings(config, state, backup_key)
+    if inherited := plan.inherited_options(options, state):
+        report_progress(f"as before: {' '.join(inherited)}")
+    for warning in plan.proxy_networks_of(config, state).warnings:
+        report_warning(warning)
+    return state, options
+
+
+def _socket(engine: Engine, info: EngineInfo) -> str:
+    """Return the path of the engine's socket on its own host, or else the default path."""
+    path = engine.host.removeprefix("unix://")
+    # Docker Desktop runs the engine in a virtual machine, where the socket has a different path.
+    if path == engine.host or info.get("OperatingSystem") == "Docker Desktop":
+        return _SOCKET
+    return _SOCKET if os.path.realpath(path) == os.path.realpath(_SOCKET) else path
