@@ -9,6 +9,8 @@ from collections.abc import Iterator
 
 #: The TCP state LISTEN in /proc/net/tcp.
 _TCP_LISTEN = "0A"
+#: The first 12 bytes of an IPv4-mapped IPv6 address, such as ::ffff:127.0.0.1.
+_IPV4_MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 
 
 def may_be_ours(port: int) -> bool:
@@ -58,4 +60,9 @@ def _listening() -> Iterator[tuple[str, str, int]]:
                 struct.pack("I", int(host[offset : offset + 8], 16))
                 for offset in range(0, len(host), 8)
             ]
-            yield f"socket:[{row[9]}]", socket.inet_ntop(family, b"".join(words)), int(port, 16)
+            address = b"".join(words)
+            if address.startswith(_IPV4_MAPPED_PREFIX):  # as Java and gRPC listen on IPv4
+                host = socket.inet_ntoa(address[-4:])
+            else:
+                host = socket.inet_ntop(family, address)
+            yield f"socket:[{row[9]}]", host, int(port, 16)

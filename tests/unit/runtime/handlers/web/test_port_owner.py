@@ -31,8 +31,13 @@ def test_a_port_belongs_to_a_session_with_a_listening_process() -> None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.2", "127.0.0.1"])
-def test_a_silent_server_is_told_where_it_listens(host):
-    with socket.create_server((host, 0)) as server:
+@pytest.mark.parametrize(("family", "prefix"), [(socket.AF_INET, ""), (socket.AF_INET6, "::ffff:")])
+def test_a_silent_server_is_told_where_it_listens(host, family, prefix):
+    if prefix and not socket.has_dualstack_ipv6():
+        pytest.skip("this machine has no IPv6")
+    with socket.create_server(
+        (prefix + host, 0), family=family, dualstack_ipv6=bool(prefix)
+    ) as server:
         port = server.getsockname()[1]
         ours = [each for each in port_owner.our_addresses() if each[1] == port]
     assert ours == [(host, port)]
