@@ -8,16 +8,23 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import time
+from collections.abc import Sequence
 
 import docker.errors
 
 from funker.backends.labelled_store import VersionStore
 from funker.backends.swarm.engine.client import Engine
-from funker.backends.swarm.engine.objects import FileTarget, Service, ServiceSpec
+from funker.backends.swarm.engine.objects import FileTarget, Service, ServiceSpec, Task
 from funker.backends.swarm.services import components
 from funker.backends.swarm.services.function_services import Services
 from funker.backends.swarm.services.network import STACK_LABEL
-from funker.backends.swarm.services.service_reader import constraints_of, container_of, stack_of
+from funker.backends.swarm.services.service_reader import (
+    constraints_of,
+    container_of,
+    stack_of,
+    unix_time,
+)
 from funker.backends.swarm.services.store import SwarmStore
 from funker.backends.swarm.services.tasks import TERMINAL_STATES, state_of
 from funker.backends.swarm.services.temporary_service import (
@@ -34,6 +41,8 @@ NAME = "funker-prune"
 _IN_USE_LIST_PATH = "/needed"
 #: Docker's size limit for configs. Swarms with more than 35,000 images exceed it and aren't pruned.
 _MAX_CONFIG_BYTES = 500_000
+#: Ends a job that is stuck on a node, and would prevent all later ones.
+TIMEOUT_S = 3600.0
 _SOCKET = "/var/run/docker.sock"
 
 
@@ -57,11 +66,21 @@ def remove_if_finished(engine: Engine) -> bool:
     services = Services(engine)
     with engine.errors():
         for service in _jobs(engine):
-            tasks = services.tasks(service)
-            if not tasks or any(state_of(task) not in TERMINAL_STATES for task in tasks):
+            if not is_finished(service, services.tasks(service), now=time.time()):
                 return False
         remove(engine)
     return True
+
+
+def is_finished(service: Service, tasks: Sequence[Task], *, now: float) -> bool:
+    """Whether a task has ended on each node, or the job has timed out.
+
+    Later tasks don't count: whenever a task ends, the swarm restarts those that have failed on
+    other nodes, so failures on two nodes never stop.
+    """
+    nodes = {task.get("NodeID") for task in tasks}
+    ended = {task.get("NodeID") for task in tasks if state_of(task) in TERMINAL_STATES}
+    return (bool(nodes) and ended == nodes) or now - unix_time(service["CreatedAt"]) > TIMEOUT_S
 
 
 def remove(engine: Engine) -> None:

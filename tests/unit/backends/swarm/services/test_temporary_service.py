@@ -11,6 +11,7 @@ import contextlib
 import json
 import secrets
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -180,6 +181,8 @@ def test_only_one_job_removes_images(swarm: PretendSwarm) -> None:
     prune(swarm)
     assert not pruning_job.start(swarm.engine)
     swarm.troubles = {"node-2": ("running", "")}
+    for service in swarm.services.values():
+        service["CreatedAt"] = datetime.now(UTC).isoformat()
     assert not pruning_job.remove_if_finished(swarm.engine)
 
 
