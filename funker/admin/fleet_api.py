@@ -20,6 +20,8 @@ class ControllerInfo(TypedDict):
     backend: str
     arch: str
     remote_deploy: bool
+    #: The port of `funker up --https`, or 0. Release 0.2.0 doesn't send it.
+    https_port: NotRequired[int]
 
 
 class FunctionInfo(TypedDict):
@@ -63,6 +65,8 @@ class DeployFields(TypedDict):
     named: NotRequired[bool]
     message: NotRequired[str]
     commit: NotRequired[str]
+    #: The commit's subject. Release 0.2.0 refuses this field.
+    subject: NotRequired[str]
 
 
 class Validated(TypedDict):

@@ -118,7 +118,6 @@ class VersionStore:
         if len(versions) < 2 or versions[0].at != at or versions[0].gives_up:
             return
         if (current := versions[1]).spec is not None:
-            about = replace(about, commit=current.about.commit)
             rollback = next_version(versions, current.spec, about, back_to=current.number)
             self.add(spec.name, replace(rollback, at=at))
 

@@ -16,15 +16,17 @@ if TYPE_CHECKING:
 
 def deploy_metadata(message: str | None, source_path: Path | None = None) -> DeployInfo:
     """Return a new version's metadata, with the git commit of the deployed source or project."""
-    from funker.images.source.git_command import commit_of
+    from funker.images.source.git_command import commit_of, subject_of
     from funker.spec.versions import DeployInfo
 
     try:
         user = getpass.getuser()
     except (KeyError, OSError):  # a container's UID may have no passwd entry
         user = str(os.getuid())
+    commit = commit_of(source_path, warn=output.warn) if source_path else ""
     return DeployInfo(
         by=f"{user}@{socket.gethostname()}",
         message=message or "",
-        commit=commit_of(source_path, warn=output.warn) if source_path else "",
+        commit=commit,
+        subject=subject_of(source_path) if source_path and commit else "",
     )

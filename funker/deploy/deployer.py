@@ -518,7 +518,9 @@ def _warn_of_generic_name(config: FunctionConfig, source: Source) -> None:
 
 def about_of(source: Source | None, about: DeployInfo) -> DeployInfo:
     """Return the metadata to store with a version. A git source supplies its own commit."""
-    return replace(about, commit=source.commit) if source and source.commit else about
+    if source is None or not source.commit:
+        return about
+    return replace(about, commit=source.commit, subject=source.subject)
 
 
 def config_from_image(spec: FunctionSpec) -> FunctionConfig:

@@ -43,6 +43,8 @@ class KeyPlan(NamedTuple):
     #: The fields of the `deploy` request.
     fields: fleet_api.DeployFields
     warnings: tuple[str, ...]
+    #: The subject of the commit. It isn't among `fields`, because a controller may refuse it.
+    subject: str = ""
 
 
 class KeyDeployer:
@@ -108,7 +110,12 @@ class KeyDeployer:
             "message": self._about.message,
             "commit": about_of(source, self._about).commit,
         }
-        return KeyPlan(PREVIEW if is_preview(config.labels) else DEPLOY, fields, warnings)
+        return KeyPlan(
+            PREVIEW if is_preview(config.labels) else DEPLOY,
+            fields,
+            warnings,
+            about_of(source, self._about).subject,
+        )
 
     def begin(
         self, plans: Sequence[KeyPlan], left_out: Collection[str], *, warn: Callable[[str], object]
@@ -135,7 +142,15 @@ class KeyDeployer:
     def apply(self, plan: KeyPlan) -> Deployment:
         """Deploy a planned function. Raises `TakenBack`, or another `FunkerError`."""
         report_progress(f"{plan.fields['config']['name']}: deploying through the controller")
-        result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
+        fields = plan.fields.copy()
+        if plan.subject:
+            fields["subject"] = plan.subject
+        try:
+            result = self._send(fleet_api.deploy(fields, wait=True, scope=plan.scope))
+        except DeployFailed as error:
+            if not error.message.startswith("subject: no such setting"):  # from release 0.2.0
+                raise
+            result = self._send(fleet_api.deploy(plan.fields, wait=True, scope=plan.scope))
         return Deployment(**{**result, "warnings": (*result["warnings"], *plan.warnings)})
 
     def endpoints(self, functions: Sequence[DesiredFunction]) -> list[fleet_api.Endpoint]:

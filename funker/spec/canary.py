@@ -74,7 +74,11 @@ def as_canary(
         raise SpecError("canary", f"the name {spec.name} is too long", hint=hint)
     # A canary with weight 0 only gets the deploy's check calls, so one replica is enough.
     scaling = {} if weight else {"replicas": 1, "scale": None}
-    content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": asdict(about)}
+    fields = asdict(about)
+    # The subject is outside of `about`, because release 0.2.0 refuses unknown fields there.
+    subject = fields.pop("subject")
+    content = {"share": weight, "spec": spec.model_dump(mode="json"), "about": fields}
+    content |= {"subject": subject} if subject else {}
     text = json.dumps(content | {"at": at}, separators=(",", ":"))
     return spec.changed(
         name=name,
@@ -110,7 +114,9 @@ def read_canary(labels: Mapping[str, str]) -> Canary | None:
     try:
         content = json.loads(labels.get(LABEL, "null"))
         return content and Canary(
-            float(content["share"]), FunctionSpec(**content["spec"]), DeployInfo(**content["about"])
+            float(content["share"]),
+            FunctionSpec(**content["spec"]),
+            DeployInfo(**content["about"], subject=content.get("subject", "")),
         )
     except (ValueError, KeyError, TypeError, SpecError):
         return None

@@ -53,13 +53,15 @@ class DeployInfo:
     message: str = ""
     #: The Git commit of the source, if any.
     commit: str = ""
+    #: The first line of that commit's message.
+    subject: str = ""
 
 
 NO_DEPLOY_INFO = DeployInfo()
 #: Placeholder metadata for a running version that no deploy has recorded.
 _FOUND_RUNNING = DeployInfo(message="found running")
 #: The fields of a version in `DEPLOY_LABEL`.
-_DEPLOY_LABEL_FIELDS = ("at", "by", "message", "commit", "repeats", "gives_up")
+_DEPLOY_LABEL_FIELDS = ("at", "by", "message", "commit", "subject", "repeats", "gives_up")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +89,7 @@ class Version:
             "by": self.about.by,
             "message": self.about.message[:MAX_MESSAGE_CHARS],
             "commit": self.about.commit,
+            "subject": self.about.subject[:MAX_MESSAGE_CHARS],
             "repeats": self.repeats,
             "gives_up": self.gives_up,
             "spec": None if spec is None else spec.model_dump(mode="json"),
@@ -95,7 +98,9 @@ class Version:
     @classmethod
     def from_json(cls, stored: Mapping[str, Any]) -> Version:
         """Raises `KeyError`, `ValueError` or `TypeError` for invalid fields."""
-        about = {name: str(stored.get(name) or "") for name in ("by", "message", "commit")}
+        about = {
+            name: str(stored.get(name) or "") for name in ("by", "message", "commit", "subject")
+        }
         spec = None
         if stored.get("format") == FORMAT and stored.get("spec"):
             try:
@@ -224,9 +229,11 @@ def next_version(
 ) -> Version:
     """Return the version after `versions`, which are newest first.
 
-    In a rollback, `back_to` is the number of the version to restore.
+    In a rollback, `back_to` is the number of the version to restore, whose commit it gets.
     """
     newest = versions[0].number if versions else 0
+    if restored := next((version for version in versions if version.number == back_to), None):
+        about = replace(about, commit=restored.about.commit, subject=restored.about.subject)
     return Version(
         number=newest + 1,
         at=time.time(),

@@ -26,8 +26,10 @@ from funker.images.source.git_cache import COMMIT, Checkout, RepositoryCache
 from funker.images.source.git_command import (
     FETCH_TIMEOUT_S,
     LIST_TIMEOUT_S,
+    SUBJECT_COMMAND,
     FetchError,
     Unreachable,
+    parse_subject,
     run_git,
 )
 from funker.images.source.reader import Source, name_of, read_source
@@ -63,9 +65,9 @@ def open_source(
     address = _parse_local_first(src)
     read = partial(read_source, handler=handler, runtime=runtime, command=command, options=options)
     if isinstance(address, Git):
-        root = checkout(address, update=update)
+        root, subject = checkout(address, update=update)
         source = _read(address, root, name=name or address.name, read=read)
-        source = replace(source, commit=root.name[:7])
+        source = replace(source, commit=root.name[:7], subject=subject)
     else:
         source = read(address, name=name)
     for line in source.warnings:
@@ -73,10 +75,10 @@ def open_source(
     return source
 
 
-def checkout(address: Git, *, update: bool) -> Path:
-    """Return the directory with a repository's files at a ref. Callers must not change them.
+def checkout(address: Git, *, update: bool) -> tuple[Path, str]:
+    """Return the directory with a repository's files at a ref, and the subject of their commit.
 
-    Raises `FetchError` or `NoSuchRef`.
+    Callers must not change the files. Raises `FetchError` or `NoSuchRef`.
     """
     cache = RepositoryCache(address.url, address.ref)
     with (
@@ -97,7 +99,7 @@ def checkout(address: Git, *, update: bool) -> Path:
         else:
             report_progress(f"using {address} {_describe_checkout(address, copy)}")
         cache.mark_used(copy.commit)
-    return cache.path(copy.commit)
+    return cache.path(copy.commit), copy.subject
 
 
 def _parse_local_first(src: str | Path) -> str | Git:
@@ -116,12 +118,14 @@ def _fetch(address: Git, cache: RepositoryCache, cached: Checkout | None) -> Che
     name, commit = _resolve(address)
     if cached is None or commit != cached.commit:
         report_progress(f"fetching {address}")
-        commit = _fetch_files(address, name, cache)
+        commit, subject = _fetch_files(address, name, cache)
+    else:
+        subject = cached.subject
     if cached is not None and commit == cached.commit:
         report_progress(f"{address} is up to date (commit {commit[:10]})")
     elif (cache.path(commit) / ".gitmodules").exists():
         report_warning(f"the submodules of {address.repository} are not fetched")
-    newest = Checkout(commit, time.time())
+    newest = Checkout(commit, time.time(), subject)
     cache.record(newest, repository=address.repository, ref=address.ref)
     return newest
 
@@ -159,7 +163,7 @@ def _list_refs(address: Git) -> dict[str, str]:
     return refs
 
 
-def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
+def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> tuple[str, str]:
     with cache.scratch() as scratch:
         database = scratch / "git"
         files = scratch / "files"
@@ -181,8 +185,9 @@ def _fetch_files(address: Git, name: str, cache: RepositoryCache) -> str:
             raise
         commit = git("rev-parse", "--verify", "FETCH_HEAD^{commit}").strip()
         git("checkout", "--quiet", "--detach", "--force", commit)
+        subject = parse_subject(git(*SUBJECT_COMMAND, commit))
         cache.put(files, commit)
-    return commit
+    return commit, subject
 
 
 def _no_such_ref(address: Git, names: list[str]) -> NoSuchRef:

@@ -37,6 +37,7 @@ _SCRATCH_PREFIX = "fetching-"
 class Checkout(NamedTuple):
     commit: str
     fetched: float  # Unix time at which this was last confirmed as the remote's newest commit
+    subject: str = ""
 
 
 class RepositoryCache:
@@ -69,7 +70,9 @@ class RepositoryCache:
         """Return the newest usable copy, or None."""
         try:
             record = json.loads((self.directory / "current.json").read_bytes())
-            copy = Checkout(str(record["commit"]), float(record["fetched"]))
+            copy = Checkout(
+                str(record["commit"]), float(record["fetched"]), str(record.get("subject", ""))
+            )
         except (FileNotFoundError, ValueError, KeyError, TypeError):
             return None
         return copy if COMMIT.fullmatch(copy.commit) and self.path(copy.commit).is_dir() else None

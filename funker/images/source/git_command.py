@@ -19,6 +19,10 @@ from funker.protocol.errors import FunkerError
 
 #: Timeout for `git ls-remote`.
 LIST_TIMEOUT_S = 60
+#: Prints a commit's ID and subject. Unlike `git log`, it ignores the user's display settings.
+SUBJECT_COMMAND = ("rev-list", "--max-count=1", "--encoding=UTF-8", "--format=%s")
+#: Longer subjects of commits are truncated.
+_MAX_SUBJECT_CHARS = 200
 #: Timeout for fetching one commit, regardless of the repository's size.
 FETCH_TIMEOUT_S = 900
 #: An HTTP transfer is aborted after staying below 1 kB/s for this long.
@@ -176,6 +180,29 @@ def _failure(address: Git, errors: str) -> FetchError:
             message, hint=f"{hint} key in your agent, because funker can't ask for a password."
         )
     return FetchError(message)
+
+
+def subject_of(path: Path) -> str:
+    """Return the subject of a directory's commit, or "" outside of a repository."""
+    try:
+        process = subprocess.run(
+            ["git", *SUBJECT_COMMAND, "HEAD"],
+            cwd=path if path.is_dir() else path.parent,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=_DESCRIBE_TIMEOUT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return parse_subject(process.stdout)
+
+
+def parse_subject(output: str) -> str:
+    """Return the subject in the output of `SUBJECT_COMMAND`, without control characters."""
+    subject = output.partition("\n")[2].strip()[:_MAX_SUBJECT_CHARS]
+    return "".join(char if char.isprintable() else " " for char in subject)
 
 
 def commit_of(path: Path, *, warn: Callable[[str], object] = str) -> str:

@@ -75,6 +75,7 @@ class Source:
     command: tuple[str, ...] = ()  # for the `exec` runtime; empty if the Dockerfile sets it
     port: int | None = None  # set for a web server
     commit: str = ""  # set if the source was fetched from git
+    subject: str = ""  # of that commit
     #: Reads the source as if `--dockerfile` weren't given, for a backend that builds no images.
     without_dockerfile: Callable[[], Source] | None = field(default=None, compare=False, repr=False)
 

@@ -63,10 +63,11 @@ class DeployOptions(Request):
     by: str = ""
     message: str = ""
     commit: str = ""
+    subject: str = ""
 
     def metadata(self) -> DeployInfo:
-        message = self.message or f"by a call of {FLEET}"
-        return DeployInfo(by=self.by, message=message, commit=self.commit)
+        message = self.message or ("" if self.subject else f"by a call of {FLEET}")
+        return DeployInfo(by=self.by, message=message, commit=self.commit, subject=self.subject)
 
     def desired_function(
         self, config: FunctionConfig, current: FunctionSpec | None, base: str | None

@@ -30,6 +30,7 @@ from funker.spec.versions import (
     MAX_MESSAGE_CHARS,
     DeployInfo,
     Version,
+    is_canary_abort,
     rollback_target,
     rolled_back_numbers,
 )
@@ -54,6 +55,7 @@ class Info(FleetRequest):
             "backend": fleet.backend.name,
             "arch": platform.machine(),
             "remote_deploy": fleet.remote_deploy,
+            "https_port": fleet.backend.https(),
         }
 
 
@@ -275,6 +277,8 @@ def _describe_version(version: Version, access: Access, *, is_rolled_back: bool)
         "by": metadata.by,
         "message": metadata.message,
         "commit": metadata.commit,
+        "subject": metadata.subject,
+        "is_abort": is_canary_abort(version),
         "repeats": version.repeats,
         "given_up": is_rolled_back,
         "image": (spec.image_name or spec.image) if spec else "",

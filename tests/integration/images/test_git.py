@@ -143,6 +143,11 @@ def test_a_branch_a_tag_and_a_commit_are_refs(fetch, repository, annotated):
     assert text(fetch(repository.address)) == "# new\n" + HANDLER
 
 
+def test_a_source_has_its_commit_s_subject_also_from_the_cache(fetch, repository):
+    repository.git("commit", "--allow-empty", "--quiet", "--message=Fix\x1b the café\n\nDetails")
+    assert [fetch(repository.address).subject for _ in range(2)] == ["Fix  the café"] * 2
+
+
 def test_a_branch_goes_before_a_tag_of_its_name(fetch, repository):
     repository.git("tag", "both")
     repository.git("checkout", "--quiet", "-b", "both")

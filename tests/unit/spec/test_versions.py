@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 
-from funker.spec import FunctionSpec
+from funker.spec import FunctionSpec, canary
 from funker.spec.versions import (
     MAX_VERSIONS,
     DeployInfo,
@@ -129,3 +130,19 @@ def test_a_version_survives_json() -> None:
     assert Version.from_json(version.to_json() | {"spec": {"colour": "red"}}).spec is None
     with pytest.raises(NoVersion, match="needs a later funker"):
         rollback_target("add", [Version.from_json(later)], 2)
+
+
+def test_a_rollback_has_the_commit_of_the_version_that_it_restores():
+    first = next_version([], spec(1), DeployInfo(commit="abc", subject="Add the shop"))
+    versions = [next_version([first], spec(2), DeployInfo(commit="def")), first]
+    rollback = next_version(versions, spec(1), DeployInfo(by="ann"), back_to=1)
+    assert Version.from_json(rollback.to_json()).about == DeployInfo(
+        by="ann", commit="abc", subject="Add the shop"
+    )
+
+
+def test_a_canary_keeps_the_subject_where_release_0_2_0_ignores_it():
+    about = DeployInfo(commit="abc", subject="Add the shop")
+    labels = canary.as_canary(spec(1), 0.2, about).labels
+    assert canary.read_canary(labels).about == about
+    assert json.loads(labels[canary.LABEL])["about"].keys() == {"by", "message", "commit"}

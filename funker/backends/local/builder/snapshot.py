@@ -77,7 +77,12 @@ def without_build_options(source: Source) -> Source:
     flags = source.options.flags()
     if source.command and source.without_dockerfile:
         flags.insert(0, "--dockerfile")
-        source = replace(source.without_dockerfile(), port=source.port, commit=source.commit)
+        source = replace(
+            source.without_dockerfile(),
+            port=source.port,
+            commit=source.commit,
+            subject=source.subject,
+        )
     if flags:
         ignored = ", ".join(flags)
         report_warning(f"the local backend builds no images, so this is ignored: {ignored}")
