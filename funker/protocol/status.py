@@ -60,6 +60,8 @@ class ReplicaStatus(_NestedStatus):
     health_problem: str = ""
     #: The ids of the replica's calls.
     calls: list[str] = field(default_factory=list)
+    #: The replica's share of `RecentCalls.errors`.
+    errors: int = 0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -71,6 +73,8 @@ class RecentCalls(_NestedStatus):
     errors: int = 0
     #: The first line of the most recent error message.
     error: str = ""
+    #: The method and path pattern with the most errors. Empty if no HTTP request has failed.
+    failing_path: str = ""
     #: Number of successful calls since the last failure.
     good: int = 0
     #: Median latency, including time in the queue. None if there were no calls.

@@ -17,11 +17,13 @@ import socket
 import subprocess
 import time
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from funker.backends.local.logs import LineSplitter, LogWriter, Stream
 from funker.backends.local.state import StateDirectory
+from funker.spec.parse.values import rfc3339
 from funker.util.signal_names import signal_name
 
 #: Bytes per read, equal to the capacity of a pipe.
@@ -46,6 +48,8 @@ class ReplicaProcess:
         self.function = function
         self.id = id
         self.name = f"{function}.{slot}.{id}"
+        #: In RFC 3339.
+        self.running_since = rfc3339(datetime.now(UTC), "microseconds")
         self.grace = grace
         self.kill_at = float("inf")
         self.worker = 0

@@ -427,6 +427,7 @@ class Supervisor:
                     "pid": self._processes[replica.id].pid,
                     "revision": replica.revision,
                     "state": replica.state,
+                    "since": self._processes[replica.id].running_since,
                 }
                 for replica in sorted(pool.replicas.values(), key=lambda r: (r.slot, r.id))
             ],

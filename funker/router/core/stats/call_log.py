@@ -264,6 +264,10 @@ class CallLog:
             status.errors = totals.errors
             status.faults = totals.faults
             status.recent = totals.recent(self._minute)
+            if status.recent.errors and status.replicas:
+                errors = totals.recent_errors_by_replica(self._minute)
+                for replica in status.replicas:
+                    replica.errors = errors[replica.replica]
             if status.queued:
                 status.recent = replace(status.recent, cores=self._cores(name))
 

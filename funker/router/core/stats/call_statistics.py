@@ -31,6 +31,8 @@ from funker.telemetry.rollups import (
 
 #: Number of versions per function whose image is remembered.
 MAX_TRACKED_VERSIONS = 8
+#: Number of replicas per function whose errors are counted in one minute.
+MAX_TRACKED_REPLICAS = 200
 #: Used in place of an image to mean the current version, as reported by the reconciler.
 _CURRENT_VERSION = ""
 #: The default for `downstream_ms`: no time was spent calling other functions.
@@ -117,7 +119,11 @@ class Totals:
                     self._error = error
                     self._successes_since_error = 0
             minute.calls += number
-            minute.errors += number if error is not None else 0
+            if error is not None:
+                minute.errors += number
+                by_replica = minute.replica_errors
+                if record.replica in by_replica or len(by_replica) < MAX_TRACKED_REPLICAS:
+                    by_replica[record.replica or ""] += number
             minute.queue_ms += queue_ms * number
             minute.run_ms += run_ms * number
             buckets = minute.success_buckets if outcome == "ok" else minute.failure_buckets
@@ -217,16 +223,16 @@ class Totals:
         """Summarize the current version's calls in this minute and the few minutes before it."""
         errors = 0
         buckets = dict[int, int]()
-        for at, by_image in (*self._recent_minutes, (minute, self._this_minute)):
-            if not 0 <= minute - at <= RECENT_MINUTES:  # the clock may have been set back
-                continue
-            for counts in by_image.values():
+        paths = PathStats()
+        for counts in self._recent_counters(minute):
+            if counts.errors:
                 errors += counts.errors
-                for bucket, number in (
-                    *counts.success_buckets.items(),
-                    *counts.failure_buckets.items(),
-                ):
-                    buckets[bucket] = buckets.get(bucket, 0) + number
+                paths.merge(counts.paths.most_failing())
+            for bucket, number in (
+                *counts.success_buckets.items(),
+                *counts.failure_buckets.items(),
+            ):
+                buckets[bucket] = buckets.get(bucket, 0) + number
         calls = sum(buckets.values())
         median, p95 = (quantile_ms(buckets, quantile) for quantile in (0.5, 0.95))
         return RecentCalls(
@@ -236,7 +242,20 @@ class Totals:
             median_s=None if median is None else median / 1000,
             p95_s=None if p95 is None else p95 / 1000,
             error=self._error.strip().partition("\n")[0][:_MAX_ERROR_CHARS] if errors else "",
+            failing_path=next(iter(paths.most_failing()), "") if errors else "",
         )
+
+    def recent_errors_by_replica(self, minute: int) -> Counter[str]:
+        """Count the errors of `recent` by the name of their replica."""
+        errors: Counter[str] = Counter()
+        for counts in self._recent_counters(minute):
+            errors.update(counts.replica_errors)
+        return errors
+
+    def _recent_counters(self, minute: int) -> Iterator[MinuteCounters]:
+        for at, by_image in (*self._recent_minutes, (minute, self._this_minute)):
+            if 0 <= minute - at <= RECENT_MINUTES:  # the clock may have been set back
+                yield from by_image.values()
 
     @property
     def calls(self) -> int:
@@ -268,6 +287,8 @@ class MinuteCounters:
         #: HTTP responses by status class.
         self.statuses: Counter[str] = Counter()
         self.paths = PathStats()
+        #: Errors by replica. They aren't stored, so `merge` leaves them out.
+        self.replica_errors: Counter[str] = Counter()
 
     def merge(self, other: MinuteCounters) -> None:
         self.calls += other.calls
