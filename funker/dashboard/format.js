@@ -14,10 +14,12 @@ export function duration(ms) {
 export const approximate = (ms) => (ms >= 32 ? `≈ ${duration(Number(ms.toPrecision(2)))}` : duration(ms));
 
 // `at` and `now` are Unix time in seconds.
-export function ago(at, now = Date.now() / 1000) {
-  const elapsedS = Math.round(now - at);
-  return elapsedS < 5 ? "just now" : `${elapsedS < 60 ? `${elapsedS} s` : duration(elapsedS * 1000)} ago`;
+export function age(at, now = Date.now() / 1000) {
+  const elapsedS = Math.max(0, Math.round(now - at));
+  return elapsedS < 60 ? `${elapsedS} s` : duration(elapsedS * 1000);
 }
+
+export const ago = (at, now = Date.now() / 1000) => (Math.round(now - at) < 5 ? "just now" : `${age(at, now)} ago`);
 
 export function until(at, now = Date.now() / 1000) {
   return at - now < 1 ? "now" : `in ${at - now < 60 ? `${Math.round(at - now)} s` : duration((at - now) * 1000)}`;

@@ -1,10 +1,12 @@
 // Shows one condition of a function: its status message, an explanation, and a suggested action.
 import { callBuiltin } from "../api.js";
-import { localMessage } from "../clock.js";
+import { isApp } from "./address.js";
+import { clock, localMessage } from "../clock.js";
 import { Confirm } from "./confirm.js";
 import { Copy } from "./copy.js";
 import { ago, count, duration, list, percent } from "../format.js";
 import { html, withInlineCode } from "../html.js";
+import { setParams } from "../router.js";
 import { Rollback } from "./versions.js";
 
 // Waiting is mentioned if it takes at least this fraction of the total time.
@@ -20,10 +22,30 @@ export function Condition({ fn, condition, isFirst, me, reload }) {
     <div class="problem ${condition.level}">
       <div>
         <p class="message">${condition.says}</p>
+        ${condition.kind === "errors" && html`<${FailingPath} fn=${fn} />`}
         <p>${withInlineCode(explain(fn, condition))}</p>
       </div>
       ${start || html`<${NextStep} fn=${fn} condition=${condition} me=${me} reload=${reload} />`}
     </div>`;
+}
+
+// Selecting the path lists its failed requests.
+function FailingPath({ fn }) {
+  const path = fn.failing_path;
+  if (!path || (path.endsWith(" /") && !isApp(fn) && !fn.adopted)) return null; // most functions have only that path
+  const select = () => {
+    setParams({ path, calls: "failed", rows: 0 });
+    document.querySelector(".calls")?.parentElement.scrollIntoView();
+  };
+  return html`<p><button class="plain link" onClick=${select}><code>${path}</code></button> fails most often.</p>`;
+}
+
+// Counts the errors in the graphs, so that the two always agree.
+function errorCount({ minutes: { first, step_s, errors } }) {
+  const total = errors.reduce((sum, number) => sum + number, 0);
+  if (!total) return "The graphs show these errors within a minute.";
+  const [from, to] = [errors.findIndex(Boolean), errors.findLastIndex(Boolean) + 1].map((point) => clock(first + point * step_s, { isBrief: true }));
+  return `${count(total, "call")} failed between ${from} and ${to}.`;
 }
 
 // Scaling a function with a fixed replica count requires the permission to deploy.
@@ -42,7 +64,8 @@ function explain(fn, condition) {
 
 function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
   const version = fn.versions?.find(({ number }) => number === since);
-  const deploy = version && `Version ${since} was deployed ${ago(version.at)}${version.message && `: “${version.message}”`}.`;
+  const note = version?.message || version?.subject;
+  const deploy = version && `Version ${since} was deployed ${ago(version.at)}${note ? `: “${note}”` : ""}.`;
   if (kind === "slow") {
     const totalMs = Object.values(fn.spent).reduce((sum, ms) => sum + ms, 0);
     const fraction = (fn.spent[cause || "+queue"] ?? 0) / totalMs;
@@ -53,8 +76,10 @@ function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
     ];
   }
   if (kind === "errors" && cause) return [`This function calls ${cause}, which is failing.`];
-  if (kind === "errors") return [deploy, `${fn.errors} of ${count(fn.calls, "call")} failed in the last 5 minutes.`];
+  if (kind === "errors") return [deploy, errorCount(fn)];
   if (kind === "crash") return [`The process keeps crashing after startup, independently of calls. \`funker logs ${fn.name}\` shows each crash.`];
+  if (kind === "unhealthy") return ["The list of replicas shows which ones fail, and why."];
+  if (kind === "unpushed") return ["Only the node that built its image can run it."];
   if (kind === "jobs") return ["Failed jobs are kept with their input until they are retried or removed."];
   if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone the deadlock."];
   if (kind === "schedule") return [fn.is_stopped ? "The function was stopped manually. Scheduled runs wait until it has a replica." : "`funker inspect` has details."];

@@ -1,4 +1,5 @@
 // A button that asks for confirmation inline before it runs `action`, and then shows the outcome.
+// The outcome is `done`, or else the text that `action` returns.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html, withInlineCode } from "../html.js";
 
@@ -7,6 +8,7 @@ const DONE_MESSAGE_MS = 4000;
 
 export function Confirm({ text, prompt, confirmText = text, done, action, main = false, plain = false }) {
   const [phase, setPhase] = useState("");
+  const [outcome, setOutcome] = useState("");
   const focusTarget = useRef(), isUsed = useRef(false);
   useLayoutEffect(() => {
     if (phase === "ask" || (!phase && isUsed.current)) focusTarget.current.focus(); // also restores focus after Cancel
@@ -20,8 +22,10 @@ export function Confirm({ text, prompt, confirmText = text, done, action, main =
   const run = async () => {
     setPhase("busy");
     try {
-      await action();
-      setPhase(done ? "done" : "");
+      const result = await action();
+      const text = done ?? (typeof result === "string" ? result : "");
+      setOutcome(text);
+      setPhase(text ? "done" : "");
     } catch (error) {
       setPhase([error.message.replace(/\.$/, ""), error.hint].filter(Boolean).join(". "));
     }
@@ -29,7 +33,7 @@ export function Confirm({ text, prompt, confirmText = text, done, action, main =
   const kind = plain ? "plain link" : main ? "main" : "";
   if (!phase) return html`<button class=${kind} ref=${focusTarget} onClick=${() => setPhase("ask")}>${text}</button>`;
   if (phase === "busy") return html`<button disabled class=${kind}>${text} …</button>`;
-  if (phase === "done") return html`<span class="confirm soft" role="status">${done}</span>`;
+  if (phase === "done") return html`<span class="confirm soft" role="status">${outcome}</span>`;
   const isConfirming = phase === "ask";
   const close = (event) => event.key === "Escape" && setPhase("");
   return html`

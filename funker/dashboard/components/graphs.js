@@ -14,6 +14,8 @@ const STATUS_COLORS = [["1xx", "line"], ["2xx", "fill"], ["3xx", "fill-strong"],
 const START = "+start";
 const QUEUE = "+queue";
 
+const sum = (values) => values.reduce((total, value) => total + value, 0);
+
 export function Graphs({ fn, last, hasCalls }) {
   const [hovered, setHovered] = useState(null);
   const { first, step_s, calls, errors, median_ms, p95_ms } = fn.minutes;
@@ -39,6 +41,7 @@ export function Graphs({ fn, last, hasCalls }) {
         <dl class="stats">
           <div><dt><i class="key bar-calls"></i>Calls</dt><dd>${stats.calls}</dd></div>
           <div><dt><i class="key bar-errors"></i>Errors</dt><dd>${stats.failed}</dd></div>
+          ${errors.some(Boolean) && html`<div><dt>${isNow ? "Failed in this time range" : "Failed"}</dt><dd>${(isNow ? sum(errors) : errors[hovered]).toLocaleString()}</dd></div>`}
         </dl>
         ${!calls.some(Boolean) ? none : html`<${Chart} ...${shared} key="calls-${last}" label="Calls and errors" format=${(n) => n.toLocaleString()}
           series=${[{ values: calls, color: "fill", kind: "bars" }, { values: errors, color: "bad-fill", kind: "bars" }]} />`}
@@ -80,7 +83,6 @@ function Replicas({ fn, last, index, when, shared }) {
 function Statuses({ statuses, last, index, when, shared }) {
   const classes = STATUS_COLORS.filter(([name]) => name in statuses);
   if (!classes.length) return null;
-  const sum = (values) => values.reduce((total, value) => total + value, 0);
   // Bars are stacked by drawing the tallest first.
   const series = classes.map(([name, color], n) => ({
     values: statuses[name].map((_, point) => sum(classes.slice(n).map(([below]) => statuses[below][point]))),

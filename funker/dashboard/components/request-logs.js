@@ -1,5 +1,7 @@
 // The log lines that a web app's replica wrote during a request. Servers don't say which request a line belongs to.
 import { useQuery } from "../api.js";
+import { clock } from "../clock.js";
+import { seconds } from "../format.js";
 import { html } from "../html.js";
 import { LogText } from "./log-text.js";
 
@@ -12,7 +14,7 @@ export function RequestLogs({ call }) {
   const since = new Date((call.at - call.took_ms / 1000 - REPORT_DELAY_S) * 1000).toISOString();
   const before = new Date((call.at + CLOCK_SKEW_S) * 1000).toISOString();
   const { value, error } = useQuery("fleet", { do: "logs", name: call.function, adopted: true, instance: call.replica, since, before });
-  const text = value?.lines.map((line) => line.text).join("\n");
+  const text = value?.lines.map((line) => `${line.at ? `${clock(seconds(line.at))}  ` : ""}${line.text}`).join("\n");
   return html`
     <section class="wide">
       <h2>Logs <small>of its replica at that time, so lines may belong to other requests</small></h2>

@@ -64,7 +64,7 @@ const asJson = ({ input, query }) => input || (query ? JSON.stringify(Object.fro
 function details(call) {
   const source = (call.source ?? "call").split(":")[0];
   const by = { http: "over HTTP", mcp: `by a model over MCP, with the key ${call.caller}`, call: call.caller && `by ${call.caller}` }[source] ?? `by ${source === "event" ? "an" : "a"} ${source}`;
-  return [clock(call.at - call.took_ms / 1000), by, call.attempt > 1 && `attempt ${call.attempt}`,
+  return [clock(call.at - call.took_ms / 1000), by, call.attempt > 1 && `attempt ${call.attempt}`, call.replica && `on ${call.replica}`,
     call.cpu_us != null && `${duration(call.cpu_us / 1000)} of CPU time`, call.memory && bytes(call.memory)];
 }
 

@@ -1,5 +1,6 @@
 // The view of one function: its conditions, graphs, calls, logs, versions and settings.
 import { useQuery } from "../api.js";
+import { accessText, isApp, PublicTag, Url } from "../components/address.js";
 import { CallForm } from "../components/call-form.js";
 import { CallList } from "../components/call-list.js";
 import { count, duration } from "../format.js";
@@ -9,7 +10,8 @@ import { Placeholder } from "../components/loading.js";
 import { LogTail } from "../components/log-tail.js";
 import { Paths } from "../components/paths.js";
 import { Condition } from "../components/condition.js";
-import { Versions } from "../components/versions.js";
+import { ReplicaList } from "../components/replica-list.js";
+import { RollbackNotice, Versions } from "../components/versions.js";
 
 const ADOPTED_KINDS = { web: "An adopted web service", worker: "An adopted worker", companion: "An adopted service that others need" };
 
@@ -20,30 +22,25 @@ export function FunctionPage({ name, query, me }) {
   const hasCalls = !fn.adopted || fn.is_proxied;
   return html`
     <h1>${name}</h1>
+    ${fn.http && html`<p class="address soft"><${Url} fn=${fn} me=${me} /><${PublicTag} fn=${fn} /></p>`}
     ${fn.adopted && html`<p class="soft">${ADOPTED_KINDS[fn.adopted.kind] ?? "An adopted service"}. Funker changes only its number of replicas.</p>`}
     ${fn.signature.doc && html`<p class="soft">${fn.signature.doc.split("\n\n")[0]}</p>`}
+    <${RollbackNotice} fn=${fn} />
     ${fn.troubles.map((condition, n) => html`<${Condition} key=${condition.kind} fn=${fn} condition=${condition} isFirst=${n === 0} me=${me} reload=${reload} />`)}
     <${Graphs} fn=${fn} last=${last} hasCalls=${hasCalls} />
     <${Paths} fn=${fn} query=${query} />
     <div class="columns">
       <div>
+        <${ReplicaList} fn=${fn} reload=${reload} />
         ${hasCalls && html`<${CallList} name=${name} condition=${fn.troubles[0]} query=${query} minutes=${minutes} />`}
         ${me.may.fleet && html`<${LogTail} name=${name} />`}
       </div>
       <aside>
         <${Versions} fn=${fn} me=${me} reload=${reload} />
-        <${Settings} fn=${fn} />
-        ${!fn.adopted && html`<${CallForm} key=${query.get("input")} name=${name} signature=${fn.signature} initialInput=${query.get("input")} me=${me} />`}
+        <${Settings} fn=${fn} me=${me} />
+        ${!fn.adopted && !isApp(fn) && html`<${CallForm} key=${query.get("input")} name=${name} signature=${fn.signature} initialInput=${query.get("input")} me=${me} />`}
       </aside>
     </div>`;
-}
-
-// Returns the best URL for a browser: the function's own host name if it has one, on the dashboard's port.
-function urlOf(name, { host, path = "" }) {
-  const { protocol, hostname, port, origin } = location;
-  const isLocal = ["localhost", "127.0.0.1", "[::1]"].includes(hostname);
-  if (!host && !isLocal) return `${origin}/function/${name}/`;
-  return `${protocol}//${host ?? `${name}.localhost`}${port && `:${port}`}${path}/`;
 }
 
 const links = (names) => names.map((name, n) => html`${n ? ", " : ""}<a href="#/function/${name}">${name}</a>`);
@@ -65,22 +62,21 @@ function adoptedRows(fn) {
   ];
 }
 
-function functionRows(fn) {
+function functionRows(fn, me) {
   const { settings, callers } = fn;
   const rows = [];
   if (callers.length) rows.push(["Called by", links(callers)]);
   else if (settings) rows.push(["Called by", "no other function recently"]); // other keys don't see all callers
   if (settings) {
-    const { timeout_s, isolation, public: isPublic, http, schedule, subscribe, variables, secrets } = settings;
-    const url = urlOf(fn.name, http);
+    const { timeout_s, isolation, schedule, subscribe, variables, secrets } = settings;
     rows.push(
       replicasRow(fn),
-      ["HTTP access", isPublic ? "public" : "requires a key"],
-      (http.port || http.host) && ["URL", html`<a href=${url} target="_blank" rel="noreferrer">${url.replace(/^https?:\/\/|\/$/g, "")}</a>`],
+      ["HTTP access", accessText(fn)],
+      ["URL", [undefined, ...(fn.http?.aliases ?? [])].map((host) => html`<p><${Url} fn=${fn} me=${me} host=${host} /></p>`)],
       schedule && ["Schedule", html`<code>${schedule}</code>`],
       subscribe.length > 0 && ["Events", subscribe.join(", ")],
       ["Timeout", duration(timeout_s * 1000)],
-      ["Each call runs in", { none: "the same process", process: "a fresh process", container: "a fresh replica" }[isolation] ?? isolation],
+      !isApp(fn) && ["Each call runs in", { none: "the same process", process: "a fresh process", container: "a fresh replica" }[isolation] ?? isolation],
       variables.length > 0 && ["Env variables", variables.join(", ")],
       secrets.length > 0 && ["Secrets", secrets.join(", ")],
     );
@@ -88,8 +84,8 @@ function functionRows(fn) {
   return rows;
 }
 
-function Settings({ fn }) {
-  const rows = (fn.adopted ? adoptedRows(fn) : functionRows(fn)).filter(Boolean);
+function Settings({ fn, me }) {
+  const rows = (fn.adopted ? adoptedRows(fn) : functionRows(fn, me)).filter(Boolean);
   if (!rows.length && !fn.scaling) return null;
   return html`
     <section>

@@ -1,6 +1,7 @@
 // The list of all functions with their status. Unhealthy functions come first.
 import { useEffect, useRef } from "preact/hooks";
 import { useQuery } from "../api.js";
+import { isApp, PublicTag, Url } from "../components/address.js";
 import { ToggleGroup } from "../components/toggle-group.js";
 import { localMessage } from "../clock.js";
 import { count, duration, percent, rate, until } from "../format.js";
@@ -14,6 +15,7 @@ import { useVirtualList } from "../components/virtual-list.js";
 const isUnhealthy = ({ level }) => level === "bad" || level === "slow";
 const has = (fn, kind) => fn.troubles.some((condition) => condition.kind === kind);
 const hasFailed = (fn) => has(fn, "errors");
+const isExposed = ({ http }) => Boolean(http?.public || http?.public_paths);
 const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
 const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);
@@ -26,13 +28,13 @@ const ORDERS = {
   p95: (a, b) => (b.p95_ms ?? -1) - (a.p95_ms ?? -1),
 };
 const COLUMNS = [
-  ["name", "Function"], ["state", "Status"], ["rate", "Calls/s"], ["errors", "Errors"],
+  ["name", "Name"], ["state", "Status"], ["rate", "Calls/s"], ["errors", "Errors"],
   ["median", "p50"], ["p95", "p95"],
 ];
 
 export const FUNCTION_LIST_QUERY = ["page", { do: "functions" }];
 
-const GROUPS = [["", "All", () => true], ["look", "Need attention", isUnhealthy], ["quiet", "Unused", (fn) => has(fn, "quiet")]];
+const GROUPS = [["", "All", () => true], ["look", "Need attention", isUnhealthy], ["public", "Public", isExposed], ["quiet", "Unused", (fn) => has(fn, "quiet")]];
 // With fewer functions, the buttons for `GROUPS` are hidden.
 const MIN_FUNCTIONS_FOR_GROUPS = 10;
 
@@ -59,7 +61,7 @@ export function FunctionsPage({ query, me }) {
   const all = value.functions;
   if (!all.length) return me.may.all ? html`<${Welcome} />` : html`<h1>Functions</h1><p class="empty">Your key may call none of them.</p>`;
   const needle = filter.toLowerCase();
-  const matches = (fn) => fn.name.toLowerCase().includes(needle) || fn.preview?.toLowerCase() === needle || fn.troubles.some((condition) => condition.says.toLowerCase().includes(needle));
+  const matches = (fn) => fn.name.toLowerCase().includes(needle) || fn.http?.host?.includes(needle) || (needle === "public" && isExposed(fn)) || fn.preview?.toLowerCase() === needle || fn.troubles.some((condition) => condition.says.toLowerCase().includes(needle));
   const visible = (needle || group ? all.filter(isInGroup).filter(matches) : collapsePreviews(all, setFilter)).sort(ORDERS[order]);
   const open = (event) => {
     if (event.key === "Enter" && visible.length && !visible[0].show) location.hash = `#/function/${visible[0].name}`;
@@ -76,8 +78,8 @@ export function FunctionsPage({ query, me }) {
     ${(all.length >= MIN_FUNCTIONS_FOR_GROUPS || group) && html`<${ToggleGroup} label="Function groups" value=${group} onChange=${(show) => setParams({ show })}
       choices=${GROUPS.map(([id, text, isIn]) => [id, `${text} ${all.filter(isIn).length.toLocaleString()}`])} />`}
     ${visible.length
-      ? html`<${Table} visible=${visible} order=${order} setOrder=${setOrder} />`
-      : html`<p class="empty">${filter ? `No function has “${filter}” in its name or status.` : "No functions."}</p>`}`;
+      ? html`<${Table} visible=${visible} order=${order} setOrder=${setOrder} me=${me} />`
+      : html`<p class="empty">${filter ? `No function has “${filter}” in its name, host name or status.` : "No functions."}</p>`}`;
 }
 
 // Collapses each preview environment into one expandable row, so that previews don't bury production.
@@ -99,9 +101,11 @@ function collapsePreviews(all, setFilter) {
 
 function headline(all) {
   const unhealthy = all.filter(isUnhealthy).length, failed = all.filter(hasFailed).length;
-  if (!unhealthy && failed) return all.length === 1 ? "Your function had failed calls" : `${failed} of ${count(all.length, "function")} had failed calls`;
-  if (!unhealthy) return all.length === 1 ? "Your function is OK" : `All ${all.length.toLocaleString()} functions are OK`;
-  return `${unhealthy} of ${count(all.length, "function")} ${unhealthy === 1 ? "needs" : "need"} attention`;
+  const noun = all.every(isApp) ? "app" : "function";
+  const total = count(all.length, noun, noun === "function" && all.some(isApp) ? "apps and functions" : undefined);
+  if (!unhealthy && failed) return all.length === 1 ? `Your ${noun} had failed calls` : `${failed} of ${total} had failed calls`;
+  if (!unhealthy) return all.length === 1 ? `Your ${noun} is OK` : `All ${total} are OK`;
+  return `${unhealthy} of ${total} ${unhealthy === 1 ? "needs" : "need"} attention`;
 }
 
 function totals(all) {
@@ -110,7 +114,7 @@ function totals(all) {
   return `${rate(sum("rate"))} calls per second. In the last 5 minutes ${sum("errors") ? percent(sum("errors") / sum("calls")) : "none"} failed`;
 }
 
-function Table({ visible, order, setOrder }) {
+function Table({ visible, order, setOrder, me }) {
   const { ref, first, last, before, after } = useVirtualList(visible.length);
   return html`
     <div class="functions" role="table" aria-label="Functions" aria-rowcount=${visible.length + 1}>
@@ -124,18 +128,19 @@ function Table({ visible, order, setOrder }) {
         </div>
       </div>
       <div role="rowgroup" ref=${ref} style=${{ paddingTop: before, paddingBottom: after }}>
-        ${visible.slice(first, last).map((fn, n) => html`<${Row} key=${fn.name} fn=${fn} rowIndex=${first + n + 2} />`)}
+        ${visible.slice(first, last).map((fn, n) => html`<${Row} key=${fn.name} fn=${fn} rowIndex=${first + n + 2} me=${me} />`)}
       </div>
     </div>`;
 }
 
-function Row({ fn, rowIndex }) {
+function Row({ fn, rowIndex, me }) {
   const isSlow = has(fn, "slow");
   return html`
     <div role="row" aria-rowindex=${rowIndex} class="row is-${fn.level}">
       <span role="cell" class="name">${fn.show
         ? html`<button class="plain" title="Show the functions of ${fn.name}" onClick=${fn.show}>${fn.name}</button>`
-        : html`<a href="#/function/${fn.name}" title=${fn.name}>${fn.name}</a>`}</span>
+        : html`<a href="#/function/${fn.name}" title=${fn.name}>${fn.name}</a>`}
+        ${fn.http && html`<span class="address soft"><${Url} fn=${fn} me=${me} /><${PublicTag} fn=${fn} /></span>`}</span>
       <span role="cell" class="state"><${Conditions} troubles=${fn.troubles} /></span>
       <span role="cell" class="rate">${fn.rate ? rate(fn.rate) : "–"}</span>
       <span role="cell" class="errors ${fn.errors && fn.level === "bad" ? "failing" : ""}">${fn.errors ? percent(errorRate(fn)) : fn.calls ? "0" : "–"}</span>

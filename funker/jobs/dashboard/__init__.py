@@ -3,6 +3,7 @@
 dashboard_function  the handler of `funker.page`, which dispatches to the request classes
 context             dependencies and caches shared by all requests
 status_requests     requests that describe functions and the caller's key
+replica_list        lists a function's replicas (pure)
 call_requests       requests that list and describe calls
 job_requests        the request that counts failed jobs
 tool_requests       the request that lists functions as MCP tools

@@ -30,6 +30,8 @@ SNAPSHOT_TTL_S = 2.0
 RECENT_WINDOW_S = RECENT_MINUTES * MINUTE_S
 #: How long the counts of failed and suspended jobs are cached.
 JOB_COUNTS_TTL_S = 5.0
+#: The HTTP settings in a function's summary. With `port`, the function is a web app.
+_EXPOSURE_SETTINGS = ("host", "aliases", "path", "port", "public", "public_paths")
 
 #: Returns whether the viewer may see the function with this name.
 CanSee = Callable[[str], bool]
@@ -62,6 +64,7 @@ class Snapshot(NamedTuple):
         return {
             **preview,
             **({"adopted": status.adopted} if status.adopted else {}),
+            **({"http": http} if (http := _exposure(status)) else {}),
             "name": name,
             "level": level(conditions),
             "troubles": [self._redacted(name, condition, can_see) for condition in conditions],
@@ -88,6 +91,12 @@ class Snapshot(NamedTuple):
         return [
             caller for caller, latency in sorted(self.latencies.items()) if name in latency.spent
         ]
+
+
+def _exposure(status: FunctionStatus) -> dict[str, Any]:
+    """Return the HTTP settings that say where a function is served, and to whom."""
+    http = {} if status.adopted else status.http or {}
+    return {name: http[name] for name in _EXPOSURE_SETTINGS if http.get(name)}
 
 
 def level(conditions: Collection[Condition]) -> str:

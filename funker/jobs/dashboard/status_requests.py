@@ -12,6 +12,7 @@ from funker.admin import fleet_api
 from funker.jobs.api.responses import dashboard_response
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
 from funker.jobs.dashboard.overview import SNAPSHOT_TTL_S, CanSee
+from funker.jobs.dashboard.replica_list import list_replicas
 from funker.jobs.history.records import HistoryQuery
 from funker.protocol.errors import (
     FunctionNotFound,
@@ -42,6 +43,7 @@ class Me(DashboardRequest):
         return {
             "name": viewer.name,
             "backend": info["backend"] if info else "",
+            "https_port": info.get("https_port", 0) if info else 0,
             "may": {
                 "all": "*" in viewer.grants,
                 "jobs": viewer.can_see(JOBS),
@@ -103,6 +105,8 @@ class Function(DashboardRequest):
         rollups = await context.history.read(
             lambda: context.rollups.since(until - self.minutes * MINUTE_S, name)
         )
+        # The graphs have whole minutes, and all other figures have to agree with them.
+        rollups = [rollup for rollup in rollups if rollup.at < until]
         recent_rollups = [
             rollup for rollup in rollups if rollup.at >= until - RECENT_MINUTES * MINUTE_S
         ]
@@ -125,6 +129,7 @@ class Function(DashboardRequest):
                 "replicas": _replica_series(snapshot.functions[name], changes, starts),
             },
             "paths": _paths(rollups),
+            "failing_path": _failing_path(snapshot.functions[name], recent_rollups),
             "spent": spent,
             "callers": [*filter(can_see, snapshot.callers(name))],
             "scaling": scaling.get("reason", ""),
@@ -135,6 +140,9 @@ class Function(DashboardRequest):
                 context, viewer, slowest=True, since=snapshot.at - SLOWEST_CALL_WINDOW_S
             ),
         }
+        if viewer.can_see(FLEET):
+            tasks = info["config"].get("tasks", ()) if info else ()
+            details["replicas"] = list_replicas(tasks, snapshot.functions[name].replicas)
         if is_adopted:
             details["is_proxied"] = bool(snapshot.functions[name].http)
             if viewer.can_see(FLEET):
@@ -192,6 +200,15 @@ def _replica_series(
         peak if start + starts.step > created else None
         for start, peak in zip(starts, peaks, strict=True)
     ]
+
+
+def _failing_path(status: FunctionStatus, recent_rollups: Sequence[Rollup]) -> str:
+    """Return the current version's endpoint with the most recent errors, or an empty string."""
+    stats = PathStats()  # for a router that has restarted since
+    for rollup in recent_rollups:
+        if rollup.version == status.version:
+            stats.merge(rollup.paths)
+    return status.recent.failing_path or next(iter(stats.most_failing()), "")
 
 
 def _paths(rollups: Sequence[Rollup]) -> dict[str, list[dict[str, Any]]]:

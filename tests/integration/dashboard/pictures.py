@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 from playwright.sync_api import Browser
@@ -15,26 +14,25 @@ from tests.integration.local.conftest import MachineOfItsOwn
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 #: By the name of the picture: the route, what must be there, and the height in CSS pixels.
 PICTURES = {
-    "dashboard": ("", ".functions .row", 470),
+    "dashboard": ("", ".functions .row", 590),
     "dashboard-function": ("function/price", ".graphs canvas", 980),
     "dashboard-job": ("job/order-17", ".steps li", 640),
 }
-WEB_APP_PICTURES = {"dashboard-web-app": (f"function/{storefront.NAME}", ".graphs canvas", 1030)}
+WEB_APP_PICTURES = {"dashboard-web-app": (f"function/{storefront.NAME}", ".graphs canvas", 1130)}
 WIDTH = 1100
 
 
 def main() -> None:
     with MachineOfItsOwn() as machine, launch_chromium() as browser:
-        # All that the shop does falls into a minute that the graphs don't show yet.
-        time.sleep(60 - second if (second := time.time() % 60) > 30 else 0)
         shop = Shop(machine)
-        shop.open()
+        # All that the shop does falls into a minute that the graphs don't show yet.
+        shop.open(at_full_minute=True)
+        storefront.deploy(shop)
         shop.trade()
         shop.deploy("order", ORDER)
         machine.funker.ok("submit", "order", "order=17", "total=950", "--idempotency-key=order-17")
         token = shop.token("ann", "*", "funker.jobs", "funker.fleet")
         take(browser, shop, token, PICTURES)
-        storefront.deploy(shop)
         storefront.write_history(shop)
         take(browser, shop, token, WEB_APP_PICTURES)
 

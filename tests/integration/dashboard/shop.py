@@ -72,7 +72,7 @@ class Shop:
         self.port = free_port()
         self.url = f"http://localhost:{self.port}"
 
-    def open(self) -> None:
+    def open(self, *, at_full_minute: bool = False) -> None:
         """Deploy the functions, and write the past."""
         machine = self.machine
         machine.backend.up({"FUNKER_HTTP": str(self.port), "FUNKER_REMOTE_DEPLOY": "1"})
@@ -85,6 +85,8 @@ class Shop:
         self.deploy("report", "def handle(): return 'done'", "--schedule", "0 6 * * *")
         self.deploy("thumbnail", "def handle(image): return image", "--min", "0", "--idle", "1s")
         machine.down()
+        if at_full_minute:
+            time.sleep(MINUTE_S - time.time() % MINUTE_S)
         self._age()
         with contextlib.closing(Store(str(machine.state.jobs))) as store:
             RollupStore(store).add([*past(time.time())], "past")

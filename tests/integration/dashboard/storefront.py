@@ -66,13 +66,15 @@ def _minute(chance: random.Random, now: float, ago: int) -> Rollup:
     replicas = next((count for since, count in reversed(SCALING) if ago <= since), 1)
     calls = round(chance.gauss(400, 30) * (replicas + 1))
     payments, searches = calls // 12, calls // 8
-    errors = payments if ago <= BROKEN else 0
+    failed_payments = payments if ago <= BROKEN else 0
+    failed_searches = int(chance.random() < 0.1 and ago <= BROKEN)
+    errors = failed_payments + failed_searches
     redirects, missing = calls // 10, calls // 25
     statuses = {"3xx": redirects, "4xx": missing, "5xx": errors}
     statuses["2xx"] = calls - sum(statuses.values())
     paths = {
-        "POST /cart/:id/pay": (payments, errors, 140 * payments),
-        "GET /search": (searches, int(chance.random() < 0.1), 310 * searches),
+        "POST /cart/:id/pay": (payments, failed_payments, 140 * payments),
+        "GET /search": (searches, failed_searches, 310 * searches),
         "GET /products/:id": (calls // 2, 0, 24 * (calls // 2)),
         "GET /": (calls // 5, 0, 9 * (calls // 5)),
     }

@@ -78,6 +78,15 @@ def test_the_graphs_show_replicas_and_status_classes(shop, enter):
         expect(section.locator("canvas")).to_be_visible()
 
 
+def test_the_banner_names_the_failing_path_and_counts_like_the_graph(shop, enter):
+    page = enter(shop, shop.token("eve", *ALL), f"function/{storefront.NAME}?last=15m")
+    banner = page.locator(".problem.bad")
+    expect(banner).to_contain_text("6 calls failed between")
+    expect(page.locator("dl > div", has_text="Failed in this").locator("dd")).to_have_text("6")
+    banner.get_by_role("button", name="POST /cart/:id/pay").click()
+    expect(page.locator(".calls a")).to_have_count(5)
+
+
 def test_the_access_log_has_a_line_of_json_for_each_request(shop):
     lines = [json.loads(line) for line in shop.access_log.splitlines() if line.startswith("{")]
     assert len(lines) == 12

@@ -1,0 +1,34 @@
+"""The replicas that the dashboard lists for a swarm's tasks."""
+
+from funker.jobs.dashboard.replica_list import list_replicas
+from funker.protocol.status import ReplicaStatus
+
+
+def task(slot, state, wanted="running", error=""):
+    fields = {"id": f"id{slot}", "replica": f"shop.{slot}", "node": "n1", "error": error}
+    return {**fields, "state": state, "wanted": wanted, "since": "1970-01-01T00:01:00.500000009Z"}
+
+
+def test_tasks_are_joined_with_the_router_s_replicas_and_problems_come_first():
+    tasks = [
+        task(10, "running"),
+        task(2, "running"),
+        task(3, "ready", wanted="ready"),
+        task(4, "pending", error="no suitable node"),
+        task(5, "failed", wanted="shutdown"),
+        task(6, "running", wanted="shutdown"),  # on a lost node
+        task(7, "running", wanted="shutdown"),
+    ]
+    connected = [
+        ReplicaStatus(replica="shop.10.id10", state="busy"),
+        ReplicaStatus(replica="shop.7.id7", state="busy", leaving=True, errors=3),
+        ReplicaStatus(replica="shop.8.id8", node="n2", state="suspect"),
+    ]
+    assert [tuple(row.values()) for row in list_replicas(tasks, connected)] == [
+        ("shop.4.id4", "n1", "starting", 60.5, 0, "no suitable node"),
+        ("shop.7.id7", "n1", "stopping", 60.5, 3, ""),
+        ("shop.2.id2", "n1", "running", 60.5, 0, ""),
+        ("shop.3.id3", "n1", "starting", 60.5, 0, ""),
+        ("shop.8.id8", "n2", "unresponsive", None, 0, ""),
+        ("shop.10.id10", "n1", "running", 60.5, 0, ""),
+    ]
