@@ -15,12 +15,14 @@ from funker.backends.base import Permit
 from funker.backends.errors import (
     AddressTaken,
     BackendError,
+    DeployFailed,
     NameTaken,
     NoController,
     NoPolicy,
     Overtaken,
 )
 from funker.backends.models import DeployedFunction, Deployment, LogLine, PreparedImage
+from funker.deploy.remote import KeyDeployer, KeyPlan
 from funker.images.registry import PushError
 from funker.project import last_applied
 from funker.protocol.errors import FunctionNotFound, FunkerError, Unauthorized
@@ -311,6 +313,24 @@ def test_a_function_stays_in_its_environment_after_any_deploy(fleet: Fleet) -> N
         own,
         own | {PROJECT_LABEL: "shop/staging"},
     ]
+
+
+@pytest.mark.parametrize("subject", ["Add the shop", ""], ids=["current", "0.2.0"])
+def test_a_deploy_with_a_key_sends_the_subject_if_the_controller_accepts_it(fleet, subject):
+    class Client(KeyDeployer):
+        def __init__(self):
+            pass
+
+        def _send(self, request):
+            fields = json.loads(request.call().body)
+            if not subject and "subject" in fields:
+                raise DeployFailed(SpecError("subject", "no such setting").message)
+            return fleet.ask(**fields)
+
+    fields = {"config": {"name": "sub", "image": f"reg/sub@{DIGEST}"}, "commit": "abc"}
+    deployment = Client().apply(KeyPlan(fleet_function.FLEET, fields, (), "Add the shop"))
+    assert deployment.outcome == "created"
+    assert (fleet.backend.about.commit, fleet.backend.about.subject) == ("abc", subject)
 
 
 def test_a_caller_who_may_only_deploy_hears_the_result(fleet: Fleet) -> None:
