@@ -20,10 +20,10 @@ export function Url({ fn, me, host }) {
 
 export function PublicTag({ fn: { http = {} } }) {
   if (http.public) return html`<span class="tag" title="Anyone can open it, without a key">public</span>`;
-  return http.public_paths ? html`<span class="tag" title="Public: ${http.public_paths.join(", ")}">partly public</span>` : null;
+  return http.open_paths ? html`<span class="tag" title="Public: ${http.open_paths.join(", ")}">partly public</span>` : null;
 }
 
 export function accessText({ http = {} }) {
   if (http.public) return "public";
-  return http.public_paths ? `requires a key, except for ${http.public_paths.join(", ")}` : "requires a key";
+  return http.open_paths ? `requires a key, except for ${http.open_paths.join(", ")}` : "requires a key";
 }

@@ -78,7 +78,7 @@ function reasons(fn, { kind, cause, since, median_ms, was_ms }) {
   if (kind === "errors" && cause) return [`This function calls ${cause}, which is failing.`];
   if (kind === "errors") return [deploy, errorCount(fn)];
   if (kind === "crash") return [`The process keeps crashing after startup, independently of calls. \`funker logs ${fn.name}\` shows each crash.`];
-  if (kind === "unhealthy") return ["The list of replicas shows which ones fail, and why."];
+  if (kind === "unhealthy") return ["All replicas fail their health check. They are replaced once another replica, or a new one, passes it."];
   if (kind === "unpushed") return ["Only the node that built its image can run it."];
   if (kind === "jobs") return ["Failed jobs are kept with their input until they are retried or removed."];
   if (kind === "circle") return ["Their calls wait for each other’s replicas. More replicas only postpone the deadlock."];

@@ -15,7 +15,7 @@ import { useVirtualList } from "../components/virtual-list.js";
 const isUnhealthy = ({ level }) => level === "bad" || level === "slow";
 const has = (fn, kind) => fn.troubles.some((condition) => condition.kind === kind);
 const hasFailed = (fn) => has(fn, "errors");
-const isExposed = ({ http }) => Boolean(http?.public || http?.public_paths);
+const isExposed = ({ http }) => Boolean(http?.public || http?.open_paths);
 const urgency = (fn) => (!isUnhealthy(fn) ? (hasFailed(fn) || has(fn, "recovering") ? 2 : fn.show ? 4 : 3) : fn.troubles.every((condition) => condition.cause) ? 1 : 0);
 const errorRate = (fn) => (fn.calls ? fn.errors / fn.calls : -1);
 const byName = (a, b) => (a.name < b.name ? -1 : 1);

@@ -19,6 +19,7 @@ from funker.jobs.queue.store_thread import StoreThread
 from funker.names.environments import Environment, Environments
 from funker.protocol.errors import QueueFull
 from funker.protocol.status import FunctionStatus, RouterStatus
+from funker.spec.access import Access
 from funker.telemetry.function_conditions import Condition, check_unused, diagnose_functions
 from funker.telemetry.latency_regression import UNKNOWN, CallTotals, Latency
 from funker.telemetry.rollups import MINUTE_S, RECENT_MINUTES, Rollup, quantile_ms
@@ -30,8 +31,8 @@ SNAPSHOT_TTL_S = 2.0
 RECENT_WINDOW_S = RECENT_MINUTES * MINUTE_S
 #: How long the counts of failed and suspended jobs are cached.
 JOB_COUNTS_TTL_S = 5.0
-#: The HTTP settings in a function's summary. With `port`, the function is a web app.
-_EXPOSURE_SETTINGS = ("host", "aliases", "path", "port", "public", "public_paths")
+#: The HTTP settings that make up a function's URLs. With `port`, the function is a web app.
+_ADDRESS_SETTINGS = ("host", "aliases", "path", "port")
 
 #: Returns whether the viewer may see the function with this name.
 CanSee = Callable[[str], bool]
@@ -96,7 +97,10 @@ class Snapshot(NamedTuple):
 def _exposure(status: FunctionStatus) -> dict[str, Any]:
     """Return the HTTP settings that say where a function is served, and to whom."""
     http = {} if status.adopted else status.http or {}
-    return {name: http[name] for name in _EXPOSURE_SETTINGS if http.get(name)}
+    access = Access.from_json(http)
+    fields = {name: http.get(name) for name in _ADDRESS_SETTINGS}
+    fields |= {"public": access.public, "open_paths": access.paths}
+    return {name: value for name, value in fields.items() if value}
 
 
 def level(conditions: Collection[Condition]) -> str:

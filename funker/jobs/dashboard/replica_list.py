@@ -43,7 +43,7 @@ def list_replicas(
             state=_state_of(replica),
             since=_since(task),
             errors=replica.errors,
-            problem="",
+            problem=replica.health_problem,
         )
     return sorted(rows.values(), key=_position)
 

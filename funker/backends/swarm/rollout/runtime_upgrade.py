@@ -32,7 +32,7 @@ from funker.images.runtime_upgrade import renew
 from funker.spec import FunctionSpec
 from funker.spec.labels import IMAGE_LABEL
 from funker.spec.replica_env import IMAGE_VARIABLE
-from funker.spec.versions import DeployInfo
+from funker.spec.versions import DeployInfo, version_from_labels
 
 
 def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deployment | None:
@@ -63,7 +63,11 @@ def upgrade_runtime(engine: Engine, name: str, *, registry: str | None) -> Deplo
         )
     spec = FunctionSpec(name=name, image=reference, image_name=image.tag)
     versions = VersionStore(SwarmStore(engine))
-    about = DeployInfo(message="the current runtime")
+    running = version_from_labels(service["Spec"].get("Labels") or {})
+    # The source stays the same, and so does its commit.
+    about = replace(
+        running.about if running else DeployInfo(), by="", message="the current runtime"
+    )
     with engine.errors():
         spec = deployment.assign_version(
             spec, running_version(engine, service), versions, about=about

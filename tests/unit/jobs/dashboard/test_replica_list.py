@@ -23,9 +23,11 @@ def test_tasks_are_joined_with_the_router_s_replicas_and_problems_come_first():
         ReplicaStatus(replica="shop.10.id10", state="busy"),
         ReplicaStatus(replica="shop.7.id7", state="busy", leaving=True, errors=3),
         ReplicaStatus(replica="shop.8.id8", node="n2", state="suspect"),
+        ReplicaStatus(replica="shop.9.id9", node="n2", health_problem="/up returns 500"),
     ]
     assert [tuple(row.values()) for row in list_replicas(tasks, connected)] == [
         ("shop.4.id4", "n1", "starting", 60.5, 0, "no suitable node"),
+        ("shop.9.id9", "n2", "running", None, 0, "/up returns 500"),
         ("shop.7.id7", "n1", "stopping", 60.5, 3, ""),
         ("shop.2.id2", "n1", "running", 60.5, 0, ""),
         ("shop.3.id3", "n1", "starting", 60.5, 0, ""),
