@@ -15,10 +15,10 @@ DOCS = Path(__file__).resolve().parents[3] / "docs"
 #: By the name of the picture: the route, what must be there, and the height in CSS pixels.
 PICTURES = {
     "dashboard": ("", ".functions .row", 590),
-    "dashboard-function": ("function/price", ".graphs canvas", 980),
+    "dashboard-function": ("function/price", ".graphs canvas", 945),
     "dashboard-job": ("job/order-17", ".steps li", 640),
 }
-WEB_APP_PICTURES = {"dashboard-web-app": (f"function/{storefront.NAME}", ".graphs canvas", 1130)}
+WEB_APP_PICTURES = {"dashboard-web-app": (f"function/{storefront.NAME}", ".graphs canvas", 1040)}
 WIDTH = 1100
 
 
