@@ -20,7 +20,7 @@ _DEFAULT_HINT = "Check the URL, and that the controller's machine can reach it."
 
 
 def send_tests(
-    new_urls: Mapping[UrlOption, Sequence[str]], settings: Mapping[str, str] = {}
+    new_urls: Mapping[UrlOption, Sequence[str]], settings: Mapping[str, str]
 ) -> list[str]:
     """Test each URL, and return a line for each. Raises `DeliveryFailed`."""
     lines = []
