@@ -44,6 +44,7 @@ from benchmarks.rig.events import Events, until
 from funker.backends.base import Controller as Asking
 from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import connect
+from funker.backends.swarm.engine.objects import ServiceSpec
 from funker.backends.swarm.services.network import NETWORK
 from funker.backends.swarm.services.service_settings import SwarmContext
 from funker.backends.swarm.services.service_spec import service_spec
@@ -355,7 +356,7 @@ class Rig:
         *,
         image: str = "",
         **settings: Any,
-    ) -> dict[str, Any]:
+    ) -> ServiceSpec:
         spec = FunctionSpec(
             name=self.full_name(name),
             image=image or self._image,
@@ -371,7 +372,7 @@ class Rig:
         )
         return service_spec(spec, swarm)
 
-    def _create(self, spec: dict[str, Any]) -> None:
+    def _create(self, spec: ServiceSpec) -> None:
         created = self._api.create_service(
             spec["TaskTemplate"],
             name=spec["Name"],
