@@ -5,7 +5,7 @@ WORKING = {
     "new": "new fresh",
     "init": "init fresh",
     "config": "config -f fresh/funker.yaml",
-    "import": "import stack.yml",
+    "import": "import stack.yml --no-build",
     "adopt": "adopt",
     "build": "build echo",
     "nodes": "nodes",
@@ -50,7 +50,7 @@ REFUSING = {
     "keys rotate": "keys rotate echo",
     "keys shared": "keys shared",
     "invite": "invite echo",
-    "mcp": "mcp",
+    "mcp": "mcp echo",
     "backup": "backup drained.backup",
 }
 #: Commands that remove everything or need an empty swarm. The test of a restore runs them.

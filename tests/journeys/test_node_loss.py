@@ -1,5 +1,6 @@
 """The checklist for three nodes survives the loss of each, and `funker nodes` predicts the rest."""
 
+import base64
 import contextlib
 import itertools
 import json
@@ -68,6 +69,7 @@ class Users:
         except Exception as error:  # noqa: BLE001 - the judge decides whether a fault excuses it
             promise.symptom = symptoms.of_exception(error)
             promise.error = f"{type(error).__name__}: {error}"
+            print(f"{time.strftime('%X')} {promise.key}: {promise.symptom}: {promise.error!r:.200}")
         promise.ended = time.time()
         return promise
 
@@ -83,6 +85,9 @@ class Users:
 
     def jobs(self, do, **fields):
         return self.ask("/function/funker.jobs", {"do": do, **fields})
+
+    def status(self, job):
+        return json.loads(self.jobs("status", id=job))
 
     def visit(self):
         def act(_):
@@ -108,12 +113,7 @@ class Users:
         promise = self.submit("purchase")
         assert not promise.error
         (job,) = promise.jobs
-
-        def is_waiting():
-            is_charged = promise.key in self.runs()
-            return is_charged and json.loads(self.jobs("status", id=job))["state"] == "waiting"
-
-        until(is_waiting, "a waiting workflow")
+        until(lambda: self.status(job)["awaits"] == "approved", "a waiting workflow")
         return job
 
     def approver(self, job):
@@ -122,9 +122,11 @@ class Users:
         self.promises.append(approval)
 
         def act(_):
-            self.jobs("answer", id=job, name="approved", value=approval.key)
-            until(lambda: json.loads(self.jobs("status", id=job))["state"] == "done", "the result")
-            assert self.jobs("result", id=job).strip() == approval.key
+            if self.status(job)["awaits"]:
+                self.jobs("answer", id=job, name="approved", value=approval.key)
+            until(lambda: self.status(job)["state"] == "done", "the workflow's end")
+            result = json.loads(self.jobs("result", id=job))
+            assert base64.b64decode(result["body"]).decode() == approval.key
 
         return lambda: self.attempt("approver", act, runs=None)
 
@@ -232,7 +234,7 @@ def lose(swarm, users, node):
             result_of(lambda: until(conditions[name], name, within=remaining_s), within=remaining_s)
             print(f"without {node}, {name} works after {time.time() - trouble.began:.0f} s")
 
-        print(f"{node} ran {reports[node]['functions']} and {reports[node]['controller']}")
+        print(time.strftime("%X"), "lost", reports[node])
         with ThreadPoolExecutor() as threads:
             list(threads.map(recover, conditions))
 

@@ -199,8 +199,7 @@ def test_a_restore_pulls_the_images_on_every_node(swarm):
         funker.ok("down", "-y")
         assert "node2, is drained" in funker("restore", archive, "--key", key).stderr
     first = swarm.engines["node1"]
-    for stored in (*first.secrets.list(), *first.configs.list()):
-        stored.remove()
+    swarm.remove_secrets_and_configs()
     until(lambda: not first.api.containers(all=True, filters={"name": "funker_"}))
     for volume in first.volumes.list(filters={"name": "funker_"}):
         volume.remove()

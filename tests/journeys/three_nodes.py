@@ -115,8 +115,14 @@ class ThreeNodes:
     def _tear_down(self):
         if functions := self.funker.ok("ls", "-q").stdout.split():
             self.funker.ok("rm", "-y", *functions)
-        self.funker("keys", "rm", "users")
         self.funker.ok("down", "-y")
+        self.remove_secrets_and_configs()
+
+    def remove_secrets_and_configs(self):
+        """Remove what `funker down` keeps, such as the database's URL."""
+        engine = self.engines[self.manager]
+        for stored in (*engine.secrets.list(), *engine.configs.list()):
+            stored.remove()
 
     def source(self, name, code):
         """Write a function that can record its runs with `notes.begin(key)`."""
