@@ -1,4 +1,4 @@
-"""What each command does on a drained manager. `echo` is a function, and a directory."""
+"""What each command does on a drained manager. `echo` is a function, and its directory."""
 
 #: Commands that work, in an order in which each finds what it needs.
 WORKING = {
@@ -15,7 +15,7 @@ WORKING = {
     "scale": "scale echo=2",
     "secret create": "secret create spare stack.yml",
     "secret ls": "secret ls",
-    "secret rm": "secret rm spare",
+    "secret rm": "secret rm -y spare",
     "keys init": "keys init",
     "keys ls": "keys ls",
 }
@@ -49,7 +49,7 @@ REFUSING = {
     "keys create": "keys create another --call echo",
     "keys rotate": "keys rotate echo",
     "keys shared": "keys shared",
-    "invite": "invite echo",
+    "invite": "invite ada",
     "mcp": "mcp echo",
     "backup": "backup drained.backup",
 }

@@ -74,6 +74,17 @@ def constrain_registry_proxy(swarm, *constraints):
     )
 
 
+def nodes_with_registry_proxy(swarm):
+    """Return the nodes on which the proxy runs, or None while the swarm replaces its tasks."""
+    update = swarm.api.inspect_service("funker_registry-door").get("UpdateStatus") or {}
+    if update.get("State") == "updating":
+        return None
+    filters = {"name": "funker_registry-door"}
+    return {
+        name for name, client in swarm.engines.items() if client.api.containers(filters=filters)
+    }
+
+
 def test_a_deploy_and_a_rollback_pull_the_image_on_every_node(swarm):
     deploy(swarm)
     assert swarm.nodes_with_image("echo") == EVERYWHERE
@@ -108,8 +119,9 @@ def test_a_node_that_joins_later_gets_the_image(swarm):
 def test_a_node_that_cannot_pull_is_reported_and_blocks_no_deploy(swarm):
     constrain_registry_proxy(swarm, "node.hostname!=node3")
     try:
-        until(lambda: not swarm.engines["node3"].api.containers(filters={"name": "door"}))
-        assert "no replica can run on node3, which can't pull the image" in deploy(swarm).stderr
+        until(lambda: nodes_with_registry_proxy(swarm) == {"node1", "node2"})
+        deployed = deploy(swarm)
+        assert "no replica can run on node3, which can't pull" in deployed.stderr, str(deployed)
         assert swarm.nodes()["node3"]["lacks"] == ["the image of echo"]
         until_ls_says(swarm, "images of functions can't be pulled on node3")
     finally:
@@ -160,6 +172,8 @@ def drained(swarm, node):
 def test_every_command_works_on_a_drained_manager_or_says_why_not(swarm):
     deploy(swarm)
     deploy(swarm)
+    server = ("--command", "python3 -m http.server 8000", "--port", "8000")
+    swarm.funker.ok("deploy", swarm.source("wiki", ""), *server)  # `invite` needs a web app
     swarm.funker.ok("keys", "create", "spare", "--call", "echo")
     swarm.funker.ok("backup", "--new-key", swarm.directory / "backup.key")
     (swarm.directory / "stack.yml").write_text(
@@ -185,6 +199,7 @@ def test_every_command_works_on_a_drained_manager_or_says_why_not(swarm):
         for line in drained_commands.WORKING.values():
             if (finished := run(line)).code:
                 unexpected[line] = str(finished)
+    swarm.funker.ok("rm", "-y", "wiki")
     assert not unexpected, "\n".join(f"funker {line}: {text}" for line, text in unexpected.items())
 
 

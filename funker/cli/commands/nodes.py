@@ -18,7 +18,10 @@ _COLUMNS = {
 
 
 def nodes(ctx: typer.Context, format: options.Output = None, json: options.Json = False) -> None:
-    """List the nodes, with their functions, problems and single points of failure."""
+    """List the nodes, with their functions and problems.
+
+    The last column shows what would be unavailable for as long as a node is down.
+    """
     output_format = options.resolve_format(format, json, default=Format.TABLE)
     items = [asdict(report) for report in backend_of(ctx).nodes()]
     if output_format is Format.TABLE:

@@ -160,7 +160,7 @@ class UpdatableSwarm(PretendSwarm):
     def answer(self, method: str, path: str, filters: Any, body: Any) -> Any:
         match method, path.strip("/").split("/"):
             case "GET", ["info"]:
-                swarm = {"LocalNodeState": "active", "ControlAvailable": True}
+                swarm = {"LocalNodeState": "active", "ControlAvailable": True, "NodeID": "node-1"}
                 return {"Swarm": swarm, "LoggingDriver": "local"}
             case "GET", ["networks"]:
                 return [{"Id": identity, "Name": name} for identity, name in NETWORK_NAMES.items()]

@@ -23,7 +23,7 @@ from funker.backends.swarm.control_plane import builtin_registry, jobs_node, sav
 from funker.backends.swarm.control_plane.stack_images import ImageProvider
 from funker.backends.swarm.engine.client import Engine
 from funker.backends.swarm.engine.objects import ServiceSpec
-from funker.backends.swarm.services import components
+from funker.backends.swarm.services import components, node_images
 from funker.backends.swarm.services.availability import require_active
 from funker.backends.swarm.services.network import NETWORK, ensure_network, parse_subnet
 from funker.backends.swarm.services.service_reader import container_of, is_function
@@ -59,6 +59,8 @@ def import_archive(engine: Engine, archive: Archive, overrides: Mapping[str, str
         warnings = [] if marker else _kept_objects(engine, state)
 
         records.write_marker(engine, RestoreMarker(archive=digest))
+        for node in engine.api.nodes():  # on a reused swarm, no reconciler has verified the labels
+            node_images.keep_only(engine, node, [])
         ensure_network(engine, subnet=subnet)
         _create_networks(engine, state.networks.values())
         _import_members(engine, state, members)
