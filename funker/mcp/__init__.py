@@ -6,6 +6,8 @@ docstrings          splits a docstring into the descriptions of a tool and of it
 portable_schema     rewrites a JSON schema in the subset that LLM providers accept
 normalization       applies defaults for `null`, and converts whole numbers to integers
 validation          checks arguments against a JSON schema
+tool_arguments      checks a call's arguments, and refuses names that the tool's schema lacks
+progress            builds progress notifications, and limits their rate
 tool_calls          converts arguments to a call's body, and the call's outcome to a tool result
 result_content      converts a result to text, images and resources
 images              recognizes complete images, and reads their dimensions

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -38,6 +39,8 @@ CACHE_HINTS = {"ttlMs": 10_000, "cacheScope": "private"}
 _META = "io.modelcontextprotocol/"
 #: By method, the parameter that a modern client mirrors in the header `Mcp-Name`.
 _NAME_PARAMETERS = {"tools/call": "name", "prompts/get": "name", "resources/read": "uri"}
+#: A `traceparent` of W3C Trace Context. Later versions may append fields.
+_TRACEPARENT = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}(?:-[!-~]{0,200})?")
 _SERVER = {"name": "funker", "version": __version__}
 
 
@@ -66,6 +69,12 @@ class Message(NamedTuple):
     def version(self) -> Any:
         """The protocol version in `_meta`, or None for legacy clients."""
         return self.meta.get(f"{_META}protocolVersion")
+
+    @property
+    def traceparent(self) -> str:
+        """The trace context in `_meta`, or "" if there is no valid one."""
+        value = self.meta.get("traceparent")
+        return value if isinstance(value, str) and _TRACEPARENT.fullmatch(value) else ""
 
     def result(self, fields: Mapping[str, Any]) -> dict[str, Any]:
         metadata = {"resultType": "complete", "_meta": {f"{_META}serverInfo": _SERVER}}
@@ -97,7 +106,10 @@ def read(fields: Any) -> Message:
     if not isinstance(fields, dict):
         raise Refused(INVALID_REQUEST, "a message has to be an object", 400)
     message = envelope(fields)
-    if message.id is None and fields.get("id") is not None:
+    # Responses may have the id null, and some clients give it to their notifications.
+    is_request = bool(message.method) and not message.method.startswith("notifications/")
+    has_id = "id" in fields if is_request else fields.get("id") is not None
+    if has_id and message.id is None:
         raise Refused(INVALID_REQUEST, "id has to be a string or a number", 400)
     if not message.method and not {"result", "error"} & fields.keys():
         raise Refused(INVALID_REQUEST, "the message has no method", 400)
@@ -115,6 +127,12 @@ def check_batch(batch: Sequence[Any], headers: Mapping[bytes, bytes]) -> None:
     ids = [message.id for message in map(envelope, batch) if message.is_request]
     if len({*ids}) < len(ids):
         raise Refused(INVALID_REQUEST, "the requests of a batch need different ids", 400)
+
+
+def check_cursor(message: Message) -> None:
+    """Raise `Refused` for a request with a cursor. Lists have one page, so no cursor is valid."""
+    if message.params.get("cursor") not in (None, ""):
+        raise Refused(INVALID_PARAMS, "invalid cursor: request the list without one")
 
 
 def _object(fields: Mapping[str, Any], name: str) -> dict[str, Any]:

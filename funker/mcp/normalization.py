@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from funker.mcp.portable_schema import resolve, variants_of
-from funker.mcp.validation import has_type, is_among
+from funker.mcp.validation import has_type, is_allowed
 from funker.spec.signature import Signature
 from funker.spec.signature_schema import Schema
 
@@ -69,7 +69,7 @@ def _matching_variant(value: Any, schema: Schema, root: Schema) -> Schema | None
     """
     schema = resolve(schema, root)
     if not (variants := variants_of(schema)):
-        return schema if has_type(value, schema) and _is_allowed(value, schema) else None
+        return schema if has_type(value, schema) and is_allowed(value, schema) else None
     candidates = [_matching_variant(value, variant, root) for variant in variants]
     matches = [candidate for candidate in candidates if candidate is not None]
     if isinstance(value, dict):
@@ -81,19 +81,13 @@ def _mismatches(value: Mapping[str, Any], schema: Schema, root: Schema) -> tuple
     """Count an object's wrong discriminators, and its missing or unknown fields."""
     properties = schema.get("properties", {})
     wrong = sum(
-        not _is_allowed(value[name], resolve(field, root))
+        not is_allowed(value[name], resolve(field, root))
         for name, field in properties.items()
         if value.get(name) is not None
     )
     missing = sum(name not in value for name in schema.get("required", ()))
     unknown = sum(name not in properties for name in value) if properties else 0
     return wrong, missing + unknown
-
-
-def _is_allowed(value: Any, schema: Schema) -> bool:
-    if "const" in schema:
-        return is_among(value, [schema["const"]])
-    return "enum" not in schema or is_among(value, schema["enum"])
 
 
 def _is_untyped(schema: Schema) -> bool:

@@ -53,6 +53,8 @@ def arguments_schema(signature: Signature) -> Schema:
     """Return the exact schema of a function's arguments. Models get a simplified one."""
     if signature.schema:
         schema = dict(signature.schema)
+        if signature.takes_more:  # pydantic omits the keyword if `**kwargs` takes any value
+            schema.setdefault("additionalProperties", True)
         return resolve(schema, schema)
     parameters = signature.parameters or ()
     return {

@@ -52,6 +52,17 @@ def is_among(value: Any, members: Iterable[Any]) -> bool:
     return any(value == member and isinstance(member, bool) == is_bool for member in members)
 
 
+def is_allowed(value: Any, schema: Schema) -> bool:
+    """Return whether a value is the schema's constant or in its enum, if it has either."""
+    if "const" in schema:
+        return is_among(value, [schema["const"]])
+    return "enum" not in schema or is_among(value, schema["enum"])
+
+
+def unknown_field_error(path: str, known: Iterable[str]) -> str:
+    return f"there is no {path}, only {', '.join(known) or 'a call without any'}"
+
+
 def validation_errors(value: Any, schema: Schema, path: str = "") -> Iterator[str]:
     """Yield a message for each way in which `value` violates `schema`. `path` names the value."""
     if options := schema.get("anyOf"):
@@ -86,8 +97,7 @@ def _object_errors(value: Mapping[str, Any], schema: Schema, prefix: str) -> Ite
     yield from (f"{prefix}{name} is missing" for name in required if name not in value)
     for name, item in value.items():
         if (item_schema := properties.get(name, schema.get("additionalProperties", True))) is False:
-            allowed = ", ".join(properties) or "a call without any"
-            yield f"there is no {prefix}{name}, only {allowed}"
+            yield unknown_field_error(prefix + name, properties)
         elif item_schema is not True:
             yield from validation_errors(item, item_schema, prefix + name)
 

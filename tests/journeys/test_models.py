@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from funker.gateway.api.tool_list import CACHE_TTL_S
+from funker.mcp import progress
 from tests.command_line import COMMAND_TIMEOUT
 from tests.journeys.conftest import LocalHome
 from tests.journeys.hosting import until_status
@@ -264,8 +265,14 @@ def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_home, cl
     told = local_home.funker.ok("mcp", "search", "--json").json
     right = {"page": {"size": None}, "file": data_url(b"\xff"), "limit": None}
     seen = use(
-        client, "http", told, right=("search", right), wrong=("search", {"page": {"size": "a"}})
+        client,
+        "http",
+        told,
+        right=("search", right),
+        wrong=("search", {"page": {"size": "a"}}),
+        misspelt=("search", {"page": {}, "limt": 1}),
     )
+    assert seen["misspelt"]["content"][0]["text"].startswith("there is no limt, only page, file")
     (tool,) = seen["list"]["tools"]
     assert tool["inputSchema"]["properties"]["page"]["properties"] == {
         "size": {"type": "integer", "default": 10}
@@ -296,6 +303,33 @@ def post(told: dict, body: object, **headers: str) -> tuple[int, str]:
 def test_an_error_has_the_id_of_its_request(told, fields):
     status, text = post(told, {"jsonrpc": "2.0", "id": 7, **fields})
     assert (status, json.loads(text)["id"]) == (400, 7)
+
+
+def test_an_invalid_cursor_or_id_gets_an_error(told):
+    assert json.loads(answer(send(told, "tools/list", cursor="2"))[1])["error"]["code"] == -32602
+    assert "tools" in json.loads(answer(send(told, "tools/list", cursor=None))[1])["result"]
+    status, text = answer(send(told, "tools/list", None))
+    assert (status, json.loads(text)["error"]["code"]) == (400, -32600)
+
+
+def test_many_parts_give_few_notifications_and_the_whole_result(told):
+    call = {"name": "count", "arguments": {"to": 3000}, "_meta": {"progressToken": "a"}}
+    started = time.monotonic()
+    _, events = answer(send(told, "tools/call", **call))
+    allowed = progress.BURST + (time.monotonic() - started) * progress.PER_SECOND
+    assert progress.BURST <= events.count("notifications/progress") <= allowed
+    assert "".join(map(str, range(3000))) in events
+
+
+def test_a_tool_continues_the_trace_of_its_call(local_home):
+    code = "import os\ndef handle(): return os.environ['TRACEPARENT']"
+    local_home.funker.ok("deploy", local_home.write(code, "traced"), "--isolation=process")
+    told = local_home.funker.ok("mcp", "traced", "--json").json
+    assert "traced" in answer(send(told, "tools/list"))[1]
+    in_meta, in_header = (f"00-{digit * 32}-{digit * 16}-01" for digit in "12")
+    for meta, expected in (({"traceparent": in_meta}, in_meta), ({"traceparent": 1}, in_header)):
+        call = {"name": "traced", "_meta": meta, "headers": {"traceparent": in_header}}
+        assert expected in answer(send(told, "tools/call", **call))[1]
 
 
 def test_a_batch_gets_a_response_for_each_request(told):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import functools
 import hashlib
-import itertools
 import json
 import secrets
+import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -25,9 +25,9 @@ from funker.gateway.request.routes import host_of
 from funker.gateway.response.error_filter import ErrorFilter
 from funker.mcp import messages, tool_calls
 from funker.mcp.messages import Message, Refused
-from funker.mcp.normalization import normalize
+from funker.mcp.progress import Progress
 from funker.mcp.result_content import MAX_ATTACHED_BYTES
-from funker.mcp.validation import validation_errors
+from funker.mcp.tool_arguments import TOO_DEEP, checked_arguments
 from funker.protocol.errors import CallError, PayloadTooLarge, Unauthorized
 from funker.protocol.flow_control import WINDOW_BYTES
 from funker.protocol.framing import ChunkReader
@@ -35,8 +35,6 @@ from funker.protocol.messages import BYTES, JSON, Call, Cancel, Error, Result
 
 #: Interval of heartbeats during a tool call. Clients time out after 60 s without one.
 HEARTBEAT_INTERVAL_S = 5.0
-#: Maximum number of argument validation errors in one response.
-_MAX_VALIDATION_ERRORS = 10
 #: Larger results are converted in a thread, because that can take seconds.
 _MAX_INLINE_RESULT_BYTES = 256 * 1024
 #: The official Python client 2.x fails a call at a server-sent event of 1 MiB. This much fits in
@@ -46,7 +44,6 @@ _SMALL_EVENT_USER_AGENT = b"python-httpx2/"
 _SESSION_HEADER = b"mcp-session-id"
 _EVENT_STREAM = "text/event-stream"
 _UNBUFFERED_HEADERS = [(b"cache-control", b"no-cache"), (b"x-accel-buffering", b"no")]
-_TOO_DEEP = "the arguments are nested too deeply"
 _NO_TOKEN = "A valid token is required. `funker mcp` prints a command with one."  # noqa: S105
 
 
@@ -185,6 +182,7 @@ class Mcp:
         credential = exchange.credential
         tools = await self.tools.get(credential, bypass_cache=message.method == "tools/list")
         if message.method == "tools/list":
+            messages.check_cursor(message)
             return {"tools": [tool.definition for tool in tools.values()], **messages.CACHE_HINTS}
         if message.method != "tools/call":
             return messages.lifecycle_result(message)
@@ -204,13 +202,14 @@ class Mcp:
         except ValueError as error:
             return tool_calls.failure(f"a text or data URL can't be read: {error}")
         except RecursionError:
-            return tool_calls.failure(_TOO_DEEP, tool_calls.CORRECT_ARGUMENTS_ADVICE)
+            return tool_calls.failure(TOO_DEEP, tool_calls.CORRECT_ARGUMENTS_ADVICE)
         call = request(tool.function, body, content_type, deadline=self._timeout_s).replace(
             id=exchange.call_id(message.id),
             credential=credential,
             source="mcp",
             stream=WINDOW_BYTES,
-            traceparent=exchange.headers.get(b"traceparent", b"").decode("latin-1"),
+            traceparent=message.traceparent
+            or exchange.headers.get(b"traceparent", b"").decode("latin-1"),
         )
         return await _ToolCall(message, exchange).result(self._router, call)
 
@@ -220,8 +219,8 @@ class _ToolCall:
 
     def __init__(self, message: Message, exchange: _Exchange) -> None:
         self._exchange = exchange
-        self._progress_token = message.meta.get("progressToken")
-        self._progress_count = 0
+        token = message.meta.get("progressToken")
+        self._progress = None if token is None else Progress(token, time.monotonic())
 
     async def result(self, router: LoopTransport, call: Call) -> dict[str, Any] | None:
         """Return the tool result, or None if the client has cancelled the call."""
@@ -257,7 +256,7 @@ class _ToolCall:
                     raise PayloadTooLarge(f"the result has more than {max_body()} bytes")
                 for chunk in chunk_reader.chunks(data):
                     chunks.append(chunk)
-                    if self._progress_token is not None and reader.head.content_type != BYTES:
+                    if self._progress is not None and reader.head.content_type != BYTES:
                         await self._send_progress(tool_calls.progress_message(reader.head, chunk))
         finally:
             reader.close()
@@ -266,20 +265,15 @@ class _ToolCall:
     async def _send_heartbeats(self, function: str) -> None:
         while True:
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
-            if self._progress_token is None:
+            if self._progress is None:
                 await self._exchange.keep_alive()
             else:
                 await self._send_progress(f"{function} is running")
 
     async def _send_progress(self, message: str) -> None:
-        self._progress_count += 1
-        progress = {
-            "progressToken": self._progress_token,
-            "progress": self._progress_count,
-            "message": message,
-        }
-        notification = {"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}
-        await self._exchange.notify(notification)
+        assert self._progress is not None
+        if notification := self._progress.advance(message, time.monotonic()):
+            await self._exchange.notify(notification)
 
 
 def _event(message: Mapping[str, Any]) -> bytes:
@@ -287,15 +281,7 @@ def _event(message: Mapping[str, Any]) -> bytes:
 
 
 def _checked_arguments(message: Message, tool: Tool) -> tuple[dict[str, Any], list[str]]:
-    """Return a call's normalized arguments, and what is wrong with them."""
-    try:
-        arguments = normalize(message.params.get("arguments") or {}, tool.schema, tool.signature)
-        if tool.signature.is_typed:  # the handler validates them
-            return arguments, []
-        errors = validation_errors(arguments, tool.schema)
-        return arguments, [*itertools.islice(errors, _MAX_VALIDATION_ERRORS)]
-    except RecursionError:
-        return {}, [_TOO_DEEP]
+    return checked_arguments(message.params.get("arguments") or {}, tool.schema, tool.signature)
 
 
 def _error_reply(message: Message, error: Refused | CallError) -> _Reply:
