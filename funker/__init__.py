@@ -19,9 +19,11 @@
 In a function's code:
 
     @funker.typed                                        # converts arguments by their annotations
+    @funker.typed(result=True)                           # also validates and filters the result
     @funker.subscriber("orders.*")                       # handles these events
     @funker.after_fork                                   # runs in each new process, before its call
     return funker.Response("made", status=201)           # responds with an HTTP status
+    raise funker.CallerError("no such id", status=404)   # reports the caller's error
     handle = funker.from_lambda(lambda_handler)          # adapts a handler from AWS Lambda
     funker.handle(add)                                   # serves one call from any program
 
@@ -41,6 +43,7 @@ if TYPE_CHECKING:
     from funker.protocol.errors import (
         AmbiguousFunction,
         BadRequest,
+        CallerError,
         CallError,
         Cancelled,
         DeadlineExceeded,
@@ -88,6 +91,7 @@ __all__ = [
     "AmbiguousFunction",
     "BadRequest",
     "CallError",
+    "CallerError",
     "Cancelled",
     "ChildJob",
     "DeadlineExceeded",

@@ -25,6 +25,8 @@ import contextlib
 import contextvars
 import functools
 import inspect
+import json
+import logging
 import math
 import os
 import tempfile
@@ -46,6 +48,7 @@ from funker.protocol.errors import BadRequest, CallError, FunctionError, FunkerE
 from funker.protocol.key_permissions import JOBS
 from funker.protocol.messages import JSON, Call, Error, Result
 from funker.testing_jobs import RecordedJobs, Sent
+from funker_runtime.codec.caller_errors import as_caller_error
 from funker_runtime.codec.errors import InvalidArguments
 from funker_runtime.invocation.handler import invoke
 from funker_runtime.sdk import step_values
@@ -198,6 +201,8 @@ def _run_job(
         finally:
             _is_child_job.reset(token)
         ended = Transition(State(outcome["state"]), error=outcome.get("failure"))
+        if http := outcome.get("failure_http"):
+            ended = ended._replace(answer_http=json.dumps(http))
         if ended.state == State.DONE:
             answer_type, answer = encode_value(jobs.decode_job_result(outcome))
             ended = ended._replace(answer=answer, answer_type=answer_type)
@@ -274,6 +279,8 @@ class Functions:
         except CallError as error:
             return Error(**{**error.fields(), "id": call.id})
         head.pop("http", None)
+        if warning := head.pop("warning", ""):
+            logging.getLogger(__name__).warning("%s", warning)
         return Result(id=call.id, **head, replica=f"{name}.1", body=body)
 
     def begin(
@@ -315,6 +322,9 @@ class Functions:
             raise BadRequest(error.message, function=name, exception_type=exception_type) from None
         except Exception as error:
             exception_type = type(error).__name__
+            if caller_error := as_caller_error(error):
+                identity = {"function": name, "exception_type": exception_type}
+                raise Error(**caller_error.fields() | identity).exception() from error
             raise FunctionError(
                 f"{exception_type}: {error}",
                 function=name,

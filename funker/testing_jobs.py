@@ -188,7 +188,9 @@ class RecordedJobs:
                     job.result = serialize.content(outcome.body or b"", outcome.content_type)
                     job.state = "done"
                 else:
-                    job.result = {"failure": outcome.exception().fields()}
+                    failure = outcome.exception().fields()
+                    http = {"failure_http": failure.pop("http")} if outcome.status else {}
+                    job.result = {"failure": failure, **http}
                     job.state = "dead"
         return _status(job) | job.result
 

@@ -161,7 +161,8 @@ def decode_job_result(reply: Mapping[str, Any]) -> Any:
             return reply["value"]
         return call_encoding.decode_value(reply["content_type"], b64decode(reply["body"]))
     default_error = {"code": "cancelled", "message": f"the job {reply['id']} was cancelled"}
-    raise Error(**default_error | reply.get("failure", {})).exception()
+    http = {"http": reply["failure_http"]} if "failure_http" in reply else {}
+    raise Error(**default_error | reply.get("failure", {}) | http).exception()
 
 
 def build_jobs_call(

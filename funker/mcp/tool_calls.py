@@ -83,6 +83,8 @@ def tool_result(
     outcome: Result | Error, *, max_attached_bytes: int = MAX_ATTACHED_BYTES
 ) -> dict[str, Any]:
     if isinstance(outcome, Error):
+        if outcome.status:  # the handler has run, and its message is meant for the caller
+            return failure(outcome.message or f"The call has failed with status {outcome.status}.")
         if outcome.invalid_arguments:
             return failure(outcome.message, CORRECT_ARGUMENTS_ADVICE)
         advice = _ADVICE.get(

@@ -15,8 +15,11 @@ ERROR messages carry the same errors. `CallError.fields()` returns the fields of
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar
 
+#: The HTTP statuses that a `CallerError` may have.
+CALLER_STATUSES = range(400, 500)
 #: The message of `replica_lost` for a resend without a body, if no router has dispatched the call.
 NEVER_DISPATCHED = "no replica knows the call"
 
@@ -47,7 +50,7 @@ class CallError(FunkerError):
     #: The error code, such as `function_error`.
     code: ClassVar[str] = ""
     #: The HTTP status of responses with this error.
-    status: ClassVar[int] = 500
+    status: int = 500
     #: Who is at fault: `caller`, `function` or `platform`.
     fault: ClassVar[str] = "platform"
     #: Whether this code always implies that the function didn't start.
@@ -118,12 +121,48 @@ class FunctionError(CallError):
 class BadRequest(FunctionError):
     """Raised when a typed handler's arguments are invalid, or an HTTP body, such as broken JSON.
 
-    Fix the request. The handler didn't run.
+    Fix the request. The handler didn't run, unless it has raised a `CallerError`, which has this
+    code with a status of its own.
     """
 
     code = "bad_request"
     status = 400
     fault = "caller"
+
+
+class CallerError(BadRequest):
+    """Raised by a handler to refuse a call, with an HTTP status and a public message.
+
+    Fix the request. A handler writes `raise funker.CallerError("no such order", status=404)`. The
+    status is between 400 and 499, and `headers` are added to the HTTP response. The call isn't
+    retried, and doesn't count as a failure of the function.
+    """
+
+    #: Whether another function has raised it. A handler that doesn't catch such an error has
+    #: failed: the status and the message weren't meant for its own caller.
+    is_received = False
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        status: int | None = None,
+        headers: Mapping[str, str] | Iterable[Iterable[str]] = (),
+        **details: Any,
+    ) -> None:
+        status = self.status if status is None else status
+        if not isinstance(message, str):
+            raise TypeError("the message must be a str, as in CallerError('gone', status=410)")
+        if not isinstance(status, int) or status not in CALLER_STATUSES:
+            raise ValueError(f"status={status!r} isn't a number from 400 to 499")
+        super().__init__(message, **details)
+        self.status = int(status)  # an HTTPStatus is an int, too
+        pairs = headers.items() if isinstance(headers, Mapping) else headers
+        #: Pairs of name and value.
+        self.headers = [(name, value) for name, value in pairs]
+
+    def fields(self) -> dict[str, Any]:
+        return super().fields() | {"http": {"status": self.status, "headers": self.headers}}
 
 
 class FunctionTimeout(CallError):
@@ -277,6 +316,15 @@ CODES: dict[str, type[CallError]] = {cls.code: cls for cls in CallError.__subcla
 CODES[BadRequest.code] = BadRequest
 
 
+def caller_status(code: str, http: Mapping[str, Any] | None) -> int:
+    """Return the status if these fields of an ERROR message are a `CallerError`'s, or else 0.
+
+    It has no code of its own, so that release 0.2.0 treats it as the caller's fault, too.
+    """
+    status = http["status"] if http and code == CallerError.code else 0
+    return status if status in CALLER_STATUSES else 0
+
+
 def call_error(code: str, message: str, **details: Any) -> CallError:
     """Build the exception for the fields of an ERROR message.
 
@@ -284,6 +332,11 @@ def call_error(code: str, message: str, **details: Any) -> CallError:
     """
     details.pop("process", None)  # used only for call records
     details.pop("invalid_arguments", None)  # used only for call records and HTTP statuses
+    http = details.pop("http", None)
+    if status := caller_status(code, http):
+        error = CallerError(message, status=status, headers=http["headers"], **details)
+        error.is_received = True
+        return error
     cls = CODES.get(code)
     if cls is None:
         cls = type("CallError", (CallError,), {"code": code})

@@ -46,6 +46,7 @@ def hidden(error: Error, *, function: str, call_id: str) -> Error:
         function=error.function,
         retry_safe=error.retry_safe,
         invalid_arguments=error.invalid_arguments,
+        http=error.http,
     )
 
 

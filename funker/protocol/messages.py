@@ -19,7 +19,13 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, NoReturn, Self, dataclass_transform
 
-from funker.protocol.errors import CallError, PayloadTooLarge, ProtocolError, call_error
+from funker.protocol.errors import (
+    CallError,
+    PayloadTooLarge,
+    ProtocolError,
+    call_error,
+    caller_status,
+)
 from funker.util.fast_json import dumps
 
 #: The protocol version.
@@ -357,6 +363,13 @@ class Error(Message, kind="ERROR"):
     #: The handler didn't run, because the arguments don't match its parameters. The caller is at
     #: fault, even if the code is `function_error`.
     invalid_arguments: bool = False
+    #: With the code `bad_request`: the status and headers of the handler's `CallerError`.
+    http: HttpResponse | None = None
+
+    @property
+    def status(self) -> int:
+        """The HTTP status of a `CallerError`, or 0 for any other error."""
+        return caller_status(self.code, self.http)
 
     def exception(self) -> CallError:
         return call_error(**self.__dict__)

@@ -6,6 +6,7 @@ docs/guides/http.md documents the behaviour for users.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Sequence
 
 from funker import __version__
 from funker.gateway.http.response import Response, error_response, text_response
@@ -45,6 +46,8 @@ _NO_TOKEN_HINT = (
 
 _SECOND_HEADER_HINT = " If the app uses `Authorization` itself, send `Funker-Authorization`."
 
+#: The gateway writes the body of an error, so a `CallerError` can't set these.
+_BODY_HEADERS = (b"content-type", b"content-encoding")
 #: Marks a response for OpenFaaS clients as coming from the gateway, not from the function.
 _INTERNAL = (b"x-openfaas-internal", b"proxy")
 _SERVED_BY = (b"x-served-by", f"funker/{__version__}".encode())
@@ -100,6 +103,8 @@ def finalize_headers(headers: list[Header], request: Request, now: int) -> list[
 
 def hint_for(error: Error, function: str) -> str:
     """Return the error's hint, or else the default hint for its code."""
+    if error.status:
+        return error.hint
     if error.invalid_arguments:
         return error.hint or _INVALID_ARGUMENTS_HINT
     return error.hint or _HINTS.get(error.code, "").format(function=error.function or function)
@@ -110,13 +115,16 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         return _asleep_response(request)
     if error.code == "unauthorized" and service_worker.is_script_request(request):
         return service_worker.unregistering_script()
-    status = 400 if error.invalid_arguments else STATUS.get(error.code, 500)
+    status = error.status or (400 if error.invalid_arguments else STATUS.get(error.code, 500))
     name = request.target.function
     hint = hint_for(error, name)
     if request.function.is_adopted:
         hint = _ADOPTED_HINTS.get(error.code, hint)
     headers: list[Header] = []
-    if error.code not in CODES or CODES[error.code].fault != "function":
+    if error.status and error.http:
+        pairs = _checked_headers(error.http["headers"])
+        headers += [pair for pair in pairs if pair[0] not in _BODY_HEADERS]
+    elif error.code not in CODES or CODES[error.code].fault != "function":
         headers.append(_INTERNAL)
     if error.code == "unauthorized" and (request.has_session or not request.credential):
         # Browsers send this header only in secure contexts, where they also accept the session
@@ -131,12 +139,14 @@ def _error_response(request: Request, error: Error, tracebacks: bool) -> Respons
         headers.append((b"www-authenticate", challenge + b' realm="funker"'))
     if error.code == "unauthorized" and request.function.is_app:
         hint += _SECOND_HEADER_HINT
-    if status in (429, 503):
+    if status in (429, 503) and b"retry-after" not in dict(headers):
         headers.append((b"retry-after", b"1"))
     if request.is_page_view and error.code != "unauthorized" and not tracebacks:
         code, advice = error.code, hint
         if error.invalid_arguments:  # the visitor can correct these, so the page names them
             code, advice = BadRequest.code, error.message
+        elif error.status:
+            code, advice = html_pages.REFUSED, error.message
         page = html_pages.page_head(name) + html_pages.error_section(name, code, advice)
         return text_response(
             status, page, headers + html_pages.HEADERS, content_type=html_pages.HTML
@@ -174,13 +184,7 @@ def _result_response(result: Result | Part, *, is_head: bool) -> Response:
         function_headers.append(("content-type", result.content_type))
     # An empty type means that a web server has sent none.
     function_headers = [header for header in function_headers if header != ("content-type", "")]
-    headers: list[Header] = []
-    for name, value in function_headers:
-        if not (_is_header_name(name) and _is_header_value(value)):
-            raise ProtocolError(f"the function returned an invalid header: {name!r}")
-        headers.append((name.encode(), value.encode("latin-1")))
-    dropped = hop_by_hop(headers)
-    headers = [pair for pair in headers if pair[0] not in dropped and pair[0] != b"content-length"]
+    headers = _checked_headers(function_headers)
     if status in (204, 304):  # no body is allowed
         return Response(status, headers, b"")
     length = str(len(body))
@@ -191,3 +195,14 @@ def _result_response(result: Result | Part, *, is_head: bool) -> Response:
     if length:
         headers.append((b"content-length", length.encode()))
     return Response(status, headers, body)
+
+
+def _checked_headers(function_headers: Iterable[Sequence[str]]) -> list[Header]:
+    """Return the headers that a function may set. Raises `ProtocolError` for an invalid one."""
+    headers: list[Header] = []
+    for name, value in function_headers:
+        if not (_is_header_name(name) and _is_header_value(value)):
+            raise ProtocolError(f"the function returned an invalid header: {name!r}")
+        headers.append((name.lower().encode(), value.encode("latin-1")))
+    dropped = hop_by_hop(headers)
+    return [pair for pair in headers if pair[0] not in dropped and pair[0] != b"content-length"]

@@ -34,8 +34,11 @@ def _headers(script: bytes, extra_directives: bytes = b"") -> list[Header]:
 
 #: Response headers that disable caching and allow no script except `_RELOAD`.
 HEADERS = _headers(_RELOAD)
+#: Stands in for the code of a `CallerError`.
+REFUSED = "refused"
 #: User-facing text by error code.
 _ERROR_MESSAGES = {
+    REFUSED: "This request can't be completed.",
     "bad_request": "This request has missing or invalid fields.",
     "init_failed": "This app can't start.",
     "queue_full": "This app is busy.",

@@ -143,7 +143,9 @@ class _EventEncoder(_RawEncoder):
         return events
 
     def encode_error(self, error: Error) -> bytes:
-        fields = {"error": error.code, "message": error.message}
+        fields: dict[str, object] = {"error": error.code, "message": error.message}
+        if error.status:
+            fields["status"] = error.status
         return b"event: error\n" + _event(json.dumps(fields).encode())
 
 

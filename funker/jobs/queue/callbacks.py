@@ -94,7 +94,7 @@ def create(job: Job, ended: Transition, now: float, *, max_body: int = MAX_BODY)
         return [NewJob(job.callback, body, source=source, caller=job.caller, parent=parent_call_id)]
     outcome = serialize.outcome(job, ended)
     if isinstance(outcome, Error):
-        status = CODES.get(outcome.code, CallError).status
+        status = outcome.status or CODES.get(outcome.code, CallError).status
         fields = {"error": outcome.code, "message": outcome.message, "hint": outcome.hint}
         content_type = JSON
         body = json.dumps(fields).encode()

@@ -87,7 +87,7 @@ def after_call(
             answer_http=json.dumps(outcome.http) if outcome.http else "",
         )
     error = {name: value for name, value in outcome.__dict__.items() if value}
-    for newer_field in ("permanent", "invalid_arguments"):
+    for newer_field in ("permanent", "invalid_arguments", "http"):
         error.pop(newer_field, None)  # earlier releases can't read an error with unknown fields
     failures = job.failures
     if outcome.code == "cancelled":
@@ -98,6 +98,9 @@ def after_call(
             "did. If so, record its result with `funker jobs signal`. Then run `funker jobs retry`."
         )
         return Transition(State.LOST, failures=failures + 1, error=error)
+    if outcome.status:
+        http = json.dumps(outcome.http)
+        return Transition(State.DEAD, failures=failures + 1, error=error, answer_http=http)
     if progress.has_advanced:  # count only consecutive failures without progress
         failures = 0
     if outcome.retry_safe and outcome.code in TRANSIENT_ERRORS:

@@ -94,10 +94,16 @@ def failures(jobs: Iterable[Job]) -> list[dict[str, Any]]:
 
 
 def result(ended: Job | Transition) -> dict[str, Any]:
-    """Return `value` (JSON), or `body` (base64) and `content_type`, or `failure`."""
+    """Return `value` (JSON), or `body` (base64) and `content_type`, or `failure`.
+
+    A `CallerError` also has `failure_http`, its status and headers. They aren't in `failure`,
+    because clients of release 0.2.0 can't read one with unknown fields.
+    """
     if ended.state == State.DONE:
         return content(ended.answer or b"", ended.answer_type)
     error = json.loads(ended.error) if isinstance(ended.error, str) and ended.error else ended.error
+    if error and ended.state == State.DEAD and ended.answer_http:
+        return {"failure": error, "failure_http": json.loads(ended.answer_http)}
     return {"failure": error} if error else {}
 
 
@@ -108,7 +114,9 @@ def outcome(job: Job, ended: Job | Transition) -> Result | Error:
         content_type = ended.answer_type
         return Result(id=job.id, content_type=content_type, http=http, body=body)
     cancelled = {"code": "cancelled", "message": f"the job {job.id} was cancelled"}
-    return Error(**cancelled | result(ended).get("failure", {}) | {"function": job.function})
+    fields = result(ended)
+    details = {"function": job.function, "http": fields.get("failure_http")}
+    return Error(**cancelled | fields.get("failure", {}) | details)
 
 
 def call_label(job: Job) -> str:

@@ -147,6 +147,8 @@ def _with_child_outcome(store: Store, step: Step) -> Step:
         "message": f"the job {child.id} is {child.state}: {error.message}",
         "exception_type": error.exception_type,
     }
+    if error.status:
+        failure["status"] = str(error.status)
     if child.state == State.LOST:
         failure["is_lost"] = True
     return _failed(step._replace(until=child.ended_at), failure)

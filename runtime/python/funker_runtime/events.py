@@ -109,6 +109,9 @@ class Raised(Event):
     code: str = "function_error"
     permanent: bool = False
     invalid_arguments: bool = False
+    #: The status and headers of a `CallerError`, and its hint.
+    http: HttpResponse | None = None
+    hint: str = ""
 
 
 class Died(Event):

@@ -252,12 +252,13 @@ class Replica:
                     error = Error(
                         code=code,
                         message=message,
-                        hint=TOO_LARGE_HINT if code == "payload_too_large" else "",
+                        hint=TOO_LARGE_HINT if code == "payload_too_large" else event.hint,
                         exception_type=exception_type,
                         traceback=traceback,
                         process=process,
                         permanent=permanent,
                         invalid_arguments=event.invalid_arguments,
+                        http=event.http,
                     )
                     self._fail_call(run, error, now)
             case RouterConnected():

@@ -54,6 +54,8 @@ def work(do="return", tag="", seconds=0):
         subprocess.run(["echo", f"printed by {tag}"])
     if do == "raise":
         raise ValueError("no")
+    if do == "refuse":
+        raise funker.CallerError("no such order", status=404, headers={"x-own": "1"})
     if do == "exit":
         os._exit(3)
     if do == "stream":
@@ -212,7 +214,7 @@ def test_a_leased_call_has_the_same_response_and_record_as_a_routed_one(site, re
     replica(kind)
     stable = ("function", "outcome", "caller", "source", "method", "path", "status", "message")
 
-    for do in ("return", "status", "raise", "stream", "large", "exit"):
+    for do in ("return", "status", "raise", "refuse", "stream", "large", "exit"):
         # A nested call is always routed.
         routed = site.request(do, x_parent_call_id="0" * 32)
         leased, tag = site.leased(do)

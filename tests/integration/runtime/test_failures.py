@@ -41,6 +41,10 @@ HANDLER = """
         except ZeroDivisionError as error:
             raise Custom("no such luck: ä \\ud800") from error
 
+    def refuse():
+        import funker
+        raise funker.CallerError("no such order", status=404)
+
     def raise_unprintable():
         raise Unprintable
 
@@ -201,3 +205,9 @@ def test_processes_left_by_a_handler_end_with_the_call(served, shared_news, is_g
             served.function(timeout=1)(do=do)
     left = [int(shared_news.wait()) for _ in range(2)]
     assert all(is_gone(pid) for pid in left)
+
+
+def test_a_direct_caller_gets_the_status_of_a_caller_error(served):
+    with pytest.raises(funker.CallerError) as caught:
+        served(do="refuse")
+    assert (caught.value.status, caught.value.message) == (404, "no such order")

@@ -81,7 +81,7 @@ def build_record(
     if (http := call.message.http) is not None:
         method = http["method"][:MAX_PATH_CHARS]
         path = http["path"][:MAX_PATH_CHARS] or "/"
-        status = status or gateway_status(outcome)
+        status = status or (error and error.status) or gateway_status(outcome)
     # Positional construction is three times faster than keywords, and this is the hot path.
     return CallRecord._make(
         (

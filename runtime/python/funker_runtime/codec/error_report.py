@@ -7,12 +7,14 @@ import os
 import re
 from typing import Any
 
-from funker.protocol.errors import CallError
+from funker.protocol.errors import CallerError, CallError
 from funker.protocol.messages import clip
+from funker_runtime.codec.caller_errors import MAX_HTTP_BYTES, is_valid_http
 from funker_runtime.codec.errors import (
     BadBody,
     ForeignError,
     InvalidArguments,
+    InvalidResult,
     TooLarge,
     has_invalid_arguments,
     is_permanent,
@@ -35,10 +37,13 @@ def describe(error: BaseException) -> dict[str, Any]:
     """Return an exception's message and type, and the handler's part of its traceback.
 
     `permanent` means that a retry would fail in the same way, and `invalid_arguments` that the
-    caller is at fault. The runtime's own errors have self-explanatory messages, and get no
-    traceback.
+    caller is at fault. `http` has the status and headers of a `CallerError`. The runtime's own
+    errors have self-explanatory messages, and get no traceback.
     """
     report = _describe(error)
+    if "http" in report and not is_valid_http(report["http"]):
+        limit = f"text of at most {MAX_HTTP_BYTES} bytes"
+        return _describe(ValueError(f"the headers of a CallerError must be {limit}"))
     return {**report, "invalid_arguments": True} if has_invalid_arguments(error) else report
 
 
@@ -48,6 +53,10 @@ def _describe(error: BaseException) -> dict[str, Any]:
         trace = clip(report["traceback"], MAX_TRACEBACK_BYTES)
         return {**report, "message": _with_hint(report["message"]), "traceback": trace}
     name = clip(type(error).__name__, 256)
+    if isinstance(error, CallerError) and not error.is_received:
+        fields = {name: error.fields()[name] for name in ("code", "http")}
+        texts = {"message": _truncate(error.message), "hint": _truncate(str(error.hint))}
+        return {**fields, **texts, "exception_type": name, "traceback": ""}
     try:
         text = str(error)
     except Exception:  # noqa: BLE001 - a `__str__` can raise anything
@@ -58,7 +67,7 @@ def _describe(error: BaseException) -> dict[str, Any]:
             return {**report, "code": error.code}
         if isinstance(error, CallError):  # a failed step
             return {**report, "traceback": error.traceback, "permanent": True}
-        return report
+        return {**report, "permanent": True} if isinstance(error, InvalidResult) else report
     if isinstance(error, CallError) and not _mentions(text, error.function):
         text = f"{error.function}: {text}"  # name the function that the handler called
     message = _truncate(f"{name}: {text}" if text else name)

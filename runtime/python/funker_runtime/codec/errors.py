@@ -37,6 +37,10 @@ class InvalidArguments(BadRequest):
     """Raised if the arguments don't match the annotations of a typed handler."""
 
 
+class InvalidResult(TypeError):
+    """Raised if a result doesn't match the return annotation. The message quotes no value."""
+
+
 class UnsupportedSignature(TypeError):
     """Raised if a typed handler can't be prepared. The message says what to change."""
 

@@ -102,6 +102,8 @@ def call_header(call: Call) -> dict[str, Any]:
     }
     if ":" in call.source:
         header["job"] = call.source.partition(":")[2]
+    elif call.source == "mcp":
+        header["is_tool"] = True
     if call.caller:
         header["caller"] = call.caller
     if call.http is not None:

@@ -10,6 +10,7 @@ from typing import Any
 
 from funker.util.signal_names import signal_name
 from funker_runtime.codec import results
+from funker_runtime.codec.caller_errors import is_valid_http
 from funker_runtime.events import Event, LoadFailed, Raised, ResultStreamStarted, Returned
 
 #: How long to wait for a dead worker's last output. Bounded because the log may be blocked.
@@ -22,6 +23,10 @@ WARM_UP_ROUNDS = 3
 WORKER_ERROR_CODES = ("payload_too_large", "bad_request")
 #: Upper bound on plausible usage values: over ten years in microseconds, or a petabyte.
 _MAX_USAGE_VALUE = 10**15
+_MAX_WARNINGS = 100
+
+#: The handlers and subscribers that have had their warning. A warning begins with that name.
+_warned_handlers: set[str] = set()
 
 
 def event_from(
@@ -40,6 +45,8 @@ def event_from(
             results.check(head)
             if body is None:  # no descriptor was available to receive the body
                 raise ValueError("a worker's result was lost: this process has too many open files")
+            if "warning" in head:
+                _warn_once(str(head["warning"]), log)
             items = head.get("items") is True
             return Returned(content_type, body, slot, 0, head.get("http"), items, process)
     elif type(head := message.get("begun")) is dict:
@@ -60,7 +67,9 @@ def event_from(
             log(traceback)
             code = error["code"] if error.get("code") in WORKER_ERROR_CODES else "function_error"
             flags = (error.get("permanent") is True, error.get("invalid_arguments") is True)
-            return Raised(text, exception_type, traceback, slot, process, code, *flags)
+            http = error["http"] if is_valid_http(error.get("http")) else None
+            hint = str(error.get("hint", ""))
+            return Raised(text, exception_type, traceback, slot, process, code, *flags, http, hint)
     raise ValueError(f"invalid message from a worker: {message!r:.200}")
 
 
@@ -70,6 +79,14 @@ def load_failure(description: dict[str, Any], log: Callable[[str], None]) -> Loa
     traceback = str(description["traceback"])
     log(traceback or f"{message}\n")
     return LoadFailed(message, traceback)
+
+
+def _warn_once(warning: str, log: Callable[[str], None]) -> None:
+    """Log a warning about a handler, which each of its short-lived workers would repeat."""
+    handler_name = warning.partition(" ")[0]
+    if handler_name not in _warned_handlers and len(_warned_handlers) < _MAX_WARNINGS:
+        _warned_handlers.add(handler_name)
+        log(f"funker: {warning}")
 
 
 def _valid_usage(process: Any) -> dict[str, int]:

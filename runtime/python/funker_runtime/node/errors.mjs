@@ -3,6 +3,7 @@
 import path from 'node:path'
 import {fileURLToPath} from 'node:url'
 
+import {CallerError} from './caller_error.mjs'
 import {HandlerError, ResultError, SOURCE_LOCATION, ValueError} from './handler.mjs'
 
 /** Maximum length of an error's message, which could otherwise be a whole document. */
@@ -25,6 +26,10 @@ export function describe(error) {
 function report(error) {
   const type = typeName(error)
   const text = textOf(error)
+  if (error instanceof CallerError) {
+    const http = {status: error.status, headers: error.headers}
+    return {message: truncate(text), exception_type: type, traceback: '', code: 'bad_request', http}
+  }
   if (error instanceof HandlerError || error instanceof ValueError) {
     const permanent = error instanceof ResultError
     return {message: text, exception_type: type, traceback: '', permanent, code: error.code}

@@ -4,6 +4,7 @@ import {AsyncLocalStorage, AsyncResource} from 'node:async_hooks'
 import {createHash} from 'node:crypto'
 
 import {Activity, unwatched} from './activity.mjs'
+import {CallerError} from './caller_error.mjs'
 import {submitFields} from './child_options.mjs'
 import {trackCombinators, trackWaits} from './child_waits.mjs'
 import {describe, permanentError} from './errors.mjs'
@@ -83,7 +84,10 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = [], warnOnce}) 
       const message = `it exceeded its timeout of ${timeoutS}s, and may have had an effect`
       return {failure: {message, exception_type: 'TimeoutError', timed_out: true}}
     }
-    return {failure: {...describe(error), ...([noRetry].flat().some((type) => error instanceof type) && {permanent: true})}}
+    const failure = describe(error)
+    // The job service stores only text and booleans.
+    if (failure.http) return {failure: {...failure, http: JSON.stringify(failure.http), permanent: true}}
+    return {failure: {...failure, ...([noRetry].flat().some((type) => error instanceof type) && {permanent: true})}}
   } finally {
     clearTimeout(timer)
   }
@@ -96,7 +100,10 @@ async function outcomeOf(name, work, {scope, timeoutS, noRetry = [], warnOnce}) 
 
 function resultOf(name, {failure, value, body, content_type: contentType}) {
   if (failure) {
-    throw Object.assign(permanentError('StepFailed', `the step '${name}' has failed: ${failure.message}`), {exceptionType: failure.exception_type})
+    const error = failure.http
+      ? Object.assign(new CallerError(failure.message, JSON.parse(failure.http)), {name: 'StepFailed'})
+      : permanentError('StepFailed', `the step '${name}' has failed: ${failure.message}`)
+    throw Object.assign(error, {exceptionType: failure.exception_type}, failure.status && {status: Number(failure.status)})
   }
   if (body === undefined) return value
   return contentType.startsWith('text/') ? Buffer.from(body, 'base64').toString() : Buffer.from(body, 'base64')

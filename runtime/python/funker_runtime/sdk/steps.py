@@ -9,6 +9,7 @@ process (`isolation: none`) is the handler unwound instead, with `Paused`.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
@@ -19,9 +20,10 @@ from weakref import WeakKeyDictionary
 
 from funker.client import call_context, jobs_api
 from funker.client.call_encoding import decode_value
-from funker.protocol.errors import CallError, FunctionError, FunkerError
+from funker.protocol.errors import CallerError, CallError, FunctionError, FunkerError
 from funker.protocol.messages import STEP_VALUE
 from funker_runtime.codec import error_report
+from funker_runtime.codec.caller_errors import as_caller_error
 from funker_runtime.codec.errors import permanent
 from funker_runtime.sdk import json_changes, step_values
 from funker_runtime.sdk.throttle import Throttle
@@ -51,8 +53,13 @@ class StepFailed(FunctionError):
     """Raised for a step that has failed its last retry, and again whenever the job is replayed.
 
     `exception_type` names the exception that the step raised. It is "TimeoutError" if the step
-    exceeded its timeout. A failed child job raises `StepFailed`, too.
+    exceeded its timeout. A failed child job raises `StepFailed`, too. `status` is that of a
+    `CallerError` that was the cause, or else 500.
     """
+
+
+class StepRefused(StepFailed, CallerError):
+    """Raised for a step that has raised a `CallerError`. Handlers can catch it as either."""
 
 
 class Step(NamedTuple):
@@ -218,6 +225,16 @@ def _is_final(error: Exception, policy: Step) -> bool:
     return isinstance(error, tuple(classes) if isinstance(classes, list | set) else classes)
 
 
+def _failure(error: Exception, policy: Step) -> dict[str, Any]:
+    """Return the fields of a step's failure. The job service stores only text and booleans."""
+    failure = error_report.describe(as_caller_error(error) or error)
+    if "http" in failure:
+        return failure | {"http": json.dumps(failure["http"]), "permanent": True}
+    if isinstance(error, CallerError):  # from a function that the step has called
+        failure["status"] = str(error.status)
+    return failure | ({"permanent": True} if _is_final(error, policy) else {})
+
+
 def _outcome(policy: Step, call: Call) -> Flow:
     """Run a step's function, and return the fields of its result or its failure."""
     token = _current_step.set(policy.name)
@@ -229,8 +246,7 @@ def _outcome(policy: Step, call: Call) -> Flow:
             "failure": {"message": message, "exception_type": "TimeoutError", "timed_out": True}
         }
     except Exception as error:  # noqa: BLE001 - a step can raise anything
-        is_final = {"permanent": True} if _is_final(error, policy) else {}
-        return {"failure": error_report.describe(error) | is_final}
+        return {"failure": _failure(error, policy)}
     finally:
         _current_step.reset(token)
     if isinstance(returned, CoroutineType):  # its code hasn't run
@@ -309,12 +325,13 @@ def stop_flow(run: Run, error: FunkerError) -> Flow:
 
 
 def _step_failed(name: str, failure: dict[str, Any]) -> StepFailed:
-    return StepFailed(
-        f"the step {name!r} has failed: {failure.get('message', '')}",
-        exception_type=failure.get("exception_type", ""),
-        traceback=failure.get("traceback", ""),
-        permanent=True,
-    )
+    message = failure.get("message", "")
+    details = {field: failure.get(field, "") for field in ("exception_type", "traceback", "hint")}
+    if "http" in failure:
+        return StepRefused(message, **json.loads(failure["http"]), **details, permanent=True)
+    error = StepFailed(f"the step {name!r} has failed: {message}", **details, permanent=True)
+    error.status = int(failure.get("status", error.status))
+    return error
 
 
 def _as_json(value: Any) -> Any:
