@@ -97,7 +97,7 @@ def encode_arguments(value: Any) -> tuple[str, bytes]:
 
 
 def _encode_converted(value: Any) -> tuple[str, bytes]:
-    from funker.util.json_values import has_secret, to_json_value
+    from funker.util.json_values import has_secret, lost_field, to_json_value
 
     try:
         converted = to_json_value(value)
@@ -108,6 +108,11 @@ def _encode_converted(value: Any) -> tuple[str, bytes]:
         raise TypeError(
             "the arguments can't be sent (a model would replace its secret with asterisks): "
             "pass its fields, with the secret's get_secret_value()"
+        )
+    if field := lost_field(value):
+        raise TypeError(
+            f"the arguments can't be sent ({field} has `exclude=True`, so the function would get "
+            "its default): pass the model's fields, or its model_dump() to leave that one out"
         )
     return content_type, body
 

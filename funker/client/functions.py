@@ -90,7 +90,7 @@ def function(
 
 def is_stream_source(value: Any) -> bool:
     """Whether a value is a file or an iterator, which must be read to get the bytes to send."""
-    return hasattr(value, "read") or hasattr(value, "__next__")
+    return callable(getattr(value, "read", None)) or hasattr(value, "__next__")
 
 
 class Function(NamedTuple):

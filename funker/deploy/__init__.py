@@ -3,7 +3,7 @@
 pipeline              from a source to the spec to deploy
 deployer              plans and applies deploys, with canaries and smoke tests
 remote                deploys through the controller with a key, without engine access
-typed_schema          gets the JSON schema of a typed handler's arguments
+typed_schema          gets the JSON schemas of a typed handler's arguments and result
 controller_support    refuses settings that the controller is too old to enforce
 source_warnings       warnings about source that won't work as it suggests
 rollout_steps         the idempotent steps that promote or abort a canary, or roll back

@@ -88,8 +88,7 @@ def build_spec(config: FunctionConfig, source: Source | None, backend: Backend) 
         source = source and replace(source, port=image.port)
         signature = signature_of(source, config)
     if source is not None and signature.is_typed and not config.parameters:
-        schema = typed_schema.schema_of(source, image, backend, env=config.env)
-        signature = signature._replace(schema=schema, types={} if schema else signature.types)
+        signature = typed_schema.with_schemas(signature, source, image, backend, env=config.env)
     config = config.changed(labels=config.labels | signature.label())
     untried_hints = [
         hint for hint in image.startup_hints if not (config.user and hint.startswith("--user"))

@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 LABEL = "io.funker.parameters"
 #: Longer docstrings are truncated.
 MAX_DOC_CHARS = 4000
-#: To fit, a label loses most of its docstring first, then its types, then its parameters.
+#: To fit, a label loses most of its docstring first, then its result, then its types, and then its
+#: parameters.
 MAX_LABEL_CHARS = 8192
 #: Length to which the docstring is truncated if the label is too long.
 _SHORT_DOC_CHARS = 1000
@@ -51,6 +52,11 @@ class Signature(NamedTuple):
     #: The JSON schema of a typed handler's arguments, as pydantic generates it during a deploy: an
     #: object schema, with `$defs` for models. Empty if unknown; `parameters` then has to do.
     schema: Mapping[str, Any] = {}
+    #: What a handler with `@funker.typed(result=True)` returns: `json`, `text`, `bytes`, or `items`
+    #: for a stream of JSON values. Empty if unknown.
+    result_kind: str = ""
+    #: The JSON schema of a `json` result, or of one of its `items`, with `$defs` of its own.
+    result_schema: Mapping[str, Any] = {}
 
     @property
     def is_tool(self) -> bool:
@@ -63,8 +69,9 @@ class Signature(NamedTuple):
             return {}
         full = self._replace(doc=self.doc[:MAX_DOC_CHARS])
         short = self._replace(doc=self.doc[:_SHORT_DOC_CHARS])
-        untyped = short._replace(types={}, schema={})
-        for candidate in (full, short, untyped, untyped._replace(parameters=None)):
+        no_result = short._replace(result_schema={})
+        untyped = no_result._replace(types={}, schema={})
+        for candidate in (full, short, no_result, untyped, untyped._replace(parameters=None)):
             if (
                 len(text := json.dumps(candidate.to_json(), separators=(",", ":")))
                 <= MAX_LABEL_CHARS
@@ -78,7 +85,7 @@ class Signature(NamedTuple):
             None if parameters is None else [parameter._asdict() for parameter in parameters]
         )
         # Omit newer fields at their defaults, so a label from an earlier release is unchanged.
-        newer_fields = ("types", "takes_more", "tool", "is_typed", "schema")
+        newer_fields = self._fields[self._fields.index("types") :]
         defaults = {name: self._field_defaults[name] for name in newer_fields}
         fields = {
             name: value
@@ -103,6 +110,8 @@ def read(labels: Mapping[str, str]) -> Signature:
             str(fields.get("tool", "on")),
             bool(fields.get("is_typed")),
             dict(fields.get("schema", {})),
+            str(fields.get("result_kind", "")),
+            dict(fields.get("result_schema", {})),
         )
     except (ValueError, TypeError, AttributeError):  # edited by hand, or from a later release
         return Signature()

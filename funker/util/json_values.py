@@ -7,6 +7,7 @@ Each value gets the form from which a `funker.typed` handler restores it. Types 
 from __future__ import annotations
 
 import binascii
+import math
 import sys
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -14,6 +15,13 @@ from typing import Any
 from funker.util import fast_json
 
 _JSON_SCALARS = (str, int, float, bool, type(None))
+
+
+class AsJson:
+    """A value that is sent as JSON even if it is a string, which would otherwise be plain text."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
 
 
 def dumps(value: object) -> bytes:
@@ -56,6 +64,55 @@ def has_secret(value: Any) -> bool:
     return isinstance(items, list | tuple | set | frozenset) and any(map(has_secret, items))
 
 
+def dumped(dump: Callable[..., Any], *, keeps_nan: bool = False) -> Any:
+    """Return what a pydantic serializer, `dump(mode=…)`, makes of its value.
+
+    The JSON mode has `bytes` as text. The other mode, whose `bytes` become data URLs, is used if
+    they aren't UTF-8, or if their text would be taken for a data URL. With `keeps_nan`, it is also
+    used for a NaN or an infinity of the type `Any`, which the JSON mode turns into null.
+    """
+    try:
+        fields = dump(mode="json")
+    except ValueError:
+        return dump(mode="python")
+
+    def may_have_changed(value: Any) -> bool:
+        return value.startswith("data:") if type(value) is str else keeps_nan and value is None
+
+    def changes(value: Any) -> bool:
+        if isinstance(value, float):
+            return keeps_nan and not math.isfinite(value)
+        return isinstance(value, bytes) and value.startswith(b"data:")
+
+    if _contains(fields, may_have_changed) and _contains(original := dump(mode="python"), changes):
+        return original
+    return fields
+
+
+def _contains(value: Any, matches: Callable[[Any], bool]) -> bool:
+    if isinstance(value, dict | list | tuple):
+        items = value.values() if isinstance(value, dict) else value
+        return any(_contains(item, matches) for item in items)
+    return matches(value)
+
+
+def lost_field(value: Any) -> str:
+    """Return a model's excluded field that its receiver would replace with the default, or ""."""
+    if hasattr(type(value), "__pydantic_fields_set__"):
+        for name, field in type(value).model_fields.items():
+            is_optional = field.exclude and not field.is_required()
+            is_set = is_optional and name in value.model_fields_set
+            if is_set and (getattr(value, name) == field.default) is not True:
+                return f"{type(value).__name__}.{name}"
+        value = vars(value)
+    elif hasattr(type(value), "__dataclass_fields__"):
+        value = [getattr(value, field.name) for field in sys.modules["dataclasses"].fields(value)]
+    items = [*value.values()] if isinstance(value, Mapping) else value
+    if not isinstance(items, list | tuple | set | frozenset):
+        return ""
+    return next(filter(None, map(lost_field, items)), "")
+
+
 def _to_key(key: object) -> object:
     if not isinstance(converted := to_json_value(key), _JSON_SCALARS):
         raise TypeError(f"a {type(key).__name__} can't be the key of a JSON object")
@@ -87,14 +144,34 @@ def _sorted_items(items: Any) -> list[Any]:
 def _model_fields(model: Any) -> Any:
     if not hasattr(model, "model_dump"):  # pydantic 1
         return model.dict(by_alias=True)
-    try:
-        return model.model_dump(mode="json", by_alias=True)
-    except ValueError:  # pydantic's JSON mode refuses `bytes` that aren't UTF-8
-        return model.model_dump(by_alias=True)
+    return dumped(lambda mode: model.model_dump(mode=mode, by_alias=True))
+
+
+def _numpy_scalar(scalar: Any) -> Any:
+    value = scalar.item()
+    if scalar.dtype.kind not in "Mm" or not isinstance(value, int):
+        return value
+    # Python's types can't hold this unit, such as nanoseconds, so `item` has returned a count.
+    if scalar.dtype.kind == "M":
+        exact = scalar.astype("datetime64[us]")
+        return (
+            exact.item() if exact == scalar and not isinstance(exact.item(), int) else str(scalar)
+        )
+    unit = sys.modules["numpy"].datetime_data(scalar.dtype)[0]
+    if unit in ("ns", "ps", "fs", "as") and (exact := scalar.astype("timedelta64[us]")) == scalar:
+        return exact.item()
+    raise ValueError(f"a {scalar.dtype} isn't a whole number of microseconds")
+
+
+def _numpy_array(array: Any) -> Any:
+    if array.dtype.kind not in "Mm" or hasattr(array, "mask"):
+        return array.tolist()
+    return [*array] if array.ndim else array[()]
 
 
 #: Module, class, and the conversion of its instances. The first matching row applies.
 _CONVERSIONS: tuple[tuple[str, str, Callable[[Any], Any]], ...] = (
+    (__name__, "AsJson", lambda wrapper: wrapper.value),
     ("enum", "Enum", lambda member: member.value),
     ("datetime", "date", lambda day: day.isoformat()),  # includes `datetime`
     ("datetime", "time", lambda time: time.isoformat()),
@@ -108,6 +185,11 @@ _CONVERSIONS: tuple[tuple[str, str, Callable[[Any], Any]], ...] = (
     ("builtins", "frozenset", _sorted_items),
     ("pydantic.main", "BaseModel", _model_fields),
     ("pydantic.networks", "AnyUrl", str),
-    ("numpy", "generic", lambda scalar: scalar.item()),
-    ("numpy", "ndarray", lambda array: array.tolist()),
+    *(
+        ("ipaddress", f"IPv{version}{kind}", str)  # an interface is an address
+        for version in (4, 6)
+        for kind in ("Address", "Network")
+    ),
+    ("numpy", "generic", _numpy_scalar),
+    ("numpy", "ndarray", _numpy_array),
 )

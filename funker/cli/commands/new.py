@@ -22,12 +22,13 @@ _HANDLER_TEMPLATE = '''\
 import funker
 
 
-@funker.typed
+@funker.typed(result=True)
 def handle(name: str = "world") -> str:
     """`funker call {name} name=Ada` returns: Hello, Ada!
 
-    Arguments are passed by keyword, and converted to the types in their annotations. Return a JSON
-    value, a model, `str` or `bytes`. Raise an exception to fail the call.
+    Arguments are passed by keyword, and converted to the types in their annotations. The result is
+    validated and filtered by the return annotation, which may also be a model, a list or `bytes`.
+    Raise `funker.CallerError("no such name", status=404)` to refuse a call.
     """
     return f"Hello, {{name}}!"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from funker_runtime.codec.errors import UnsupportedSignature
@@ -10,8 +11,6 @@ from funker_runtime.invocation.handler import FileHandler, Handler
 
 #: `CO_GENERATOR | CO_ASYNC_GENERATOR`.
 _GENERATOR_FLAGS = 0x20 | 0x200
-#: The attribute that marks a typed handler. `functools.wraps` copies it to wrappers.
-TYPED_MARK = "__funker_typed__"
 #: The attribute of a function from `funker.from_lambda`. Its value makes the `Handler`.
 LAMBDA_MARK = "__funker_lambda__"
 
@@ -26,8 +25,8 @@ def prepare_handler(handler: Any) -> Handler:
         from funker_runtime.sdk import steps  # noqa: F401 - preload before the call
     if (make_handler := getattr(handler, LAMBDA_MARK, None)) is not None:
         return make_handler(handler)  # type: ignore[no-any-return]
-    if code and (hasattr(handler, TYPED_MARK) or hasattr(function, TYPED_MARK)):
-        return _typed_handler(handler)
+    if "funker_runtime.sdk.typed" in sys.modules and (typed_handler := _typed_handler(handler)):
+        return typed_handler
     if code and "request" in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
         from funker_runtime.sdk.http import RequestHandler
 
@@ -37,11 +36,15 @@ def prepare_handler(handler: Any) -> Handler:
     return handler  # type: ignore[no-any-return]
 
 
-def _typed_handler(handler: Any) -> Handler:
+def _typed_handler(handler: Any) -> Handler | None:
+    from funker_runtime.sdk.declaration import declaration_of
+
+    if (declaration := declaration_of(handler)) is None:
+        return None
     try:
         from funker_runtime.sdk.validation.handler import TypedHandler
     except ImportError as error:
         raise UnsupportedSignature(
             f"@funker.typed needs pydantic 2 ({error}). Add it to the function's packages"
         ) from None
-    return TypedHandler(handler)
+    return TypedHandler(handler, declaration)

@@ -6,9 +6,10 @@ number, a list or bytes.
 
 from __future__ import annotations
 
+import base64
 import binascii
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
@@ -21,6 +22,14 @@ Schema = dict[str, Any]
 _DATA_URL_HEAD = re.compile(r"data:[^,\s]*(?P<base64>;base64),|data:[\w.+-]+/[^,\s]+,")
 #: The formats of `bytes` and of pydantic's `Base64Bytes`.
 BYTES_FORMATS = ("binary", "base64", "base64url")
+#: A private keyword of an object's schema. It maps the name under which a Python caller sends a
+#: model's field to the path from which the model reads it, if they differ.
+SENT_AS = "x-sent-as"
+#: How many items of each array are searched for unknown fields in a result.
+_MAX_SAMPLED_ITEMS = 20
+#: The head of the data URL in which Python callers send `bytes`.
+_PYTHON_BYTES_HEAD = "data:application/octet-stream;base64,"
+_is_base64 = re.compile(rb"(?:[\w+/-]{4})*(?:[\w+/-]{2}==|[\w+/-]{3}=)?").fullmatch
 _NULL = {"type": "null"}
 
 
@@ -77,22 +86,106 @@ class Schemas:
 
     def with_bytes(self, value: Any, schema: Schema) -> Any:
         """Return the value with each data URL decoded where the schema expects bytes."""
+        return self._rewritten(value, schema, _with_bytes)
+
+    def with_model_names(self, value: Any, schema: Schema) -> Any:
+        """Return a Python caller's value with its fields under the names that their models read."""
+        return self._rewritten(value, schema, _with_model_names)
+
+    def from_json_text(self, value: Any, schema: Schema) -> Any:
+        """Return a list or an object for its JSON text, unless the schema allows text."""
+        types = {option.get("type") for option in self.options(schema)}
+        is_container = isinstance(value, str) and types <= {"array", "object"}
+        return parse_text(value) if is_container else value
+
+    def unknown_fields(self, value: Any, schema: Schema, path: str = "") -> list[str]:
+        """Return the paths of the fields that the schema lacks. In a union, the fewest count."""
+        if not isinstance(value, dict | list):
+            return []
+        candidates = [
+            self._unknown_in(value, option, path)
+            for option in self.options(schema)
+            if option.get("type") in (None, "object" if isinstance(value, dict) else "array")
+        ]
+        return min(candidates, key=len, default=[])
+
+    def _unknown_in(
+        self, value: dict[str, Any] | list[Any], option: Schema, path: str
+    ) -> list[str]:
+        unknown = []
+        if isinstance(value, list):
+            for index, item in enumerate(value[:_MAX_SAMPLED_ITEMS]):
+                unknown += self.unknown_fields(item, _item_schema(option, index), path)
+            return [*dict.fromkeys(unknown)]
+        is_closed = "properties" in option and not option.get("additionalProperties")
+        for name, item in value.items():
+            item_path = f"{path}.{name!s:.100}".removeprefix(".")
+            if is_closed and name not in option["properties"]:
+                unknown.append(item_path)
+            elif field := field_schema(option, name):
+                unknown += self.unknown_fields(item, field, item_path)
+        return unknown
+
+    def _rewritten(
+        self, value: Any, schema: Schema, rewrite: Callable[[Any, list[Schema]], Any]
+    ) -> Any:
+        """Apply `rewrite` to a value and the options of its schema, and then to its items."""
         options = self.options(schema)
-        if isinstance(value, str):
-            is_binary = any(option.get("format") in BYTES_FORMATS for option in options)
-            return decode_data_url(value) if is_binary else value
+        value = rewrite(value, options)
         for option in options:
             if isinstance(value, list) and option.get("type") == "array":
                 value = [
-                    self.with_bytes(item, _item_schema(option, index))
+                    self._rewritten(item, _item_schema(option, index), rewrite)
                     for index, item in enumerate(value)
                 ]
             elif isinstance(value, dict) and option.get("type") == "object":
                 value = {
-                    name: self.with_bytes(item, field_schema(option, name))
+                    name: self._rewritten(item, field_schema(option, name), rewrite)
                     for name, item in value.items()
                 }
         return value
+
+
+def published(schema: Any) -> Any:
+    """Return a schema without `SENT_AS`."""
+    if isinstance(schema, dict):
+        return {name: published(item) for name, item in schema.items() if name != SENT_AS}
+    return [published(item) for item in schema] if isinstance(schema, list) else schema
+
+
+def _with_bytes(value: Any, options: list[Schema]) -> Any:
+    formats = {option.get("format") for option in options}
+    if not isinstance(value, str | bytes) or formats.isdisjoint(BYTES_FORMATS):
+        return value
+    data = decode_data_url(value) if isinstance(value, str) else value
+    if "binary" in formats or isinstance(data, str):
+        return data
+    # pydantic decodes `Base64Bytes`. Only Python's `bytes` and an upload may be encoded already.
+    may_be_encoded = isinstance(value, bytes) or value.startswith(_PYTHON_BYTES_HEAD)
+    if may_be_encoded and _is_base64(b"".join(data.split(b"\n")).replace(b"\r", b"")):
+        return data
+    return (base64.b64encode if "base64" in formats else base64.urlsafe_b64encode)(data).decode()
+
+
+def _with_model_names(value: Any, options: list[Schema]) -> Any:
+    if not isinstance(value, dict):
+        return value
+    renamed = dict(value)
+    for option in options:
+        # In a union, another member may read the field under this name.
+        read_names = {
+            name for other in options if other is not option for name in other.get("properties", ())
+        }
+        for name, (*parents, key) in option.get(SENT_AS, {}).items():
+            if name in renamed and name not in read_names:
+                target = renamed
+                for parent in parents:
+                    nested = target.get(parent)
+                    target[parent] = dict(nested) if isinstance(nested, dict) else {}
+                    target = target[parent]
+                if key not in target:
+                    target[key] = renamed.pop(name)
+    return renamed
 
 
 def field_schema(schema: Schema, name: str) -> Schema:

@@ -1,4 +1,4 @@
-"""Prints the JSON schema of a typed handler's arguments: `python -m … FILE MODULE:NAME`.
+"""Prints the JSON schemas of a typed handler: `python -m … FILE MODULE:NAME [result]`.
 
 A deploy runs this before the function has its secrets and its network. So only those statements
 of the handler's module run that the handler's signature depends on. A database connection or an
@@ -10,116 +10,116 @@ from __future__ import annotations
 import ast
 import contextlib
 import json
-import re
 import sys
 import types
-from collections.abc import Iterator
+from collections.abc import MutableMapping, MutableSequence, MutableSet
 from pathlib import Path
 from typing import Any
 
-from funker_runtime.sdk.validation.by_schema import Schema
+from funker_runtime.sdk.validation import statements
+from funker_runtime.sdk.validation.by_schema import published
 
-_Function = ast.FunctionDef | ast.AsyncFunctionDef
+#: What the handler's imports can raise.
+_ERRORS = (Exception, SystemExit)
 
 
-def schema_of(file: Path, handler: str) -> Schema:
-    """Return the schema of `MODULE:NAME`, which `file` defines. Raises what its code raises."""
+def report_of(file: Path, handler: str, *, has_typed_result: bool) -> dict[str, Any]:
+    """Describe `MODULE:NAME`, which `file` defines. Raises what its parameters' code raises.
+
+    The report has `schema`, and with a typed result `result_kind` and `result_schema`, or else
+    `result_error`. `inexact` is the error of a statement that might have changed a schema.
+    """
+    from funker_runtime.sdk.validation.result_type import ResultType
     from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 
+    report: dict[str, Any] = {}
+    function = None
+    if has_typed_result:
+        try:
+            function = _load(file, handler, report, has_result=True)
+            result = ResultType(function)
+            report |= {"result_kind": result.kind, "result_schema": result.schema}
+        except _ERRORS as error:
+            report["result_error"] = _text(error)
+    function = function or _load(file, handler, report, has_result=False)
+    return report | {"schema": published(TypedParameters(function).schema)}
+
+
+def _load(file: Path, handler: str, report: dict[str, Any], *, has_result: bool) -> Any:
+    """Return the handler without its body and its decorators. May set `inexact` in the report."""
     module_name, _, name = handler.partition(":")
-    tree = ast.parse(file.read_bytes(), str(file))
-    functions = {node.name: node for node in tree.body if isinstance(node, _Function)}
+    body = ast.parse(file.read_bytes(), str(file)).body
+    functions = {
+        node.name: node for node in body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+    }
     definition = functions[name]
     definition.decorator_list = []
-    definition.returns = None
+    definition.returns = definition.returns if has_result else None
     definition.body = [ast.copy_location(ast.Pass(), definition)]
-    tree.body = _dependencies(definition, tree.body)
+    needed = statements.dependencies([definition], body)
+    try:
+        namespace = _run(file, module_name, needed)
+        mutable = {
+            name for name in statements.used_names(needed) if _is_mutable(namespace.get(name))
+        }
+    except (
+        LookupError,
+        AssertionError,
+        TypeError,
+        ValueError,
+    ):  # an empty registry can cause these
+        namespace = {}
+        mutable = statements.assigned_names(needed)
+    changes = statements.mutations(mutable, body, _is_own_module) if mutable else []
+    if namespace and {*changes} <= {*needed}:
+        return namespace[name]
+    try:
+        return _run(file, module_name, statements.dependencies([*needed, *changes], body))[name]
+    except _ERRORS as error:
+        if not namespace:
+            raise
+        report["inexact"] = _text(error)
+    return _run(file, module_name, needed)[name]
+
+
+def _run(file: Path, module_name: str, body: list[ast.stmt]) -> dict[str, Any]:
     module = types.ModuleType(module_name)
     module.__file__ = str(file.resolve())
     module.__package__ = module_name if file.stem == "__init__" else module_name.rpartition(".")[0]
     sys.modules[module_name] = module
-    exec(compile(tree, str(file), "exec", dont_inherit=True), vars(module))  # noqa: S102
-    return TypedParameters(getattr(module, name)).schema
+    code = compile(ast.Module(body, []), str(file), "exec", dont_inherit=True)
+    exec(code, vars(module))  # noqa: S102
+    return vars(module)
 
 
-def _dependencies(definition: ast.stmt, statements: list[ast.stmt]) -> list[ast.stmt]:
-    """Return `definition` and the statements that it needs, in their original order."""
-    needed = {definition, *filter(_affects_imports, statements)}
-    bound_names = {statement: {*_bound_names(statement)} for statement in statements}
-    pending = [*needed]
-    while pending:
-        used = {*_used_names(pending.pop())}
-        found = [
-            statement
-            for statement in statements
-            if statement not in needed and not used.isdisjoint(bound_names[statement])
-        ]
-        needed.update(found)
-        pending += found
-    return [statement for statement in statements if statement in needed]
+def _is_mutable(value: Any) -> bool:
+    """Whether a value is a container, or one of the function's own modules or objects."""
+    if isinstance(value, types.ModuleType):
+        return _is_own_module(value.__name__)
+    is_container = isinstance(value, MutableMapping | MutableSequence | MutableSet)
+    is_object = isinstance(value, types.SimpleNamespace) or _is_own_module(type(value).__module__)
+    return is_container or is_object
 
 
-def _affects_imports(statement: ast.stmt) -> bool:
-    if isinstance(statement, ast.ImportFrom):
-        return statement.module == "__future__" or statement.names[0].name == "*"
-    return isinstance(statement, ast.Expr) and ast.unparse(statement).startswith("sys.path.")
+def _is_own_module(name: str) -> bool:
+    top = name.partition(".")[0]
+    return any(Path(root, file).exists() for root in (".", "src") for file in (top, f"{top}.py"))
 
 
-def _bound_names(node: ast.AST) -> Iterator[str]:
-    """Yield the global names that a statement defines."""
-    if isinstance(node, _Function | ast.ClassDef):
-        yield node.name
-    elif isinstance(node, ast.alias):
-        yield node.asname or node.name.partition(".")[0]
-    elif isinstance(node, ast.Name):
-        if isinstance(node.ctx, ast.Store):
-            yield node.id
-    else:
-        for child in ast.iter_child_nodes(node):
-            yield from _bound_names(child)
-
-
-def _used_names(node: ast.AST, *, in_class: bool = False) -> Iterator[str]:
-    """Yield the names that running a statement may need, including forward references."""
-    if isinstance(node, ast.Name):
-        if isinstance(node.ctx, ast.Load):
-            yield node.id
-        return
-    children = [*ast.iter_child_nodes(node)]
-    if in_class and isinstance(node, _Function):  # methods only run during validation
-        children = [child for child in children if child not in node.body]
-    for child in children:
-        yield from _used_names(child, in_class=in_class or isinstance(node, ast.ClassDef))
-    if annotation := getattr(node, "annotation", None):
-        yield from _quoted_names(annotation)
-
-
-def _quoted_names(annotation: ast.expr) -> Iterator[str]:
-    """Yield the names in an annotation's strings, but not those in `Field(description=…)`."""
-    if isinstance(annotation, ast.Constant) and isinstance(annotation.value, str):
-        with contextlib.suppress(SyntaxError, ValueError):
-            yield from _used_names(ast.parse(annotation.value, mode="eval"))
-    elif not isinstance(annotation, ast.Call) and not _is_literal(annotation):
-        for child in ast.iter_child_nodes(annotation):
-            if isinstance(child, ast.expr):
-                yield from _quoted_names(child)
-
-
-def _is_literal(annotation: ast.expr) -> bool:
-    return bool(re.match(r"(\w+\.)?Literal\[", ast.unparse(annotation)))
+def _text(error: BaseException) -> str:
+    return f"{type(error).__name__}: {error}"
 
 
 def main() -> None:
-    """Print one line of JSON: `schema`, or else `error`."""
-    file, handler = sys.argv[1:]
+    """Print one line of JSON: the report, or else `error`."""
+    file, handler, *options = sys.argv[1:]
     sys.path.insert(0, str(Path.cwd()))
     sys.path.append(str(Path.cwd() / "src"))
-    report: dict[str, Any]
     try:
         with contextlib.redirect_stdout(sys.stderr):
-            report = {"schema": schema_of(Path(file), handler)}
-    except (Exception, SystemExit) as error:  # noqa: BLE001 - the handler's imports can raise anything
-        report = {"error": f"{type(error).__name__}: {error}"}
+            report = report_of(Path(file), handler, has_typed_result="result" in options)
+    except _ERRORS as error:
+        report = {"error": _text(error)}
     sys.stdout.write(f"\n{json.dumps(report)}\n")
 
 

@@ -5,22 +5,30 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
+from funker_runtime.codec.errors import InvalidArguments
 from funker_runtime.codec.parameters import Parameters
+from funker_runtime.sdk.declaration import Declaration
 from funker_runtime.sdk.validation.by_schema import Schema, Schemas, field_schema
-from funker_runtime.sdk.validation.validator import ArgumentValidator
+from funker_runtime.sdk.validation.validator import MAX_REPORTED_ERRORS, ArgumentValidator
 
 
 class TypedParameters(Parameters):
     """The parameters as callers see them: by their aliases, and with the types of the schema."""
 
-    def __init__(self, function: Callable[..., Any]) -> None:
-        super().__init__(function)
-        self.validator = ArgumentValidator(function, files=self.files)
+    def __init__(
+        self, function: Callable[..., Any], declaration: Declaration | None = None
+    ) -> None:
+        declaration = declaration or Declaration(function)
+        super().__init__(declaration.function)
+        supplied = {*self.names[: declaration.bound_count], *declaration.bound_names}
+        self.files = tuple(name for name in self.files if name not in supplied)
+        self.takes_kwargs = self.takes_kwargs or declaration.is_opaque
+        self.validator = ArgumentValidator(declaration, files=self.files)
         self.schema = self.validator.schema
         self.schemas = Schemas(self.schema)
         self.names = tuple(self.schema["properties"])  # in the order of the signature
         self.required = [*self.schema.get("required", ())]
-        self.first = self.names[0] if self.names else ""
+        self.first = next((name for name in self.names if name not in supplied), "")
         self.takes_text = self.first in self.texts
         #: The only required parameter if it is a model or a dict, or else "". A call may have its
         #: fields at the top level.
@@ -41,6 +49,13 @@ class TypedParameters(Parameters):
     @property
     def sole_required(self) -> str:
         return "" if self.model else super().sole_required  # a body needn't name the model
+
+    @property
+    def field_names(self) -> list[str]:
+        """The names that a call may have at its top level, beginning with the one for its body."""
+        main = self.file or self.sole_required or self.model or self.first
+        names = [main, *self.names, *self._model_schema.get("properties", ())]
+        return [*dict.fromkeys(filter(None, names))]
 
     def accepts_fields(self, fields: Collection[str]) -> bool:  # noqa: ARG002
         return True  # a form without the file is refused, instead of becoming the file
@@ -64,6 +79,30 @@ class TypedParameters(Parameters):
             unknown = model_fields.keys() - self._model_schema["properties"].keys()
             others |= {name: model_fields.pop(name) for name in sorted(unknown)}
         return others | {self.model: model_fields}
+
+    def from_tool_call(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Like `from_object`, but raises `InvalidArguments` for a field that the schema lacks."""
+        arguments = self.from_object(self._from_json_texts(fields))
+        if unknown := self.schemas.unknown_fields(arguments, self.schema):
+            is_flat = self.model and self.model not in fields
+            names = [name.removeprefix(f"{self.model}.") if is_flat else name for name in unknown]
+            problems = "; ".join(f"{name} is unknown" for name in names[:MAX_REPORTED_ERRORS])
+            expected = ", ".join(self.names) or "no arguments"
+            raise InvalidArguments(f"invalid arguments: {problems} (the function takes {expected})")
+        return arguments
+
+    def _from_json_texts(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Parse the lists and objects that a language model has sent as text."""
+        return {
+            name: self.schemas.from_json_text(value, field_schema(self.schema, name))
+            for name, value in fields.items()
+        }
+
+    def from_python(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Like `from_object`, for models that were serialized under other names than they read."""
+        is_flat = self._is_flat(fields, is_object=isinstance(fields.get(self.model), dict))
+        schema = field_schema(self.schema, self.model) if is_flat else self.schema
+        return self.from_object(self.schemas.with_model_names(fields, schema))
 
     def from_fields(self, fields: Iterable[tuple[str, Any]]) -> dict[str, Any]:
         """Return the arguments in a query or form, without unknown fields and blank inputs."""

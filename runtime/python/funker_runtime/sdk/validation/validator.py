@@ -17,8 +17,9 @@ from pydantic.json_schema import GenerateJsonSchema
 from funker_runtime.codec.annotations import raw_annotations
 from funker_runtime.codec.errors import InvalidArguments, UnsupportedSignature
 from funker_runtime.codec.parameters import unwrapped
+from funker_runtime.sdk.declaration import Declaration
 from funker_runtime.sdk.http import Request
-from funker_runtime.sdk.validation.by_schema import Schema
+from funker_runtime.sdk.validation.by_schema import SENT_AS, Schema
 
 #: How many invalid fields an error message lists.
 MAX_REPORTED_ERRORS = 10
@@ -26,32 +27,35 @@ MAX_REPORTED_ERRORS = 10
 _FILE = Annotated[Any, WithJsonSchema({"type": "string", "format": "binary"})]
 #: The markers of FastAPI that work as a plain `Field`.
 _FASTAPI_FIELDS = ("Query", "Body", "Form", "File", "Path")
+#: The default of a parameter whose argument the handler's wrapper may supply.
+_ABSENT = object()
 _MISSING_ERRORS = ("missing", "missing_argument", "missing_keyword_only_argument")
 _UNKNOWN_ERRORS = ("unexpected_keyword_argument", "extra_forbidden")
 
 
 class ArgumentValidator:
-    """Validates the keyword arguments of `function`, except the `request` of the runtime.
+    """Validates the keyword arguments of a function, except the `request` of the runtime.
 
     `files` are the parameters that take open files. Raises `UnsupportedSignature`.
     """
 
-    def __init__(self, function: Any, *, files: Collection[str] = ()) -> None:
-        function, is_bound = unwrapped(function)
+    def __init__(self, declaration: Declaration, *, files: Collection[str] = ()) -> None:
+        function, is_bound = unwrapped(declaration.function)
         self._function_name: str = function.__name__
+        self._is_opaque = declaration.is_opaque
         declared = [*_signature(function).parameters.values()][is_bound:]
+        positional = [each for each in declared if each.kind < each.VAR_POSITIONAL]
+        declared = [each for each in declared if each not in positional[: declaration.bound_count]]
         #: Whether a parameter gets the `funker.Request`.
         self.takes_request = any(_is_request(function, parameter) for parameter in declared)
         parameters = [
-            parameter.replace(
-                annotation=_FILE if parameter.name in files else _annotation(function, parameter),
-                kind=max(parameter.kind, parameter.KEYWORD_ONLY),
-            )
+            self._resolved(declaration, parameter, is_file=parameter.name in files)
             for parameter in declared
             if not _is_request(function, parameter) and parameter.kind != parameter.VAR_POSITIONAL
         ]
-        for parameter in parameters:
-            self._refuse_fastapi(parameter)
+        if self._is_opaque and all(each.kind != each.VAR_KEYWORD for each in parameters):
+            others = inspect.Parameter("funker_others", inspect.Parameter.VAR_KEYWORD)
+            parameters.append(others.replace(annotation=Any))
         #: `schema` is the JSON schema of the arguments, as an object.
         self._adapter, self.schema = self._compile(parameters)
         self.schema.setdefault("properties", {})
@@ -59,28 +63,35 @@ class ArgumentValidator:
     def validate(self, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """Return the converted arguments, with defaults. Raises `InvalidArguments`."""
         try:
-            return self._adapter.validate_python(arguments)  # type: ignore[no-any-return]
+            converted = self._adapter.validate_python(arguments)
         except ValidationError as error:
-            problems = [self._describe(details) for details in error.errors(include_url=False)]
-        if (excess := len(problems) - MAX_REPORTED_ERRORS) > 0:
-            problems[MAX_REPORTED_ERRORS:] = [f"and {excess} more"]
-        raise InvalidArguments(f"invalid arguments: {'; '.join(problems)}")
+            problems = describe_errors(error, expected=self.schema["properties"])
+            raise InvalidArguments(f"invalid arguments: {problems}") from None
+        return {name: value for name, value in converted.items() if value is not _ABSENT}
 
-    def _describe(self, details: Mapping[str, Any]) -> str:
-        """Describe one error. Omits the value, which may be a secret, because errors are logged."""
-        path = "".join(
-            f"[{part}]" if isinstance(part, int) else f".{part:.100}" for part in details["loc"]
-        ).removeprefix(".")
-        if details["type"] in _MISSING_ERRORS:
-            return f"{path} is missing"
-        if details["type"] in _UNKNOWN_ERRORS and len(details["loc"]) == 1:
-            expected = ", ".join(self.schema["properties"]) or "no arguments"
-            return f"{path} is unknown (the function takes {expected})"
-        if details["type"] in _UNKNOWN_ERRORS:
-            return f"{path} is unknown"
-        if details["type"] == "string_type" and type(details["input"]) in (int, float, bool):
-            return f"{path}: {details['msg']} (in JSON, text needs double quotes)"
-        return f"{path}: {details['msg']}"
+    def _resolved(
+        self, declaration: Declaration, parameter: inspect.Parameter, *, is_file: bool
+    ) -> inspect.Parameter:
+        """Return a keyword parameter with its type. One that a wrapper may supply is optional."""
+        function, _ = unwrapped(declaration.function)
+        parameter = parameter.replace(kind=max(parameter.kind, parameter.KEYWORD_ONLY))
+        is_required = (
+            parameter.default is parameter.empty and parameter.kind < parameter.VAR_KEYWORD
+        )
+        is_bound = parameter.name in declaration.bound_names
+        if is_bound or (self._is_opaque and is_required):
+            parameter = parameter.replace(default=_ABSENT)
+        try:
+            annotation = _FILE if is_file else resolve_annotation(function, parameter.name)
+            parameter = parameter.replace(annotation=annotation)
+            self._refuse_fastapi(parameter)
+            if is_bound or self._is_opaque:
+                self._compile([parameter])
+        except UnsupportedSignature:
+            if not (is_bound or self._is_opaque):
+                raise
+            return parameter.replace(annotation=Any)  # such as a database connection
+        return parameter
 
     def _refuse_fastapi(self, parameter: inspect.Parameter) -> None:
         """Raise for `Header()`, `Depends()` and the like, which would be ordinary arguments."""
@@ -98,7 +109,7 @@ class ArgumentValidator:
         try:
             adapter = _adapter(parameters)
             # Generating the schema also raises for undefined references.
-            return adapter, adapter.json_schema(schema_generator=_SchemaGenerator)
+            return adapter, adapter.json_schema(schema_generator=SchemaGenerator)
         except PydanticUserError as error:
             if len(parameters) > 1:
                 for parameter in parameters:  # raises for the parameter that is at fault
@@ -109,6 +120,32 @@ class ArgumentValidator:
                 f"{self._function_name}: @funker.typed can't validate the parameter {names}: "
                 f"{reason}. Annotate it with a type that pydantic supports, or with `Any`"
             ) from None
+
+
+def describe_errors(error: ValidationError, *, expected: Collection[str] | None = None) -> str:
+    """Describe the invalid fields. Omits their values, which may be secrets: errors are logged.
+
+    `expected` are the function's parameters, if the error is about its arguments.
+    """
+    problems = [_describe(details, expected) for details in error.errors(include_url=False)]
+    if (excess := len(problems) - MAX_REPORTED_ERRORS) > 0:
+        problems[MAX_REPORTED_ERRORS:] = [f"and {excess} more"]
+    return "; ".join(problems)
+
+
+def _describe(details: Mapping[str, Any], expected: Collection[str] | None) -> str:
+    path = "".join(
+        f"[{part}]" if isinstance(part, int) else f".{part:.100}" for part in details["loc"]
+    ).removeprefix(".")
+    if details["type"] in _MISSING_ERRORS:
+        return f"{path} is missing"
+    if details["type"] in _UNKNOWN_ERRORS and len(details["loc"]) == 1 and expected is not None:
+        return f"{path} is unknown (the function takes {', '.join(expected) or 'no arguments'})"
+    if details["type"] in _UNKNOWN_ERRORS:
+        return f"{path} is unknown"
+    is_unquoted = details["type"] == "string_type" and type(details["input"]) in (int, float, bool)
+    advice = " (in JSON, text needs double quotes)" if is_unquoted and expected else ""
+    return f"{path}: {details['msg']}{advice}".removeprefix(": ")
 
 
 def _adapter(parameters: list[inspect.Parameter]) -> TypeAdapter[Any]:
@@ -131,17 +168,18 @@ def _signature(function: Any) -> inspect.Signature:
     return inspect.signature(bare)
 
 
-def _annotation(function: Any, parameter: inspect.Parameter) -> Any:
-    annotation = raw_annotations(function).get(parameter.name, Any)
-    holder = types.SimpleNamespace(__annotations__={parameter.name: annotation})
+def resolve_annotation(function: Any, name: str) -> Any:
+    """Return the type of a parameter, or of `return`. Raises `UnsupportedSignature`."""
+    annotation = raw_annotations(function).get(name, Any)
+    holder = types.SimpleNamespace(__annotations__={name: annotation})
     try:
         hints = typing.get_type_hints(holder, function.__globals__, include_extras=True)
     except NameError as error:
         raise UnsupportedSignature(
-            f"{function.__name__}: @funker.typed can't resolve the annotation of {parameter.name}: "
+            f"{function.__name__}: @funker.typed can't resolve the annotation of {name}: "
             f"{error}. Import the name at the top of the module, outside of `if TYPE_CHECKING`"
         ) from None
-    return _with_description(hints[parameter.name])
+    return _with_description(hints[name])
 
 
 def _with_description(annotation: Any) -> Any:
@@ -155,7 +193,7 @@ def _is_request(function: Any, parameter: inspect.Parameter) -> bool:
     if parameter.name != "request":
         return False
     try:
-        annotation = _annotation(function, parameter)
+        annotation = resolve_annotation(function, parameter.name)
     except UnsupportedSignature:  # imported only for type checkers
         return True
     return annotation is Any or any(part is Request for part in _parts(annotation))
@@ -168,7 +206,7 @@ def _parts(annotation: Any) -> Iterator[Any]:
         yield from _parts(argument)
 
 
-class _SchemaGenerator(GenerateJsonSchema):
+class SchemaGenerator(GenerateJsonSchema):
     """Generates a compact schema. It is stored in a label, and sent to language models."""
 
     ignored_warning_kinds = {"skipped-choice", "non-serializable-default"}  # noqa: RUF012
@@ -188,3 +226,34 @@ class _SchemaGenerator(GenerateJsonSchema):
             if not field.get("title"):
                 field.pop("title", None)
         return schema
+
+    def bytes_schema(self, schema: Any) -> Schema:
+        generated = super().bytes_schema(schema)
+        if self.mode == "serialization":  # text or a data URL. OpenAPI's `binary` means a file
+            return {"type": "string"}
+        is_base64 = getattr(self._config, "val_json_bytes", "") == "base64"
+        return generated | {"format": "base64url" if is_base64 else "binary"}
+
+    def model_fields_schema(self, schema: Any) -> Schema:
+        fields = [
+            (field.get("serialization_alias", name), name, field.get("validation_alias"))
+            for name, field in schema["fields"].items()
+        ]
+        return super().model_fields_schema(schema) | self._sent_as(fields)
+
+    def dataclass_args_schema(self, schema: Any) -> Schema:
+        fields = [
+            (field["name"], field["name"], field.get("validation_alias"))
+            for field in schema["fields"]
+        ]
+        return super().dataclass_args_schema(schema) | self._sent_as(fields)
+
+    def _sent_as(self, fields: list[tuple[str, str, Any]]) -> Schema:
+        """Return `SENT_AS` for fields, each with its serialized name, its name and its alias."""
+        paths = {}
+        for sent_name, name, alias in fields:
+            path = [alias or name] if isinstance(alias, str | None) else alias
+            choices = path if isinstance(path[0], list) else [path]
+            if [sent_name] not in choices:
+                paths[sent_name] = choices[0]
+        return {SENT_AS: paths} if paths and self.mode == "validation" else {}

@@ -22,12 +22,12 @@ print("connecting")
 """
 
 
-def describe(directory, code, file="handler.py", handler="handler:handle"):
+def describe(directory, code, file="handler.py", handler="handler:handle", *options):
     for name, text in {file: STARTUP + textwrap.dedent(code), "models.py": MODELS}.items():
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).write_text(text)
     command = [sys.executable, "-PBm", "funker_runtime.sdk.validation.describe", file, handler]
-    return json.loads(subprocess.check_output(command, cwd=directory))
+    return json.loads(subprocess.check_output([*command, *options], cwd=directory))
 
 
 @pytest.mark.parametrize(
@@ -65,3 +65,47 @@ def test_a_handler_in_a_package_may_import_relatively(tmp_path):
 def test_a_signature_that_needs_a_secret_is_reported(tmp_path):
     report = describe(tmp_path, "def handle(region: str = os.environ['NO_REGION']): ...")
     assert report == {"error": "KeyError: 'NO_REGION'"}
+
+
+CHOICES = "from typing import Literal\ndef handle(x: Literal[tuple(FORMATS)]): ..."
+REGISTRY = "FORMATS = ['a']\ndef register(name): FORMATS.append(name)\n"
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "FORMATS = {'a': 1}\nFORMATS['b'] = 2\nprint(client)",
+        "FORMATS = []\nfor name in 'ab': FORMATS.append(name)",
+        "FORMATS = ['a']\ndef add(f): FORMATS.append(f.__name__)\n@add\ndef b(): ...",
+        "FORMATS = ['a']\ndef fill(names): names.append('b')\nfill(FORMATS)",
+        "from registry import FORMATS, register\nregister('b')",
+        "from registry import FORMATS\nimport plugin",
+    ],
+    ids=["item", "method", "decorator", "argument", "imported", "plugin"],
+)
+def test_choices_that_are_added_later_are_in_the_schema(tmp_path, code):
+    (tmp_path / "registry.py").write_text(REGISTRY)
+    (tmp_path / "plugin.py").write_text("import registry\nregistry.register('b')")
+    report = describe(tmp_path, f"{code}\n{CHOICES}")
+    assert report.keys() == {"schema"}
+    assert report["schema"]["properties"]["x"]["enum"] == ["a", "b"]
+
+
+def test_choices_that_need_the_network_are_reported(tmp_path):
+    report = describe(tmp_path, f"FORMATS = ['a', 'b']\nFORMATS.extend(client.list())\n{CHOICES}")
+    assert report["schema"]["properties"]["x"]["enum"] == ["a", "b"]
+    assert "not_installed" in report["inexact"]
+
+
+def test_a_typed_result_has_a_schema_with_the_name_of_its_model(tmp_path):
+    code = "from models import Place\ndef handle() -> Place: ..."
+    report = describe(tmp_path, code, "handler.py", "handler:handle", "result")
+    assert (report["result_kind"], report["result_schema"]["$ref"]) == ("json", "#/$defs/Place")
+    assert report["result_schema"]["$defs"]["Place"]["required"] == ["city"]
+
+
+def test_the_arguments_have_a_schema_even_if_the_result_has_none(tmp_path):
+    code = "def handle(x: int) -> not_installed.Result: ..."
+    report = describe(tmp_path, code, "handler.py", "handler:handle", "result")
+    assert report["schema"]["required"] == ["x"]
+    assert "not_installed" in report["result_error"]

@@ -1,0 +1,165 @@
+"""A `CallerError` reaches each kind of caller with its status, and is no failure."""
+
+import json
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+
+import pytest
+
+import funker
+from tests import releases
+from tests.waiting import PATIENCE, until
+
+pytestmark = pytest.mark.parametrize("home", ["local"], indirect=True)
+
+PYTHON = '''
+    import funker
+    from pydantic import BaseModel
+
+    class Order(BaseModel):
+        id: int
+
+    def refuse():
+        print("private output")
+        raise funker.CallerError("no such order", status=404, headers={"X-Order": "7"})
+
+    def parts():
+        yield "first"
+        refuse()
+
+    @funker.typed
+    def handle(do: str = "refuse") -> Order:
+        """Find an order."""
+        if do == "step":
+            funker.step(funker.Step("find", retries=5, backoff=60), refuse)
+        if do == "child":
+            try:
+                funker.start_child("find", "py").result()
+            except funker.StepFailed as error:
+                return error.status
+        if do == "call":
+            funker.call("js")
+        if do == "leak":
+            return {"id": 7, "cost": 1}
+        return parts() if do == "stream" else refuse()
+'''
+JAVASCRIPT = """
+function refuse() {
+  console.log('private output')
+  throw new CallerError('no such order', {status: 404, headers: {'X-Order': 7}})
+}
+async function* parts() {
+  yield 'first'
+  refuse()
+}
+export async function handle({do: action}, {step, startChild}) {
+  if (action === 'step') await step('find', refuse, {retries: 5, backoff: 60})
+  if (action === 'child') {
+    const child = await startChild('find', 'js')
+    return child.result().catch((error) => error.status)
+  }
+  return action === 'stream' ? parts() : refuse()
+}
+"""
+BODY = {"error": "bad_request", "message": "no such order", "hint": ""}
+both = pytest.mark.parametrize("name", ["py", "js"])
+
+
+@pytest.fixture(scope="module", autouse=True)
+def functions(home):
+    javascript = home.sources / "js"
+    javascript.mkdir()
+    (javascript / "handler.mjs").write_text(JAVASCRIPT)
+    options = ("--public", "--hide-errors", "--isolation=process", "--idempotent", "--retries=3")
+    for source in (home.write(PYTHON, "py"), javascript):
+        home.funker.ok("deploy", source, *options, "--description=Find an order", "--max=2")
+
+
+def refusal(action):
+    with pytest.raises(funker.CallerError) as caught:
+        action()
+    return caught.value.status, caught.value.message
+
+
+@both
+def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(home, name):
+    with pytest.raises(urllib.error.HTTPError) as caught:
+        urllib.request.urlopen(f"{home.url}/function/{name}", timeout=PATIENCE)
+    with caught.value as response:
+        assert (response.code, response.headers["x-order"], json.load(response)) == (404, "7", BODY)
+    assert refusal(lambda: funker.call(name)) == (404, "no such order")
+    assert refusal(lambda: funker.call(name, do="step")) == (404, "no such order")
+
+    def recorded():
+        calls = home.funker.ok("calls", name, "--json").json
+        return len(calls) == 3 and calls
+
+    calls = until(recorded)
+    assert {(call["outcome"], call["attempt"]) for call in calls} == {("bad_request", 1)}
+    assert 404 in [call.get("status") for call in calls]
+
+
+@both
+def test_a_stream_ends_with_the_error(home, name):
+    chunks = iter(funker.stream(name, do="stream"))
+    assert next(chunks) == "first"
+    assert refusal(lambda: next(chunks)) == (404, "no such order")
+
+
+@both
+@pytest.mark.parametrize("do", ["refuse", "step"])
+def test_a_job_fails_without_retries(home, name, do):
+    job = funker.function(name).later(retries=5).submit(do=do)
+    assert refusal(lambda: job.result(PATIENCE)) == (404, "no such order")
+    status = home.funker.ok("jobs", "inspect", job.id, "--json").json
+    assert (status["state"], status["attempt"]) == ("dead", 1)
+
+
+@both
+def test_a_parent_learns_the_status_of_its_child(home, name):
+    assert funker.submit(name, do="child").result(PATIENCE) == 404
+
+
+def test_the_result_of_a_job_over_http_has_the_status(home):
+    with urllib.request.urlopen(f"{home.url}/async-function/py", b"{}", PATIENCE) as accepted:
+        status, text = home.ask(f"{accepted.headers['location']}/result?wait=30s")
+    assert (status, json.loads(text)) == (404, BODY)
+
+
+def test_the_error_of_another_function_is_not_passed_on(home):
+    status, text = home.ask("/function/py?do=call")
+    assert (status, "no such order" in text) == (500, False)
+
+
+def test_a_model_gets_a_tool_error(home):
+    token = home.funker.ok("mcp", "py", "--json").json["token"]
+    params = {"name": "py", "arguments": {}}
+    message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
+
+    def result():
+        status, text = home.ask("/mcp", message, "application/json", token=token)
+        return status == 200 and json.loads(text.splitlines()[-1].removeprefix("data: "))["result"]
+
+    answer = until(result)
+    assert (answer["isError"], answer["content"][0]["text"]) == (True, "no such order")
+
+
+def test_a_released_client_gets_the_message(home, tmp_path):
+    code = (
+        "import funker; assert not hasattr(funker, 'CallerError')\n"
+        "for ask in (lambda: funker.call('py'), lambda: funker.submit('py').result()):\n"
+        "    try: ask()\n"
+        "    except funker.FunkerError as error: print(error.code, error.message)"
+    )
+    source = releases.unpacked(releases.WITHOUT_ROLLOUT_RECORDS, tmp_path)
+    output = subprocess.check_output([sys.executable, "-c", code], cwd=source, text=True)
+    assert output == "bad_request no such order\n" * 2
+
+
+def test_undeclared_fields_get_one_warning_from_all_processes_of_a_replica(home):
+    for _ in range(3):
+        assert funker.call("py", do="leak") == {"id": 7, "cost": 1}
+    log = until(lambda: "got them: cost" in (text := str(home.funker.ok("logs", "py"))) and text)
+    assert log.count("got them: cost") <= 2  # the function's replicas

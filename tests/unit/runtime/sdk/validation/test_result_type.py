@@ -1,0 +1,257 @@
+"""With `result=True`, a caller gets what the return annotation declares, and nothing else."""
+
+import dataclasses
+import datetime
+import functools
+import io
+import json
+import sqlite3
+import types
+from collections.abc import AsyncIterator, Iterable, Iterator
+from typing import Any, BinaryIO, Literal
+
+import numpy as np
+import pytest
+from pydantic import BaseModel, Field
+from starlette.exceptions import HTTPException
+from typing_extensions import TypedDict
+
+import funker
+import funker.testing
+from funker.protocol.messages import BYTES, JSON, TEXT
+from funker_runtime.codec.error_report import describe
+from funker_runtime.codec.errors import InvalidResult, UnsupportedSignature
+from funker_runtime.invocation.handler import invoke
+from funker_runtime.sdk.validation.result_type import ResultType
+from funker_runtime.sdk.wrapping import prepare_handler
+
+
+class Member(BaseModel):
+    name: str
+
+
+class Stored(Member):
+    secret: str
+
+
+class Team(BaseModel):
+    lead: Member | None = Field(None, alias="teamLead")
+
+
+class Other(BaseModel):
+    code: int
+
+
+@dataclasses.dataclass
+class Plain:
+    name: str
+
+
+@dataclasses.dataclass
+class StoredPlain(Plain):
+    secret: str
+
+
+class Keys(TypedDict):
+    name: str
+
+
+ADA = {"name": "Ada"}
+ROW = {"name": "Ada", "secret": "s3cret"}
+STORED = Stored(**ROW)
+
+
+def returning(annotation, value):
+    def handle():
+        return value() if callable(value) else value
+
+    handle.__annotations__["return"] = annotation
+    return handle
+
+
+def run(handler, arguments=b"{}"):
+    return invoke(prepare_handler(handler), {"content_type": JSON}, arguments)
+
+
+async def later():
+    return STORED
+
+
+async def members():
+    yield STORED
+
+
+#: An annotation, a result with a field too many, and what the annotation declares of it.
+LEAKS = [
+    (Member, STORED, ADA),
+    (Member, ROW, ADA),
+    (Member, later, ADA),
+    (Other | Member | None, STORED, ADA),
+    (list[Member], [STORED, ROW], [ADA, ADA]),
+    (dict[str, Member], {"a": STORED}, {"a": ADA}),
+    (Team, {"teamLead": STORED}, {"teamLead": ADA}),
+    (Plain, StoredPlain(**ROW), ADA),
+    (Keys, ROW, ADA),
+    (Member | funker.Response, funker.Response(STORED, status=201), ADA),
+    (Iterator[Member], lambda: iter([STORED, ROW]), [ADA, ADA]),
+    (AsyncIterator[Member], members, [ADA]),
+]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        *LEAKS,
+        (Member, types.SimpleNamespace(**ROW), ADA),
+        (Team, {"lead": ROW}, {"teamLead": ADA}),
+        (Iterable[Member], [STORED], [ADA]),
+        (Iterator[datetime.date], lambda: iter(["2030-01-02"]), ["2030-01-02"]),
+        (list[float], np.array([0.5], dtype="float32"), [0.5]),
+        (dict, {"a": np.arange(2)}, {"a": [0, 1]}),
+        (Member, funker.Response({"error": "no"}, status=404), {"error": "no"}),
+        (Any, ROW, ROW),
+    ],
+)
+def test_the_result_has_only_the_declared_fields(annotation, value, expected):
+    head, body = run(funker.typed(result=True)(returning(annotation, value)))
+    assert (json.loads(body), "warning" in head) == (expected, False)
+
+
+@pytest.mark.parametrize(("annotation", "value", "declared"), LEAKS)
+def test_without_the_option_the_result_is_unchanged_and_warned_about_once(
+    annotation, value, declared
+):
+    handler = prepare_handler(funker.typed(returning(annotation, value)))
+    (first, body), (second, _) = (invoke(handler, {"content_type": JSON}, b"{}") for _ in "12")
+    assert b"s3cret" in body
+    assert "secret. Filter them out with `@funker.typed(result=True)`" in first["warning"]
+    assert "s3cret" not in first["warning"]
+    assert "warning" not in second
+    assert "warning" not in run(funker.typed(returning(annotation, declared)))[0]
+
+
+@pytest.mark.parametrize("annotation", [sqlite3.Connection, "Missing", np.ndarray])
+def test_only_the_option_needs_a_usable_annotation(annotation):
+    assert run(funker.typed(returning(annotation, 1)))[1] == b"1"
+    with pytest.raises(UnsupportedSignature, match=r"validate the result|annotation of return"):
+        prepare_handler(funker.typed(returning(annotation, 1), result=True))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "problem"),
+    [
+        (Member, {"secret": "s3cret"}, "name is missing"),
+        (Member, None, "Input should be"),
+        (None, ROW, "Input should be None"),
+        (list[int], ["s3cret"], r"\[0\]: Input should be a valid integer"),
+        (Other, Other.model_construct(code=ROW), "wrong type"),
+        (Iterator[Member], ROW, "declares a stream"),
+        (Iterator[Other], lambda: iter([ROW]), "code is missing"),
+    ],
+)
+def test_an_invalid_result_is_the_functions_failure(annotation, value, problem):
+    with pytest.raises(InvalidResult, match=problem) as caught:
+        run(funker.typed(result=True)(returning(annotation, value)))
+    report = describe(caught.value)
+    assert (report["permanent"], "code" in report, "s3cret" in str(report)) == (True, False, False)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "kind", "content_type", "body"),
+    [
+        (str, "a", "text", TEXT, b"a"),
+        (bytes, b"\xff", "bytes", BYTES, b"\xff"),
+        (str | None, "a", "json", JSON, b'"a"'),
+        (Literal["a"], "a", "json", JSON, b'"a"'),
+        (None, None, "json", JSON, b"null"),
+        (bytes | None, b"\xff", "", BYTES, b"\xff"),
+        (Iterator[str], lambda: iter("ab"), "text", TEXT, b"ab"),
+        (Iterator[int], lambda: iter([1]), "items", JSON, b"[1]"),
+        (BinaryIO, lambda: io.BytesIO(b"a"), "bytes", BYTES, b"a"),
+        (funker.Response, funker.Response("a"), "", TEXT, b"a"),
+    ],
+)
+def test_the_content_type_is_the_described_one(annotation, value, kind, content_type, body):
+    handler = funker.typed(result=True)(returning(annotation, value))
+    head, sent = run(handler)
+    assert (ResultType(handler).kind, head["content_type"], sent) == (kind, content_type, body)
+
+
+def raising(error, how):
+    def fail():
+        raise error
+
+    async def in_coroutine():
+        fail()
+
+    def in_generator():
+        yield fail()
+
+    def in_step():
+        funker.step("check", fail)
+
+    return {"plain": fail, "async": in_coroutine, "stream": in_generator, "step": in_step}[how]
+
+
+@pytest.mark.parametrize("how", ["plain", "async", "stream", "step"])
+def test_an_http_exception_is_a_caller_error_only_with_the_option(how):
+    error = HTTPException(409, "taken", headers={"X-Id": "7"})
+    with_option = funker.typed(result=True)(raising(error, how))
+    with funker.testing.functions(new=with_option, old=funker.typed(raising(error, how))):
+        with pytest.raises(funker.CallerError, match=r"^taken$") as caught:
+            funker.call("new")
+        assert (caught.value.status, [*map(tuple, caught.value.headers)]) == (409, [("X-Id", "7")])
+        with pytest.raises(funker.FunctionError) as caught:
+            funker.call("old")
+        assert caught.value.status == 500
+
+
+def test_an_http_exception_of_the_server_stays_a_failure():
+    with pytest.raises(HTTPException):
+        run(funker.typed(result=True)(raising(HTTPException(503), "plain")))
+
+
+def careless(function):
+    def wrapper(*args, **kwargs):
+        kwargs.pop("token", None)
+        return function(*args, database="db", **kwargs)
+
+    return wrapper
+
+
+def plan(database: sqlite3.Connection, day: datetime.date) -> Member:
+    return {"name": f"{database} {day.year}", "secret": "s3cret"}
+
+
+def copy_of(function):
+    copy = types.FunctionType(function.__code__, {**globals()})
+    copy.__annotations__ = function.__annotations__
+    return copy
+
+
+@pytest.mark.parametrize("is_outermost", [True, False])
+@pytest.mark.parametrize(
+    "wrap",
+    [careless, lambda f: functools.partial(f, "db"), lambda f: functools.partial(f, database="db")],
+)
+def test_a_wrapper_without_wraps_leaves_conversion_and_filtering_on(wrap, is_outermost):
+    typed = funker.typed(result=True)
+    function = copy_of(plan)
+    handler = typed(wrap(function)) if is_outermost else wrap(typed(function))
+    function.__globals__["plan"] = handler
+    token = {"token": "t"} if wrap is careless else {}
+    with funker.testing.functions(f=handler):
+        assert funker.call("f", day="2030-01-02", **token) == {"name": "db 2030"}
+        with pytest.raises(funker.BadRequest, match="day: "):
+            funker.call("f", day="soon")
+
+
+def test_a_wrapper_that_would_hide_the_option_is_refused():
+    function = funker.typed(result=True)(copy_of(plan))
+
+    def wrapper(day):
+        return function("db", day)
+
+    function.__globals__["plan"] = wrapper
+    with pytest.raises(UnsupportedSignature, match=r"Add `@functools\.wraps`"):
+        prepare_handler(wrapper)
