@@ -137,3 +137,28 @@ def test_an_undecorated_handler_keeps_its_error_but_the_caller_is_at_fault(home,
         assert not failures_of(home, "plain")
     finally:
         home.funker.ok("rm", "-y", "plain")
+
+
+@pytest.mark.parametrize("home", ["local"], indirect=True)
+def test_a_deploy_stores_the_schema_of_the_result_and_warns_about_an_inexact_one(home):
+    code = """
+        import os
+        from typing import Literal
+
+        import funker
+        from models import Mail
+
+        KINDS = ["letter", "card"]
+        KINDS.append(os.environ["FUNKER_FUNCTION"])  # only replicas have this variable
+
+        @funker.typed(result=True)
+        def handle(kind: Literal[tuple(KINDS)]) -> Mail:
+            return {"sender": kind}
+    """
+    source = home.write(code, "post", models_py=MODELS)
+    deployed = home.funker.ok("deploy", source, "--isolation=none")
+    assert "may be incomplete" in deployed.stderr
+    signature = home.funker.ok("inspect", "post", "--json").json[0]["signature"]
+    assert signature["result_schema"]["$ref"] == "#/$defs/Mail"
+    assert home.funker.ok("call", "post", "kind=post").json == {"from": "post"}
+    home.funker.ok("rm", "-y", "post")
