@@ -5,5 +5,6 @@ env: {OPENBLAS_NUM_THREADS: "1"}
 public_paths: [/files]  # uploads and downloads: the session's handle in the URL is the credential
 parameters:             # as in the handler, but a tool call must have `code`
   - "code: str"
-  - "files: dict[str, str] | None = None"
+  # Strict providers reject a dict, so models see only the list.
+  - "files: list[File] | SkipJsonSchema[dict[str, str]] | None = None"
   - "session: str | None = None"

@@ -6,8 +6,9 @@ import json
 import mimetypes
 import os
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
+import notebook
 import results
 import sessions
 import supervisor
@@ -24,19 +25,25 @@ for package in PRELOADED_PACKAGES:
     with contextlib.suppress(ModuleNotFoundError):  # every package is optional
         importlib.import_module(package)
 mimetypes.init()
+notebook.widen_tables()
 sessions.prepare()
+
+
+class File(TypedDict):
+    name: str
+    content: str
 
 
 def handle(
     request: funker.Request,
     code: str | None = None,
-    files: dict[str, str] | None = None,
+    files: list[File] | dict[str, str] | None = None,
     session: str | None = None,
 ) -> dict[str, Any] | funker.Response:
     """Run Python code as a script, in a fresh process without network access.
 
-    The result has the printed output, the value of the last line, new files, and matplotlib's
-    plots as pictures. Installed: the standard library, pandas, numpy, matplotlib and openpyxl.
+    The result has the printed output, the value of the last line, new files, and plots as pictures.
+    Installed: the standard library, pandas, numpy, scipy, matplotlib, openpyxl and tabulate.
     No other package can be installed, and no other process can start.
 
     Variables never outlive a run. Files do in a session: pass session="new" once, and then the
@@ -46,7 +53,7 @@ def handle(
 
     Args:
         code: Python. End with an expression to get its value. Empty to only list a session's files.
-        files: Small files to create first, by name. Text, or bytes as a data URL.
+        files: Small files to create first. The content is text, or bytes as a data URL.
         session: "new", or the `session` of an earlier result. Without it, no file is kept.
     """
     # Anonymous requests reach this path, so they must never get past this statement.
@@ -59,12 +66,18 @@ def handle(
             raise TypeError(problem)
         return funker.Response({"error": problem}, status=400)
     assert code is not None
+    if isinstance(files, list):
+        files = {file["name"]: file["content"] for file in files}
+    is_for_model = request.is_tool_call
     try:
         if session:
-            return _run_in_session(code, files or {}, session)
-        return _run(code, files or {})
+            result = _run_in_session(code, files or {}, session)
+        else:
+            result = _run(code, files or {}, is_for_model=is_for_model)
     except (sessions.SessionError, workspace.QuotaExceeded) as error:
-        return {"output": "", "error": str(error)}
+        result = {"output": "", "error": str(error)}
+    # `/mcp` turns the status into `isError`. Other callers look for the field `error`.
+    return funker.Response(result, status=422) if is_for_model and "error" in result else result
 
 
 def _argument_problem(request: funker.Request, code: object, files: object, session: object) -> str:
@@ -72,9 +85,8 @@ def _argument_problem(request: funker.Request, code: object, files: object, sess
         return "`code` is required, and must be text"
     if not isinstance(session, str | None):
         return "`session` must be text"
-    files = files or {}
-    if not isinstance(files, dict) or not all(isinstance(text, str) for text in files.values()):
-        return "`files` must map names to text"
+    if files and not _are_files(files):
+        return "`files` must map names to text, or be a list of objects with `name` and `content`"
     # The runtime drops unknown fields for a handler with `request`, such as a misspelled `session`.
     with contextlib.suppress(ValueError):
         fields = json.loads(request.body)
@@ -83,7 +95,17 @@ def _argument_problem(request: funker.Request, code: object, files: object, sess
     return ""
 
 
-def _run(code: str, files: dict[str, str]) -> dict[str, Any]:
+def _are_files(files: object) -> bool:
+    if isinstance(files, list):
+        return all(_are_texts(file) and file.keys() == File.__required_keys__ for file in files)
+    return _are_texts(files)
+
+
+def _are_texts(fields: object) -> bool:
+    return isinstance(fields, dict) and all(isinstance(text, str) for text in fields.values())
+
+
+def _run(code: str, files: dict[str, str], *, is_for_model: bool) -> dict[str, Any]:
     directory = Path.cwd()
     workspace.create_files(directory, files)
     before = workspace.scan(directory)
@@ -91,7 +113,7 @@ def _run(code: str, files: dict[str, str]) -> dict[str, Any]:
     result = results.of_run(run)
     if not run.was_stopped:
         changed = workspace.changed(before, workspace.scan(directory))
-        if contents := results.file_contents(directory, changed):
+        if contents := results.file_contents(directory, changed, is_for_model=is_for_model):
             result["files"] = contents
     return result
 

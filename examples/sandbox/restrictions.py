@@ -45,7 +45,8 @@ def apply(directory: Path, *, output: int, keep: Collection[int]) -> None:
     sys.stdout = sys.stderr = open(1, "w", buffering=1, errors="backslashreplace")  # noqa: SIM115
     vars(sys).update(__stdout__=sys.stdout, __stderr__=sys.stdout)
     os.environ.clear()
-    os.environ.update(HOME=str(directory), TMPDIR=str(directory))
+    # SciPy loads its own OpenBLAS, which would reserve a thread and a buffer for each CPU.
+    os.environ.update(HOME=str(directory), TMPDIR=str(directory), OPENBLAS_NUM_THREADS="1")
     sys.path = [str(directory), *(path for path in sys.path if "python3" in path)]
     sys.dont_write_bytecode = True
     # A Landlock rule for a file in /proc only lasts while the kernel caches that file's inode.

@@ -2,6 +2,7 @@
 
 import base64
 import mimetypes
+import re
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,8 @@ from workspace import Listing
 
 #: The formats that `/mcp` shows a model as pictures.
 _PICTURE_TYPES = ("image/png", "image/jpeg", "image/gif", "image/webp")
+#: JSON needs six bytes for each of these, so a long text of them wouldn't fit into a result.
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x07\x0b\x0e-\x1f]")
 
 
 def of_run(run: Run) -> dict[str, Any]:
@@ -25,8 +28,8 @@ def of_run(run: Run) -> dict[str, Any]:
     return result
 
 
-def file_contents(directory: Path, files: Listing) -> dict[str, str]:
-    """Return each file as text or as a data URL, as long as the result has room."""
+def file_contents(directory: Path, files: Listing, *, is_for_model: bool = False) -> dict[str, str]:
+    """Return each file whole, as text or as a data URL, as long as the result has room."""
     contents = {}
     room = limits.INLINE_BYTES
     for name, entry in _visible(files).items():
@@ -35,13 +38,20 @@ def file_contents(directory: Path, files: Listing) -> dict[str, str]:
             continue
         room -= entry.size
         data = (directory / name).read_bytes()
-        try:
-            contents[valid(name)] = shortened(data.decode())
-        except UnicodeDecodeError:
-            contents[valid(name)] = (
-                f"data:{_type_of(name)};base64,{base64.b64encode(data).decode()}"
-            )
+        if (content := _as_text(data, is_for_model=is_for_model)) is None:
+            content = f"data:{_type_of(name)};base64,{base64.b64encode(data).decode()}"
+        contents[valid(name)] = content
     return contents
+
+
+def _as_text(data: bytes, *, is_for_model: bool) -> str | None:
+    """Return a file's text, or None if it needs a data URL, which `/mcp` sends as a resource."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return None
+    is_long = len(text) > limits.TEXT_CHARS
+    return None if is_long and (is_for_model or _CONTROL_CHARACTER.search(text)) else text
 
 
 def of_new_files(session: Session, directory: Path, files: Listing) -> dict[str, Any]:

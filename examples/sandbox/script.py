@@ -2,9 +2,8 @@
 
 import ast
 import contextlib
-import errno
 import gc
-import importlib.metadata
+import inspect
 import io
 import linecache
 import sys
@@ -13,42 +12,37 @@ import types
 from pathlib import Path
 from typing import Any
 
-import limits
+import notebook
 import plots
+from hints import hint_for
 from texts import shortened
 
 _FILE_NAME = "code.py"
 _OWN_MODULES = [file.stem for file in Path(__file__).parent.glob("*.py")]
 #: The number of the code's innermost frames in an error.
 _TRACEBACK_FRAMES = 5
-#: What an error number means in the sandbox.
-_HINTS = {
-    errno.ENETUNREACH: "There is no network. Send data in `files`, or upload it to a session.",
-    errno.EACCES: "Only the working directory and Python's packages are there.",
-    errno.EFBIG: f"Files may have {limits.DISK_BYTES // limits.MIB} MiB together.",
-    errno.EMFILE: f"At most {limits.OPEN_FILES} files may be open.",
-    errno.EPERM: "No other process can start, not even pip.",
-    errno.ENOSYS: "No other process can start, not even pip.",
-}
 _BUFFERED_FILE_TYPES = {io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom}
 
 
 def run(code: str, directory: Path) -> dict[str, str]:
     """Return the `value` of the last expression and the `error`, if there are any."""
     report = {}
+    code = notebook.without_fence(code)
     main = _replace_main_module(code)
-    plots.save_when_shown(directory)
+    pictures = plots.Pictures(directory)
+    notebook.define_display(pictures)
     gc.freeze()  # hides the runtime's objects from `_flush_files`
     try:
         try:
             if (value := _execute(code, main)) is not None:
                 report["value"] = shortened(repr(value))
+                pictures.save(value)
         except SystemExit as error:
             if error.code:
                 raise
-        plots.save_open_figures(directory)
+        pictures.save_open_figures()
     except BaseException as error:  # noqa: BLE001 - the code may raise anything
-        report["error"] = shortened(_describe(error))
+        report["error"] = shortened(_describe(error, directory))
     _flush_files()
     return report
 
@@ -66,14 +60,31 @@ def _replace_main_module(code: str) -> types.ModuleType:
 
 
 def _execute(code: str, main: types.ModuleType) -> object:
-    tree = ast.parse(code, _FILE_NAME)
+    """Run the code, and return the value of its last statement if that is an expression."""
+    tree = notebook.parse(code, _FILE_NAME)
     last = tree.body[-1] if tree.body else None
-    if not isinstance(last, ast.Expr):
-        exec(compile(tree, _FILE_NAME, "exec"), vars(main))
-        return None
-    tree.body.pop()
-    exec(compile(tree, _FILE_NAME, "exec"), vars(main))
-    return eval(compile(ast.Expression(last.value), _FILE_NAME, "eval"), vars(main))
+    expression = ast.Expression(last.value) if isinstance(last, ast.Expr) else None
+    if expression:
+        tree.body.pop()
+    flags = ast.PyCF_ALLOW_TOP_LEVEL_AWAIT
+    parts = [compile(tree, _FILE_NAME, "exec", flags)]
+    if expression:
+        parts.append(compile(expression, _FILE_NAME, "eval", flags))
+    if not any(map(_awaits, parts)):
+        return [eval(part, vars(main)) for part in parts][-1]
+    import asyncio  # takes longer to import than most runs last
+
+    async def evaluate() -> object:
+        value = None
+        for part in parts:
+            value = await eval(part, vars(main)) if _awaits(part) else eval(part, vars(main))
+        return value
+
+    return asyncio.run(evaluate())
+
+
+def _awaits(part: types.CodeType) -> bool:
+    return bool(part.co_flags & inspect.CO_COROUTINE)
 
 
 def _flush_files() -> None:
@@ -86,24 +97,11 @@ def _flush_files() -> None:
             file.flush()
 
 
-def _describe(error: BaseException) -> str:
+def _describe(error: BaseException, directory: Path) -> str:
     frames = [
         f"line {number}: {linecache.getline(_FILE_NAME, number).strip()}\n"
         for frame, number in traceback.walk_tb(error.__traceback__)
         if frame.f_code.co_filename == _FILE_NAME and number
     ]
-    lines = [*frames[-_TRACEBACK_FRAMES:], *traceback.format_exception_only(error), _hint(error)]
-    return "".join(lines).strip()
-
-
-def _hint(error: BaseException) -> str:
-    if isinstance(error, MemoryError):
-        return f"A run may use {limits.MEMORY_BYTES // limits.MIB} MiB of memory."
-    if isinstance(error, ImportError):
-        names = {package.name.lower() for package in importlib.metadata.distributions()}
-        installed = ", ".join(["the standard library", *sorted(names)])
-        return f"No package can be installed. Available: {installed}."
-    if isinstance(error, NameError):
-        return "Variables and imports of earlier runs aren't kept."
-    cause = getattr(error, "reason", error)  # urllib wraps the error
-    return _HINTS.get(cause.errno or 0, "") if isinstance(cause, OSError) else ""
+    lines = [*frames[-_TRACEBACK_FRAMES:], *traceback.format_exception_only(error)]
+    return "".join([*lines, hint_for(error, directory)]).strip()

@@ -20,7 +20,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from funker.spec.signature_schema import Schema
+from funker.spec.signature_schema import UNLISTED, Schema
 
 #: OpenAI's limits for a schema in strict mode.
 MAX_DEPTH = 10
@@ -162,7 +162,7 @@ class _Rewriter:
             shared = _without(schema, "anyOf", "oneOf", "type", "description", "default")
             members = [
                 _NULL if variant.get("type") == "null" else {**shared, **variant}
-                for variant in variants
+                for variant in [variant for variant in variants if UNLISTED not in variant] or [{}]
             ]
             rewritten = _union(self._rewrite(member, location) for member in members)
         elif "const" in schema or "enum" in schema:

@@ -31,6 +31,8 @@ _BUILTIN_SCHEMAS: dict[str, Schema] = {
     "datetime": {"type": "string", "format": "date-time"},
 }
 _NULL = {"type": "null"}
+#: Marks a member of a union that is accepted, but left out of a tool's published schema.
+UNLISTED = "x-unlisted"
 #: JSON Schema keywords for the arguments of pydantic's `Field`.
 _KEYWORDS = {
     "ge": "minimum",
@@ -217,6 +219,8 @@ def _of_generic(name: str, items: Sequence[ast.expr], types: Types) -> Schema:
     schema = dict(_BUILTIN_SCHEMAS.get(name, {}))
     if name in ("Optional", "Union"):
         return _any_of([*inner, _NULL] if name == "Optional" else inner)
+    if name == "SkipJsonSchema":
+        return {**inner[0], UNLISTED: True} if inner[0] else {}
     if name in ("Annotated", "Required", "NotRequired"):
         return functools.reduce(_with_metadata, items[1:], inner[0])
     if schema.get("type") == "array":

@@ -72,7 +72,8 @@ class Sandbox:
         self.home.funker.ok("keys", "rm", self._key_name)
 
     def deploy(self, *options: str) -> None:
-        self.home.funker.ok(*self._deploy, *options, timeout=10 * COMMAND_TIMEOUT)
+        done = self.home.funker.ok(*self._deploy, *options, timeout=10 * COMMAND_TIMEOUT)
+        self.deploy_output = done.stderr
 
     def run(self, code: str, **arguments: object) -> dict:
         body = json.dumps({"code": code, **arguments})
@@ -80,6 +81,15 @@ class Sandbox:
         status, text = self.home.ask(path, body, "application/json", token=self.token)
         assert status == 200, text
         return json.loads(text)
+
+    def ask_mcp(self, method: str, **params: object) -> dict:
+        message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
+        status, text = self.home.ask("/mcp", message, "application/json", token=self.token)
+        assert status == 200, text
+        return json.loads(text)["result"]
+
+    def call_tool(self, code: str, **arguments: object) -> dict:
+        return self.ask_mcp("tools/call", name=self.name, arguments={"code": code, **arguments})
 
     def new_session(self) -> tuple[str, str]:
         """Return the handle and the upload URL of a new session."""

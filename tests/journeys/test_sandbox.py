@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Callable, Iterator
 
@@ -36,6 +37,10 @@ ATTEMPTS = {
     "import ctypes\nctypes.string_at(0)": "SIGSEGV",
     "x = (": "SyntaxError",
     "import no_such_package": "No package can be installed. Available: the standard library",
+    "%timeit 1": "there are no magics and no shell",
+    "!ls": "there are no magics and no shell",
+    "open('sales.csv')": "has no files. Uploads and the files of earlier runs",
+    "open('a', 'w'); open('/mnt/data/a')": "relative to the working directory, which has a.",
     "frame.head()": "Variables and imports of earlier runs aren't kept",
     "import os\nos.kill(os.getppid(), 0)": "PermissionError",
     "import os\nopen('/proc/self/environ')": "PermissionError",
@@ -63,6 +68,16 @@ SCRIPTS = {
     "exit": ("import sys\nopen('a', 'w').write('b')\nsys.exit()", {"files": "{'a': 'b'}"}),
     "file left open": ("f = open('a', 'w')\nf.write('b')", {"files": "{'a': 'b'}"}),
     "own memory map": ("open('/proc/self/maps').read()", {"value": "[stack]"}),
+    "display": ("display([1], 2)", {"output": "[1]\n2\n"}),
+    "fence": ("```python\nx = 1\nx / 0\n```\n", {"error": "line 3: x / 0"}),
+    "magics": (
+        "%matplotlib inline\nif True:\n  !pip install a\n'''\n%matplotlib'''",
+        {"output": "Line 3 was skipped. No package", "value": "%matplotlib"},
+    ),
+    "await": (
+        "import asyncio\nt = asyncio.create_task(asyncio.sleep(0, 6))\n7 * await t",
+        {"value": "42"},
+    ),
     "media types": ("import mimetypes\nmimetypes.init()", {}),
     "name that isn't UTF-8": ("open(b'\\xff', 'w').write('b')", {"files": "udcff"}),
     "lone surrogate": ("raise ValueError('\\ud800')", {"error": "ud800"}),
@@ -109,9 +124,14 @@ export const handle = () => new Promise((tell) => {
 
 
 @pytest.fixture(scope="module")
-def run(home: Home) -> Iterator[Callable[..., dict]]:
-    with Sandbox(home, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4") as sandbox:
-        yield lambda code, **files: sandbox.run(code, files=files)
+def sandbox(home: Home) -> Iterator[Sandbox]:
+    with Sandbox(home, "sandbox", "--public", "-e", "SECONDS_OF_A_RUN=4") as deployed:
+        yield deployed
+
+
+@pytest.fixture(scope="module")
+def run(sandbox: Sandbox) -> Callable[..., dict]:
+    return lambda code, **files: sandbox.run(code, files=files)
 
 
 @pytest.mark.smoke
@@ -141,6 +161,34 @@ def test_a_file_of_the_call_may_have_the_name_of_a_module_of_the_sandbox(run):
     assert result == {"output": "", "value": "3"}
 
 
+def test_a_long_text_file_comes_back_whole(sandbox):
+    code = "open('rows.csv', 'w').write('é,1\\n' * 30_000)"
+    assert sandbox.run(code)["files"] == {"rows.csv": "é,1\n" * 30_000}
+    text, file = sandbox.call_tool(code)["content"]
+    assert len(text["text"]) < 200
+    assert base64.b64decode(file["resource"]["blob"]).decode() == "é,1\n" * 30_000
+    zeros = sandbox.run("open('zeros', 'wb').write(bytes(4 << 20))")["files"]["zeros"]
+    assert base64.b64decode(zeros.partition(",")[2]) == bytes(4 << 20)
+
+
+@pytest.mark.parametrize("files", [{"a": "b"}, [{"name": "a", "content": "b"}]])
+def test_a_tool_call_has_its_files_in_either_form(sandbox, files):
+    result = sandbox.call_tool("open('a').read()", files=files)
+    assert (result["isError"], result["structuredContent"]["value"]) == (False, "'b'")
+
+
+def test_strict_providers_accept_the_schema(sandbox):
+    assert "as an MCP tool" not in sandbox.deploy_output
+    (tool,) = sandbox.ask_mcp("tools/list")["tools"]
+    assert tool["inputSchema"]["properties"]["files"]["items"]["required"] == ["name", "content"]
+
+
+@pytest.mark.parametrize("code", ["print(1); 1 / 0", "print(1)\nwhile True: pass"])
+def test_an_exception_or_a_timeout_is_a_tool_error_with_the_output(sandbox, code):
+    result = sandbox.call_tool(code)
+    assert (result["isError"], result["structuredContent"]["output"]) == (True, "1\n")
+
+
 def test_the_body_of_a_request_may_be_the_code(home: Home, run):
     _, text = home.ask("/function/sandbox", "print(1)", "text/plain")
     assert json.loads(text) == {"output": "1\n"}
@@ -153,6 +201,7 @@ def test_the_body_of_a_request_may_be_the_code(home: Home, run):
         ({"code": "1", "sesion": "new"}, "`sesion`"),
         ({"code": "1", "session": 1}, "`session`"),
         ({"code": "1", "files": {"a": 1}}, "`files`"),
+        ({"code": "1", "files": [{"name": "a"}]}, "`files`"),
     ],
 )
 def test_a_wrong_argument_is_the_callers_error(home: Home, run, arguments, named):

@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import re
+import struct
 import subprocess
 import sys
 from collections import Counter
@@ -42,6 +43,15 @@ PLOTS = {
     "plt.plot([1]); raise SystemExit": ["plot1.png"],
     "import os; os.mkdir('a'); os.chdir('a'); plt.plot([1])": ["plot1.png"],
     "plt.plot([1]); plt.savefig('chart.png'); plt.close()": ["chart.png"],
+    "plt.plot([1]); plt.savefig('chart.png')": ["chart.png"],
+    "plt.plot([1]); plt.savefig('chart', bbox_inches='tight'); plt.show()": ["chart.png"],
+    "plt.plot([1]); plt.savefig('chart.png'); plt.title('a')": ["chart.png", "plot1.png"],
+    "import io; plt.plot([1]); plt.savefig(io.BytesIO())": ["plot1.png"],
+    "f = plt.Figure(); f.subplots().plot([1]); f": ["plot1.png"],
+    "f, ax = plt.subplots(); plt.show(); f": ["plot1.png"],
+    "f, ax = plt.subplots(); display(f)": ["plot1.png"],
+    "from PIL import Image; Image.new('RGB', (9, 9))": ["image1.png"],
+    "import pandas; pandas.Series([1, 2, 4]).plot.kde()": ["plot1.png"],
 }
 
 
@@ -57,12 +67,13 @@ class Chat:
     def call(self, code: str, session: str) -> dict:
         print(json.dumps({"code": code, "session": session}), file=self._client.stdin, flush=True)
         result = json.loads(self._client.stdout.readline())
-        assert not result["isError"], result
         texts = [part["text"] for part in result["content"] if part["type"] == "text"]
         self.characters_read += sum(map(len, texts))
         images = [part["data"] for part in result["content"] if part["type"] == "image"]
         self.pictures += map(base64.b64decode, images)
-        return json.loads(texts[0])
+        fields = json.loads(texts[0])
+        assert result["isError"] == ("error" in fields), result
+        return fields
 
 
 @pytest.fixture(scope="module")
@@ -169,6 +180,29 @@ def test_plots_come_back_as_pictures(sandbox, code):
     files = sandbox.run(f"import matplotlib.pyplot as plt\n{code}")["files"]
     assert [*files] == PLOTS[code]
     assert all(url.startswith("data:image/png;base64,iVBOR") for url in files.values())
+
+
+def test_a_chart_includes_long_labels_in_any_script_and_a_legend_beside_it(sandbox):
+    result = sandbox.run(
+        "import matplotlib.pyplot as plt\nplt.figure(figsize=(4, 3))\n"
+        "plt.barh(['Office furniture and lighting 销售 うりあげ 매출'], [3], label='revenue')\n"
+        "plt.legend(loc='upper left', bbox_to_anchor=(1.05, 1)); plt.show()"
+    )
+    assert result["output"] == ""  # a missing glyph gives a warning
+    png = base64.b64decode(result["files"]["plot1.png"].partition(",")[2])
+    width, height = struct.unpack(">II", png[16:24])
+    assert width > 2 * height
+
+
+def test_a_wide_table_shows_all_its_columns(sandbox):
+    result = sandbox.run(
+        "import pandas\n"
+        "table = pandas.DataFrame({f'long_column_{n}': [1, 2, 4] for n in range(20)})\n"
+        "print(table.to_markdown()); display(table)\n"
+        "float(table.long_column_0.corr(table.long_column_1, method='spearman'))"
+    )
+    assert result["output"].splitlines()[-4].split() == [f"long_column_{n}" for n in range(20)]
+    assert float(result["value"]) == pytest.approx(1)
 
 
 def test_a_plot_doesnt_replace_one_of_an_earlier_run(sandbox):

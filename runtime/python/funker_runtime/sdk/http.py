@@ -63,6 +63,8 @@ class Request:
         self.body = body
         #: The name of the key that made the call, as the router verified it. Empty without a key.
         self.caller: str = call.get("caller", "")
+        #: Whether the call is an MCP tool call, so that a model reads the result.
+        self.is_tool_call: bool = call.get("is_tool", False)
 
     def __repr__(self) -> str:
         return f"<Request {self.method} {self.path}>"
