@@ -1,4 +1,4 @@
-"""The requests to `funker.page` and `funker.sign-in`. Pure.
+"""The requests to `funker.page`, `funker.sign-in` and `funker.signatures`. Pure.
 
 The result types list only the fields that Python code reads. The dashboard reads more.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, NotRequired, TypedDict
 
 from funker.client.builtin_request import BuiltinRequest
-from funker.protocol.key_permissions import DASHBOARD_FUNCTION, SIGN_IN
+from funker.protocol.key_permissions import DASHBOARD_FUNCTION, SIGN_IN, SIGNATURES
 
 
 class Invitation(TypedDict):
@@ -25,6 +25,19 @@ class ToolEntry(TypedDict):
     #: The value of the function's signature label.
     label: str
     is_idempotent: bool
+
+
+class SignatureEntry(TypedDict):
+    name: str
+    #: The value of the function's signature label.
+    label: str
+    is_public: bool
+
+
+class SignatureList(TypedDict):
+    functions: list[SignatureEntry]
+    #: Whether the caller may call `funker.fleet`.
+    is_admin: bool
 
 
 class FunctionSummary(TypedDict):
@@ -116,6 +129,10 @@ def call(id: str) -> BuiltinRequest[CallDetails]:
 
 def tools(*, bypass_cache: bool) -> BuiltinRequest[list[ToolEntry]]:
     return BuiltinRequest(DASHBOARD_FUNCTION, "tools", new=bypass_cache)
+
+
+def signatures() -> BuiltinRequest[SignatureList]:
+    return BuiltinRequest(SIGNATURES, "ls")
 
 
 def invite(token: str, *, lifetime_s: float | None = None) -> BuiltinRequest[Invitation]:

@@ -26,11 +26,11 @@ from funker.gateway.api import (
     dashboard_files,
     events,
     metrics,
-    openapi,
     openfaas,
 )
 from funker.gateway.api.dashboard_cache import DashboardCache
 from funker.gateway.api.mcp import Mcp
+from funker.gateway.api.openapi import endpoint as openapi
 from funker.gateway.api.sign_in import handle_sign_in
 from funker.gateway.http.cycle import RequestCycle, run_asgi
 from funker.gateway.http.parser import Head
@@ -143,9 +143,9 @@ class App:
         self._dashboard_cache = DashboardCache()
         self._endpoints = Starlette(routes=ROUTES, exception_handlers={HTTPException: _no_route})
         self._endpoints.state.router = router
+        self._endpoints.state.clients = clients
         self._endpoints.state.functions = refresher
         self._mcp = Mcp(router, self._cache, timeout_s)
-        self._endpoints.state.tools = self._mcp.tools
 
     async def __call__(self, cycle: RequestCycle) -> None:
         head = cycle.head

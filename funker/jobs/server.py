@@ -42,6 +42,7 @@ from funker.jobs.dashboard.baselines import Baselines
 from funker.jobs.dashboard.context import DashboardContext
 from funker.jobs.dashboard.overview import Overview
 from funker.jobs.dashboard.sign_in import handle_sign_in
+from funker.jobs.dashboard.signatures import handle_signatures
 from funker.jobs.history.collector import CallHistory
 from funker.jobs.history.records import CallHistoryStore
 from funker.jobs.history.replica_store import ReplicaStore
@@ -61,7 +62,14 @@ from funker.jobs.watchdog import StoreErrors, Watchdog
 from funker.protocol import pause
 from funker.protocol.errors import FunkerError, QueueFull
 from funker.protocol.key_files import ROUTER_FILE, ROUTER_NAME, ROUTER_PORT, router_keys
-from funker.protocol.key_permissions import ASYNC, CALLBACK, DASHBOARD_FUNCTION, JOBS, SIGN_IN
+from funker.protocol.key_permissions import (
+    ASYNC,
+    CALLBACK,
+    DASHBOARD_FUNCTION,
+    JOBS,
+    SIGN_IN,
+    SIGNATURES,
+)
 from funker.service.builtin_function import BuiltinFunction, BuiltinServer
 from funker.service.ticket_server import TicketServer
 from funker.util import open_files, process_log
@@ -150,6 +158,7 @@ async def serve(environ: Mapping[str, str]) -> None:
             limit,
         ),
         BuiltinFunction(SIGN_IN, partial(handle_sign_in, dashboard), DASHBOARD_SLOTS, limit),
+        BuiltinFunction(SIGNATURES, partial(handle_signatures, dashboard), DASHBOARD_SLOTS, limit),
     ]
     server = BuiltinServer(functions, router=address, keys=keys)
     log.info("started")

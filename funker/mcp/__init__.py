@@ -2,6 +2,8 @@
 
 messages            parses and builds JSON-RPC messages
 tool_schema         describes a function as a tool
+tool_output         describes a typed result, and builds its structured content
+subschemas          visits the schemas within a JSON schema
 docstrings          splits a docstring into the descriptions of a tool and of its parameters
 portable_schema     rewrites a JSON schema in the subset that LLM providers accept
 normalization       applies defaults for `null`, and converts whole numbers to integers

@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from funker.mcp.images import image_of
+from funker.mcp.tool_output import ToolOutput
 from funker.protocol.arguments import parse_json
 from funker.protocol.messages import BYTES, JSON, Result, media_type
 
@@ -46,7 +47,10 @@ _TEXT_TYPE = re.compile(r"text/.*|.*[/+](?:json|xml|yaml)")
 
 
 def result_content(
-    result: Result, *, max_attached_bytes: int = MAX_ATTACHED_BYTES
+    result: Result,
+    *,
+    output: ToolOutput | None = None,
+    max_attached_bytes: int = MAX_ATTACHED_BYTES,
 ) -> dict[str, Any]:
     """Return the `content` of a tool result, and its `structuredContent` if it has any."""
     body = result.body or b""
@@ -60,18 +64,20 @@ def result_content(
         name = re.search(r'filename="?([^";]+)', headers.get("content-disposition", ""))
         placeholder = attachments.add(body, mime_type, name[1] if name else "")
         return {"content": attachments.content or [text_content(placeholder)]}
-    if mime_type.endswith("json"):
+    if mime_type.endswith("json") and not (output and output.is_text):
         text = unescape_json(text)
     shown = DATA_URL.sub(attachments.extract, text)
     content: dict[str, Any] = {"content": [text_content(shown), *attachments.content]}
     # Some clients show the model only the structured content, and older ones require an object.
     is_complete = shown == text and len(text) <= MAX_STRUCTURED_LENGTH
-    if mime_type == JSON and text[:1] == "{" and is_complete:
+    if output or (mime_type == JSON and text[:1] == "{" and is_complete):
         # Clients can't parse a response with NaN or an unpaired surrogate.
         with contextlib.suppress(ValueError, RecursionError):
-            structured = parse_json(text)
+            is_json = mime_type.endswith("json")
+            structured = output.structured(shown, is_json=is_json) if output else parse_json(text)
             json.dumps(structured, ensure_ascii=False).encode()
-            content["structuredContent"] = structured
+            if not output or len(json.dumps(structured)) <= attachments.room:
+                content["structuredContent"] = structured
     return content
 
 
@@ -123,6 +129,11 @@ class _Attachments:
         self._text_bytes = 0
         self._pictures = 0
 
+    @property
+    def room(self) -> int:
+        """How many more bytes fit into the result."""
+        return self._max_bytes - self._bytes
+
     def extract(self, url: re.Match[str]) -> str:
         """Attach a data URL's content and return its placeholder, or return a mention unchanged."""
         before = url.string[max(0, url.start() - _MAX_KEY_LENGTH) : url.start()]
@@ -153,7 +164,7 @@ class _Attachments:
         elif _is_raster_type(mime_type):  # clients would pass the damaged image to the model
             mime_type = BYTES
         summary = f"{mime_type}, {len(data)} bytes"
-        if self._bytes + len(data) > self._max_bytes or len(self.content) >= MAX_ATTACHMENTS:
+        if len(data) > self.room or len(self.content) >= MAX_ATTACHMENTS:
             return (
                 f"(left out: {summary}. A result has room for {MAX_ATTACHMENTS} files and "
                 f"{self._max_bytes} bytes. Ask for less, or for a link)"

@@ -15,6 +15,7 @@ from funker.mcp.result_content import (
     text_content,
     unescape_json,
 )
+from funker.mcp.tool_output import ToolOutput
 from funker.mcp.tool_schema import is_file
 from funker.protocol.messages import BYTES, JSON, TEXT, Error, Part, Result
 from funker.spec.signature import Signature
@@ -26,6 +27,10 @@ _PARSED_TYPES = ("json", "x-www-form-urlencoded", "multipart/form-data")
 CORRECT_ARGUMENTS_ADVICE = "Nothing was done. Correct the arguments."
 _RETRY_SAFE_ADVICE = "Nothing was done. Try again in a moment."
 _RETRY_UNSAFE_ADVICE = "The function may have run. Try again only if it is safe to run twice."
+_NOT_STRUCTURED = (
+    "The function has succeeded, but its result is too large for structured content, or doesn't "
+    "match the tool's output schema. Don't repeat a call that changes something. The result:"
+)
 #: Advice for the model, by error code.
 _ADVICE = {
     "bad_request": CORRECT_ARGUMENTS_ADVICE,
@@ -80,7 +85,10 @@ def failure(*lines: str) -> dict[str, Any]:
 
 
 def tool_result(
-    outcome: Result | Error, *, max_attached_bytes: int = MAX_ATTACHED_BYTES
+    outcome: Result | Error,
+    *,
+    output: ToolOutput | None = None,
+    max_attached_bytes: int = MAX_ATTACHED_BYTES,
 ) -> dict[str, Any]:
     if isinstance(outcome, Error):
         if outcome.status:  # the handler has run, and its message is meant for the caller
@@ -91,10 +99,15 @@ def tool_result(
             outcome.code, _RETRY_SAFE_ADVICE if outcome.retry_safe else _RETRY_UNSAFE_ADVICE
         )
         return failure(outcome.message, advice)
-    return {
-        **result_content(outcome, max_attached_bytes=max_attached_bytes),
-        "isError": bool(outcome.http and outcome.http["status"] >= 400),
-    }
+    if outcome.http and outcome.http["status"] >= 400:
+        content = result_content(outcome, max_attached_bytes=max_attached_bytes)
+        if output:  # some clients check even an error against the schema
+            content.pop("structuredContent", None)
+        return {**content, "isError": True}
+    content = result_content(outcome, output=output, max_attached_bytes=max_attached_bytes)
+    if output and "structuredContent" not in content:  # clients would discard the whole result
+        return {"content": [text_content(_NOT_STRUCTURED), *content["content"]], "isError": True}
+    return {**content, "isError": False}
 
 
 def is_cancelled_by_client(outcome: Result | Error) -> bool:

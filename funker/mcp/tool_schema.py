@@ -12,6 +12,7 @@ from typing import Any
 
 from funker.mcp import docstrings
 from funker.mcp.portable_schema import PortableSchema, portable_schema, resolve
+from funker.mcp.tool_output import tool_output
 from funker.spec.signature import BODY_ANNOTATIONS, Parameter, Signature
 from funker.spec.signature_schema import Schema, of_annotation, of_value
 
@@ -31,10 +32,12 @@ def tool_name(function: str) -> str:
 def tool_definition(function: str, signature: Signature, *, is_idempotent: bool) -> dict[str, Any]:
     """Return a function's entry in the result of `tools/list`."""
     hints = {"readOnlyHint": signature.tool == "reads", "idempotentHint": is_idempotent}
+    output = tool_output(signature)
     return {
         "name": tool_name(function),
         "description": docstrings.description(signature.doc) or f"Call the function {function}.",
         "inputSchema": _input_schema(signature).schema,
+        **({"outputSchema": output.schema} if output else {}),
         "annotations": {name: True for name, applies in hints.items() if applies},
     }
 

@@ -31,12 +31,14 @@ ASYNC = f"{RESERVED_PREFIX}async"
 DASHBOARD_FUNCTION = f"{RESERVED_PREFIX}page"
 #: Exchanges a single-use sign-in code for a key's token. Needs no grant.
 SIGN_IN = f"{RESERVED_PREFIX}sign-in"
+#: Lists the functions that an HTTP client may call, for `/openapi.json`. Needs no grant.
+SIGNATURES = f"{RESERVED_PREFIX}signatures"
 #: Delivers job results to webhook URLs. Only the job service may call it.
 CALLBACK = f"{RESERVED_PREFIX}callback"
 #: Not a function, only a grant: may read the routes of adopted services, with their middlewares.
 TRAEFIK = f"{RESERVED_PREFIX}traefik"
 #: The built-in functions that the job service provides.
-JOB_SERVICE_FUNCTIONS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, CALLBACK)
+JOB_SERVICE_FUNCTIONS = (JOBS, ASYNC, DASHBOARD_FUNCTION, SIGN_IN, SIGNATURES, CALLBACK)
 #: The owner of jobs that were submitted over HTTP without a token.
 ANONYMOUS_OWNER = f"{RESERVED_PREFIX}anybody"
 #: The default call grants of a function, which also apply to its jobs.

@@ -283,6 +283,39 @@ def test_a_typed_handler_gets_its_defaults_and_reports_its_errors(local_home, cl
     assert error.endswith("Nothing was done. Correct the arguments.")
 
 
+def test_the_official_client_gets_typed_results_and_errors_of_the_caller(local_home, client):
+    code = """
+        import funker
+        from pydantic import BaseModel
+
+        class Account(BaseModel):
+            name: str
+
+        @funker.typed(result=True)
+        def handle(name: str, count: int = 1) -> list[Account]:
+            if name != "ada":
+                raise funker.CallerError("no such account", status=404)
+            return [{"name": name, "password_hash": "secret"}] * count
+    """
+    local_home.funker.ok("deploy", local_home.write(code, "users"), "--isolation=process")
+    told = local_home.funker.ok("mcp", "users", "--json").json
+    seen = use(
+        client,
+        "http",
+        told,
+        one=("users", {"name": "ada"}),
+        many=("users", {"name": "ada", "count": 10_000}),
+        missing=("users", {"name": "bob"}),
+    )
+    (tool,) = seen["list"]["tools"]
+    assert [*tool["outputSchema"]["$defs"]["Account"]["properties"]] == ["name"]
+    assert seen["one"]["structuredContent"] == {"result": [{"name": "ada"}]}
+    assert len(seen["many"]["structuredContent"]["result"]) == 10_000
+    assert "secret" not in json.dumps(seen)
+    assert seen["missing"]["isError"]
+    assert seen["missing"]["content"] == [{"type": "text", "text": "no such account"}]
+
+
 def post(told: dict, body: object, **headers: str) -> tuple[int, str]:
     connection = http.client.HTTPConnection(told["url"].split("/")[2], timeout=60)
     sent = {name.replace("_", "-"): value for name, value in headers.items()}

@@ -1,4 +1,4 @@
-"""`@funker.typed` accepts, converts and refuses the same arguments as FastMCP."""
+"""`@funker.typed` accepts and refuses the same arguments as FastMCP, and gives the same results."""
 
 import importlib
 import json
@@ -7,10 +7,16 @@ import subprocess
 import sys
 from pathlib import Path
 
+import jsonschema_rs
 import pytest
 
 import funker
 import funker.testing
+from funker.mcp.tool_calls import tool_result
+from funker.mcp.tool_output import tool_output
+from funker.protocol.messages import JSON, TEXT, Result
+from funker.spec.signature import Signature
+from funker_runtime.sdk.validation.result_type import ResultType
 from funker_runtime.sdk.validation.typed_parameters import TypedParameters
 
 TOOLS = Path(__file__).parent / "typed_tools"
@@ -20,6 +26,17 @@ DIFFERENCES = [
     ("optional_bytes", {"data": "data:text/plain;base64,aGk="}),
     ("dataclass", {"city": "Oslo"}),
 ]
+ALIAS_IN_RESULT = ("alias_and_validator", {"mail": {"from": "Ada@example.com"}})
+#: The handlers for which FastMCP has no `outputSchema`, and whether Funker has one.
+WITHOUT_SCHEMA = {
+    "model": {},
+    "value": {
+        "unannotated": False,
+        "anything": False,
+        "bare_collections": True,
+        "optional_bytes": False,
+    },
+}
 
 
 @pytest.fixture(scope="module")
@@ -37,6 +54,7 @@ def cases(monkeypatch):
     monkeypatch.syspath_prepend(TOOLS)
     yield importlib.import_module("tools").CASES
     del sys.modules["tools"], sys.modules["shop_models"]
+    sys.modules.pop("with_results", None)
 
 
 def result_of(handler, arguments):
@@ -52,7 +70,7 @@ def test_thirty_handlers_get_the_same_values_and_refuse_the_same_arguments(fastm
     accepted = refused = 0
     for handler, tried in cases.items():
         name = handler.__name__
-        for arguments, expected in zip(tried, fastmcp[name]["results"], strict=True):
+        for arguments, expected in zip(tried, fastmcp["repr"][name]["results"], strict=True):
             result = result_of(handler, arguments)
             accepted += result is not None
             refused += result is None
@@ -64,6 +82,50 @@ def test_thirty_handlers_get_the_same_values_and_refuse_the_same_arguments(fastm
 
 def test_the_schemas_have_the_same_parameters(fastmcp, cases):
     for handler in cases:
-        ours, theirs = TypedParameters(handler).schema, fastmcp[handler.__name__]["schema"]
+        ours, theirs = TypedParameters(handler).schema, fastmcp["repr"][handler.__name__]["schema"]
         assert [*ours["properties"]] == [*theirs["properties"]], handler
         assert ours.get("required", []) == theirs.get("required", []), handler
+
+
+def structured_result_of(handler, arguments, output):
+    """Return the structured content that `/mcp` makes of a result, or None for an error."""
+    with funker.testing.functions(tool=funker.typed(handler, result=True)):
+        try:
+            value = funker.function("tool")(arguments)
+        except funker.BadRequest:
+            return None
+    content_type, body = (TEXT, value) if output.is_text else (JSON, json.dumps(value))
+    result = Result(id="1", content_type=content_type, body=body.encode())
+    return tool_result(result, output=output)["structuredContent"]
+
+
+@pytest.mark.parametrize("variant", ["model", "value"])
+def test_thirty_handlers_give_the_same_structured_results(fastmcp, cases, variant):
+    with_result = importlib.import_module("with_results").VARIANTS[variant]
+    without_schema = {}
+    different = []
+    compared = 0
+    for plain, tried in cases.items():
+        handler = with_result(plain)
+        name = handler.__name__
+        theirs = fastmcp[variant][name]
+        declared = ResultType(handler)
+        output = tool_output(Signature(result_kind=declared.kind, result_schema=declared.schema))
+        if theirs["output_schema"] is None:
+            without_schema[name] = output is not None
+            continue
+        assert [*output.schema.get("properties", ())] == [
+            *theirs["output_schema"].get("properties", ())
+        ], name
+        for arguments, expected in zip(tried, theirs["structured"], strict=True):
+            structured = structured_result_of(handler, arguments, output)
+            if structured != expected:
+                different.append((name, arguments))
+            if structured is not None:
+                compared += 1
+                jsonschema_rs.validate(output.schema, structured, validate_formats=True)
+                assert "password_hash" not in structured
+    assert without_schema == WITHOUT_SCHEMA[variant]
+    documented = [*DIFFERENCES, ALIAS_IN_RESULT]
+    assert different == [case for case in documented if case[0] not in without_schema]
+    assert compared > 100

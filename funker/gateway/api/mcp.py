@@ -124,7 +124,7 @@ class Mcp:
         self._router = router
         self._cache = cache
         self._timeout_s = timeout_s
-        self.tools = ToolCache(router)
+        self._tools = ToolCache(router)
 
     async def __call__(self, cycle: RequestCycle) -> None:
         """Handle one JSON-RPC message, or a batch."""
@@ -180,7 +180,7 @@ class Mcp:
     async def _result(self, message: Message, exchange: _Exchange) -> dict[str, Any] | None:
         """Return the result of a request, or None if the client has cancelled it."""
         credential = exchange.credential
-        tools = await self.tools.get(credential, bypass_cache=message.method == "tools/list")
+        tools = await self._tools.get(credential, bypass_cache=message.method == "tools/list")
         if message.method == "tools/list":
             messages.check_cursor(message)
             return {"tools": [tool.definition for tool in tools.values()], **messages.CACHE_HINTS}
@@ -191,7 +191,7 @@ class Mcp:
         arguments, errors = _checked_arguments(message, tool) if tool else ({}, [])
         if tool is None or errors:
             # The cached tool may predate a deploy.
-            tool = (await self.tools.get(credential, bypass_cache=True)).get(name)
+            tool = (await self._tools.get(credential, bypass_cache=True)).get(name)
             if tool is None:
                 raise Refused(messages.INVALID_PARAMS, f"Unknown tool: {name}")
             arguments, errors = _checked_arguments(message, tool)
@@ -211,14 +211,15 @@ class Mcp:
             traceparent=message.traceparent
             or exchange.headers.get(b"traceparent", b"").decode("latin-1"),
         )
-        return await _ToolCall(message, exchange).result(self._router, call)
+        return await _ToolCall(message, exchange, tool).result(self._router, call)
 
 
 class _ToolCall:
     """A running tool call, which reports its progress to the client."""
 
-    def __init__(self, message: Message, exchange: _Exchange) -> None:
+    def __init__(self, message: Message, exchange: _Exchange, tool: Tool) -> None:
         self._exchange = exchange
+        self._tool = tool
         token = message.meta.get("progressToken")
         self._progress = None if token is None else Progress(token, time.monotonic())
 
@@ -238,7 +239,10 @@ class _ToolCall:
         if isinstance(outcome, Error):  # the tool list may have been cached for a removed key
             outcome = await ErrorFilter(router).for_token(outcome, call.function, call.credential)
         convert = functools.partial(
-            tool_calls.tool_result, outcome, max_attached_bytes=self._exchange.max_attached_bytes
+            tool_calls.tool_result,
+            outcome,
+            output=self._tool.output,
+            max_attached_bytes=self._exchange.max_attached_bytes,
         )
         is_large = (
             isinstance(outcome, Result) and len(outcome.body or b"") > _MAX_INLINE_RESULT_BYTES

@@ -9,6 +9,7 @@ from funker.admin import dashboard_api
 from funker.client.transport.event_loop import LoopTransport
 from funker.gateway.api.builtin_calls import CALL_TIMEOUT_S
 from funker.mcp import tool_schema
+from funker.mcp.tool_output import ToolOutput, tool_output
 from funker.protocol.errors import CallError, Unauthorized
 from funker.spec import signature as parameters
 from funker.spec.signature_schema import Schema
@@ -28,6 +29,7 @@ class Tool(NamedTuple):
     definition: dict[str, Any]
     #: The exact schema of the arguments. The definition has a simplified one.
     schema: Schema
+    output: ToolOutput | None
 
 
 class ToolCache:
@@ -64,4 +66,5 @@ class ToolCache:
 def _tool(name: str, label: str, is_idempotent: bool, **_: object) -> Tool:
     signature = parameters.read({parameters.LABEL: label})
     definition = tool_schema.tool_definition(name, signature, is_idempotent=is_idempotent)
-    return Tool(name, signature, definition, tool_schema.arguments_schema(signature))
+    schema = tool_schema.arguments_schema(signature)
+    return Tool(name, signature, definition, schema, tool_output(signature))

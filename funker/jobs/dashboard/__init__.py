@@ -7,6 +7,7 @@ replica_list        lists a function's replicas (pure)
 call_requests       requests that list and describe calls
 job_requests        the request that counts failed jobs
 tool_requests       the request that lists functions as MCP tools
+signatures          the handler of `funker.signatures`, which lists functions for `/openapi.json`
 sign_in             invitations, and the handler of `funker.sign-in`
 sign_in_codes       storage of single-use sign-in codes
 overview            the cached status of all functions: metrics and conditions

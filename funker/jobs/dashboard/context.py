@@ -8,6 +8,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
+from funker.admin import fleet_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.transport.event_loop import LoopTransport
 from funker.jobs.dashboard.overview import Overview
@@ -16,6 +17,7 @@ from funker.jobs.history.rollup_store import RollupStore
 from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import (
     CallError,
+    RouterUnavailable,
 )
 from funker.protocol.key_permissions import covers
 from funker.protocol.messages import Result
@@ -52,10 +54,20 @@ class DashboardContext:
         self.ticket_outcomes = ticket_outcomes
         #: Encoded function lists of the latest snapshot, by snapshot time, grants and use of gzip.
         self.function_lists: dict[tuple[float, tuple[str, ...], bool], Result] = {}
-        #: The last list of functions for tools, which is used while the reconciler is unavailable.
-        self.last_functions: Sequence[Mapping[str, Any]] | None = None
+        #: The last result of `functions`, which is used while the reconciler is unavailable.
+        self._last_functions: Sequence[Mapping[str, Any]] | None = None
         #: Results of `funker.fleet` with their fetch times, by operation, function and version.
         self._fleet_cache: dict[tuple[str, str, int | None], tuple[float, Any]] = {}
+
+    async def functions(self, *, bypass_cache: bool) -> Sequence[Mapping[str, Any]]:
+        """Return all functions with their labels. Raises `RouterUnavailable`."""
+        if (listed := await self.fleet(fleet_api.ls(), bypass_cache=bypass_cache)) is not None:
+            self._last_functions = listed
+        if self._last_functions is None:
+            raise RouterUnavailable(
+                "the reconciler is not responding", hint="`funker up` starts it."
+            )
+        return self._last_functions
 
     async def fleet(
         self, request: BuiltinRequest[T], *, version: int | None = 0, bypass_cache: bool = False

@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from funker.admin import fleet_api
 from funker.jobs.dashboard.context import DashboardContext, DashboardRequest, Viewer
-from funker.protocol.errors import (
-    RouterUnavailable,
-)
 from funker.spec.canary import LABEL as CANARY
 from funker.spec.labels import read_policies
 from funker.spec.signature import LABEL as PARAMETERS
@@ -20,12 +16,7 @@ class Tools(DashboardRequest):
     new: bool = False
 
     async def handle(self, context: DashboardContext, viewer: Viewer) -> object:
-        if (listed := await context.fleet(fleet_api.ls(), bypass_cache=self.new)) is not None:
-            context.last_functions = listed
-        if (functions := context.last_functions) is None:
-            raise RouterUnavailable(
-                "the reconciler is not responding", hint="`funker up` starts it."
-            )
+        functions = await context.functions(bypass_cache=self.new)
         return [
             {
                 "name": function["name"],

@@ -17,7 +17,8 @@ from pydantic import BaseModel
 
 from funker.deploy.keys import create_key
 from funker.gateway import app
-from funker.gateway.api import openapi, openfaas
+from funker.gateway.api import openfaas
+from funker.gateway.api.openapi.document import document
 from funker.jobs.api import jobs_function
 from funker.jobs.dashboard import dashboard_function
 from funker.protocol.key_permissions import DASHBOARD_FUNCTION, FLEET, JOBS
@@ -67,7 +68,7 @@ EVENT = {"type": "a", "id": "a", "source": "a", "datacontenttype": "text/plain",
 
 def routes() -> list[tuple[str, str]]:
     """Return the method and the path template of each route."""
-    documented = openapi.description()["paths"]
+    documented = document((), is_admin=True)["paths"]
     pairs = [(method.upper(), path) for path in documented for method in documented[path]]
     pairs += [(method, route.path) for route in app.ROUTES for method in route.methods or ()]
     pairs += [("POST", "/mcp"), *(("POST", f"/function/{name}") for name in BUILT_IN)]
@@ -126,7 +127,7 @@ def test_a_bad_path_query_or_body_is_no_server_error(
     send: Send, method: str, template: str
 ) -> None:
     path = with_parameter(template, "add")
-    operation = openapi.description()["paths"].get(template, {}).get(method.lower(), {})
+    operation = document((), is_admin=True)["paths"].get(template, {}).get(method.lower(), {})
     parameters = [item["name"] for item in operation.get("parameters", ()) if item["in"] == "query"]
     problems = {}
     for case, value in URL_VALUES.items():

@@ -9,7 +9,15 @@ from funker.client import jobs_api
 from funker.jobs.api import jobs_function
 from funker.jobs.dashboard import dashboard_function
 from funker.jobs.dashboard.sign_in import SignIn
-from funker.protocol.key_permissions import DASHBOARD_FUNCTION, DEPLOY, FLEET, JOBS, SIGN_IN
+from funker.jobs.dashboard.signatures import ListSignatures
+from funker.protocol.key_permissions import (
+    DASHBOARD_FUNCTION,
+    DEPLOY,
+    FLEET,
+    JOBS,
+    SIGN_IN,
+    SIGNATURES,
+)
 from funker.reconciler.api import fleet_function
 from funker.service.builtin_request import read_request
 
@@ -17,6 +25,7 @@ SERVERS = {
     JOBS: jobs_function.REQUESTS,
     DASHBOARD_FUNCTION: dashboard_function.REQUESTS,
     SIGN_IN: {SignIn.do: SignIn},
+    SIGNATURES: {ListSignatures.do: ListSignatures},
     FLEET: fleet_function.REQUESTS,
     **fleet_function.SCOPES,
 }

@@ -28,6 +28,7 @@ from funker.protocol.key_permissions import (
     JOBS,
     RESERVED_PREFIX,
     SIGN_IN,
+    SIGNATURES,
     Key,
     is_reserved,
 )
@@ -100,7 +101,7 @@ class Access:
         for owner, credential in self._credentials.items():
             self._tokens.setdefault(credential, self._keys[owner])
         self._tokens[PUBLIC_PATH_CREDENTIAL] = Key("", "", call=tuple(partly_public))
-        self._anonymous = Key("", "", call=(*public, ASYNC, SIGN_IN))
+        self._anonymous = Key("", "", call=(*public, ASYNC, SIGN_IN, SIGNATURES))
         self._open_functions = {*public, *partly_public}
         self._names = {ANONYMOUS_OWNER: [self._anonymous]}
         for key in keys:

@@ -1,27 +1,17 @@
-"""Describes the gateway's HTTP API as OpenAPI 3.1, at `/openapi.json`."""
+"""Describes the endpoints that exist without any function: calls by name, jobs, and OpenFaaS."""
 
 from __future__ import annotations
 
-import contextlib
 import re
 from typing import Any
 
 from pydantic import TypeAdapter
-from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
-from starlette.routing import Route
 
-from funker import __version__
-from funker.gateway.api.builtin_calls import credential
+from funker.gateway.api.openapi.components import REFERENCE
 from funker.gateway.api.openfaas import NAMESPACE, OPERATIONS, Operation
-from funker.gateway.api.tool_list import Tool, ToolCache
 from funker.gateway.response.from_outcome import STATUS
-from funker.protocol.errors import CallError
 from funker.protocol.messages import BYTES, JSON
-from funker.spec.signature import BODY_ANNOTATIONS
 
-#: The prefix of a `$ref` to a named schema.
-_SCHEMAS = "#/components/schemas/"
 #: The OpenAPI `content` of a plain text body.
 _TEXT = {"text/plain": {"schema": {"type": "string"}}}
 #: The described methods. Functions accept any method.
@@ -29,72 +19,69 @@ _METHODS = ("get", "post", "put", "patch", "delete")
 #: Example values of path parameters, by parameter name.
 _EXAMPLES = {"name": "add", "namespace": NAMESPACE}
 #: The schema of the body that `http.response.error_response` creates.
-_ERROR = {
+ERROR = {
     "type": "object",
     "properties": {name: {"type": "string"} for name in ("error", "message", "hint")},
     "required": ["error", "message", "hint"],
 }
+ERROR_CONTENT: dict[str, Any] = {JSON: {"schema": {"$ref": f"{REFERENCE}Error"}}}
+#: The schema of raw bytes. Generators for OpenAPI 3.0 read `format`, and those for 3.1 either one.
+FILE = {"type": "string", "format": "binary", "contentMediaType": BYTES}
+#: The content of bodies whose type is unknown. Generators skip a request body of `*/*`.
+ANY_REQUEST: dict[str, Any] = {JSON: {"schema": {}}, BYTES: {"schema": FILE}}
+#: Generators parse all responses as the first type, and text is the one that can't fail.
+ANY_RESPONSE: dict[str, Any] = {**_TEXT, JSON: {"schema": {}}, "*/*": {"schema": {}}}
 
 
-def description() -> dict[str, Any]:
-    """Build the OpenAPI document from the definitions that serve the API."""
-    schemas: dict[str, Any] = {"Error": _ERROR}
-    paths: dict[str, Any] = {
+def calls() -> dict[str, Any]:
+    """Return the paths that call any function by its name, at once or as a job."""
+    return {
         "/function/{name}": {method: _call_operation(method) for method in _METHODS},
         **_async_functions(),
     }
+
+
+def openfaas() -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the paths and the named schemas of the OpenFaaS API."""
+    paths: dict[str, Any] = {}
+    schemas: dict[str, Any] = {}
     for operation in OPERATIONS:
-        paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(
-            operation, schemas
-        )
-    return {
-        "openapi": "3.1.0",
-        "info": {"title": "Funker", "version": __version__},
-        "paths": paths,
-        "components": {
-            "schemas": schemas,
-            "securitySchemes": {
-                "token": {"type": "http", "scheme": "bearer"},
-                "password": {"type": "http", "scheme": "basic"},
-            },
-        },
-        "security": [{"token": []}, {"password": []}],
-    }
+        methods = paths.setdefault(operation.path, {})
+        methods[operation.method.lower()] = _operation(operation, schemas)
+    return paths, schemas
 
 
 def _call_operation(method: str) -> dict[str, Any]:
     any_content: dict[str, Any] = {"*/*": {"schema": {}}}
-    error_content = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
     operation: dict[str, Any] = {
         "summary": "Call a function",
         "parameters": [_parameter("name")],
         "responses": {
-            "default": {"description": "The function's response", "content": any_content},
+            "default": {"description": "The function's response", "content": ANY_RESPONSE},
             **{
                 str(status): {
                     "description": "The call failed",
-                    "content": error_content | any_content,
+                    "content": ERROR_CONTENT | any_content,
                 }
                 for status in sorted({401, *STATUS.values()})
             },
         },
     }
     if method not in ("get", "delete"):
-        operation["requestBody"] = {"content": any_content}
+        operation["requestBody"] = {"content": ANY_REQUEST}
     return operation
 
 
 def _async_functions() -> dict[str, Any]:
     """Describe `/async-function/`, which `funker.jobs.api.async_function` serves."""
     job = {"application/json": {"schema": {"type": "object", "required": ["id", "state"]}}}
-    error_content = {"application/json": {"schema": {"$ref": f"{_SCHEMAS}Error"}}}
     no_job = {
         "404": {
             "description": "No such job, or it belongs to another key",
-            "content": error_content,
+            "content": ERROR_CONTENT,
         }
     }
-    bad_request = {"400": {"description": "The request is invalid", "content": error_content}}
+    bad_request = {"400": {"description": "The request is invalid", "content": ERROR_CONTENT}}
     # OpenAPI allows one name per path, but POST expects a function here and GET a job's id.
     id = {**_parameter("name"), "description": "The job's id", "example": "0" * 32}
     headers = [
@@ -111,7 +98,7 @@ def _async_functions() -> dict[str, Any]:
     submit["responses"] |= bad_request | {
         "422": {
             "description": "The idempotency key was used with another body",
-            "content": error_content,
+            "content": ERROR_CONTENT,
         }
     }
     result = _call_operation("get")
@@ -141,7 +128,7 @@ def _operation(operation: Operation, schemas: dict[str, Any]) -> dict[str, Any]:
         schema = _schema(operation.response_type, schemas, mode="serialization")
         response["content"] = {"application/json": {"schema": schema}}
     elif operation.status == 200:
-        response["content"] = {"application/x-ndjson": {"schema": {"type": "string"}}}
+        response["content"] = {"application/x-ndjson": {"schema": {"type": "string"}}, **_TEXT}
     spec: dict[str, Any] = {
         "summary": (operation.handler.__doc__ or "").partition("\n")[0],
         "parameters": [
@@ -177,42 +164,6 @@ def _parameter(name: str) -> dict[str, Any]:
 
 
 def _schema(annotation: Any, schemas: dict[str, Any], *, mode: Any) -> dict[str, Any]:
-    schema = TypeAdapter(annotation).json_schema(mode=mode, ref_template=f"{_SCHEMAS}{{model}}")
+    schema = TypeAdapter(annotation).json_schema(mode=mode, ref_template=f"{REFERENCE}{{model}}")
     schemas.update(schema.pop("$defs", {}))
     return schema
-
-
-def _function_operation(tool: Tool) -> dict[str, Any]:
-    summary, _, details = tool.definition["description"].partition("\n")
-    kind = JSON
-    schema = tool.definition["inputSchema"]
-    if any(parameter.type in BODY_ANNOTATIONS for parameter in tool.signature.parameters or ()):
-        kind = BYTES if tool.signature.takes_body else "multipart/form-data"
-        if tool.signature.takes_body:
-            schema = {}
-    elif tool.signature.takes_body:
-        (schema,) = schema["properties"].values()
-    return _call_operation("post") | {
-        "operationId": tool.function,
-        "summary": summary,
-        "description": details.strip(),
-        "parameters": [],
-        "requestBody": {"content": {kind: {"schema": schema}}},
-    }
-
-
-async def openapi(http: Request) -> Response:
-    """Serve the OpenAPI document. With a valid token, it lists the functions that it may call."""
-    document = description()
-    if token_hash := credential(http):
-        tool_cache: ToolCache = http.app.state.tools
-        with contextlib.suppress(CallError):
-            tools = await tool_cache.get(token_hash, bypass_cache=True)
-            for tool in tools.values():
-                document["paths"][f"/function/{tool.function}"] = {
-                    "post": _function_operation(tool)
-                }
-    return JSONResponse(document)
-
-
-ROUTES = [Route("/openapi.json", openapi)]
