@@ -1,0 +1,58 @@
+"""The guide to serving a model works as written, with the model from Hugging Face."""
+
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+import funker
+from tests.command_line import COMMAND_TIMEOUT
+from tests.docs import pages
+
+pytestmark = pytest.mark.release
+
+GUIDE = (pages.ROOT / "docs/guides/models.md").read_text("utf-8")
+#: The guide with the blocks that the tests of the manual leave out.
+(SECTION,) = pages.sections(re.sub(r" needs=index\n", "\n", GUIDE))
+
+
+@pytest.fixture(scope="module")
+def printed(local_home, tmp_path_factory):
+    """Follows the guide, and returns what its program has printed."""
+    directory = tmp_path_factory.mktemp("reader")
+    packages = tmp_path_factory.mktemp("packages")
+    env = {**os.environ, "PYTHONPATH": str(packages), "HF_HOME": str(directory / "hub")}
+    env["PATH"] = f"{packages}/bin:{env['PATH']}"
+    *steps, program = SECTION.steps
+    for step in steps:
+        if isinstance(step, pages.Write):
+            (directory / step.path).parent.mkdir(exist_ok=True)
+            (directory / step.path).write_text(step.text)
+        elif step.command.startswith("funker "):
+            *words, source = step.command.split()[1:]
+            done = local_home.funker.ok(*words, directory / source, timeout=10 * COMMAND_TIMEOUT)
+            assert "warning" not in done.stderr
+        else:  # installs beside the environment of the tests
+            pip = f"{sys.executable} -m uv pip install --target {packages}"
+            command = ["sh", "-c", step.command.replace("pip install", pip)]
+            subprocess.run(command, cwd=directory, env=env, check=True)
+    return subprocess.check_output([sys.executable, "-c", program.code], env=env, text=True)
+
+
+def test_similar_sentences_get_similar_vectors(printed):
+    assert printed.strip() == SECTION.steps[-1].output == "True"
+
+
+def test_a_burst_gets_binary_vectors_from_no_more_replicas_than_the_maximum(local_home, printed):
+    results = [*funker.function("embed").map([{"texts": [f"Call {n}"] * 16} for n in range(64)])]
+    assert {len(result) for result in results} == {16 * 384 * 4}
+    assert len({*results}) == 64
+    calls = local_home.funker.ok("calls", "embed", "--json").json
+    assert 1 <= len({call["replica"] for call in calls}) <= 2
+
+
+def test_too_many_texts_are_refused(printed):
+    with pytest.raises(funker.BadRequest, match="at most 64"):
+        funker.call("embed", texts=["a"] * 65)
