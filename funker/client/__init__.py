@@ -8,5 +8,6 @@ builtin_request  the base class of typed requests to built-in functions
 call_encoding    encodes arguments as CALL messages, and decodes results
 call_context     the ID, trace context and job of the call that this process is handling
 caller_settings  client configuration from environment variables
+caller_warnings  issues warnings at the calling program's line
 transport        carries calls to a router, or directly to a replica
 """

@@ -9,6 +9,7 @@ from typing import Any
 
 from funker.client.call_context import parent, traceparent
 from funker.client.caller_settings import max_body
+from funker.client.caller_warnings import warn_caller
 from funker.protocol.defaults import DEFAULT_CALL_DEADLINE_S
 from funker.protocol.errors import PayloadTooLarge, ProtocolError, Unauthorized
 from funker.protocol.messages import BYTES, JSON, Call, Error, Result, media_type
@@ -109,10 +110,10 @@ def _encode_converted(value: Any) -> tuple[str, bytes]:
             "the arguments can't be sent (a model would replace its secret with asterisks): "
             "pass its fields, with the secret's get_secret_value()"
         )
-    if field := lost_field(value):
-        raise TypeError(
-            f"the arguments can't be sent ({field} has `exclude=True`, so the function would get "
-            "its default): pass the model's fields, or its model_dump() to leave that one out"
+    if field := lost_field(value):  # no error, because released programs send such models
+        warn_caller(
+            f"{field} has `exclude=True` and isn't sent, so the function may get its default. "
+            "Pass the model's fields to send it, or its model_dump() to leave it out"
         )
     return content_type, body
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from funker.client.call_encoding import NOTHING, decode_result, encode_arguments, request
 from funker.client.caller_settings import max_body, name_in_environment, own_service
+from funker.client.caller_warnings import warn_caller
 from funker.client.transport import pool
 from funker.protocol.messages import Call, Error, Result
 
@@ -304,7 +305,7 @@ class Submission(NamedTuple):
         return jobs.submitted(jobs.send_jobs_request(self._request(value, kwargs)))
 
     def _request(self, value: Any, kwargs: dict[str, Any]) -> BuiltinRequest[Submitted]:
-        from funker.client import jobs, jobs_api
+        from funker.client import jobs_api
 
         function = self.function
         call = function.request(value, kwargs)
@@ -312,5 +313,5 @@ class Submission(NamedTuple):
         options = {**self.options, **limits, "idempotent": function.idempotent or None}
         request = jobs_api.submit(call.function, call.body or b"", call.content_type, **options)
         if function.address:
-            jobs.warn_caller("address is ignored, because the router chooses a job's replica")
+            warn_caller("address is ignored, because the router chooses a job's replica")
         return request

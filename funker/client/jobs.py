@@ -10,17 +10,15 @@ Results are fetched by long polling. Short requests bypass the router if the pro
 from __future__ import annotations
 
 import contextlib
-import sys
 import time
-import warnings
 from base64 import b64decode
 from collections.abc import Callable, Generator, Mapping
-from types import FrameType
 from typing import Any, TypeVar, cast
 
 from funker.client import call_encoding, jobs_api
 from funker.client.builtin_request import BuiltinRequest
 from funker.client.caller_settings import max_body, own_service
+from funker.client.caller_warnings import warn_caller
 from funker.client.transport import pool
 from funker.protocol.errors import DeadlineExceeded, PayloadTooLarge
 from funker.protocol.key_permissions import JOBS
@@ -142,16 +140,6 @@ def submitted(reply: jobs_api.Submitted) -> Job:
     for text in reply.get("warnings", ()):
         warn_caller(text)
     return Job(reply["id"])
-
-
-def warn_caller(text: str) -> None:
-    """Issue a `UserWarning` at the first line outside this package."""
-    level = 1
-    frame: FrameType | None = sys._getframe()
-    while frame is not None and frame.f_globals.get("__name__", "").startswith("funker."):
-        frame = frame.f_back
-        level += 1
-    warnings.warn(text, stacklevel=level)
 
 
 def decode_job_result(reply: Mapping[str, Any]) -> Any:

@@ -198,12 +198,17 @@ UNSENDABLE = [
 
 @pytest.mark.parametrize(
     ("annotation", "value"),
-    [*UNSENDABLE, (list[Hidden], [Hidden(note="a")]), (Login, Login(password="a"))],
+    [*UNSENDABLE, (Login, Login(password="a"))],
     ids=repr,
 )
 def test_an_argument_that_would_change_is_refused(annotation, value):
     with pytest.raises(TypeError, match="the arguments can't be sent"):
         receive(annotation, value, "call")
+
+
+def test_an_excluded_field_with_a_value_gets_a_warning():
+    with pytest.warns(UserWarning, match="Hidden.note has `exclude=True` and isn't sent"):
+        receive(list[Hidden], [Hidden(note="a")], "call")
 
 
 @pytest.mark.parametrize(("annotation", "value"), UNSENDABLE, ids=repr)
