@@ -18,6 +18,8 @@ from funker.spec.signature import read as read_signature
 
 #: Seconds for the imports that the annotations need, which may include large libraries.
 DESCRIBE_TIMEOUT_S = 60.0
+#: A shorter value of a variable, such as `1` or `on`, is no credential, and occurs by chance.
+_MIN_HIDDEN_CHARS = 4
 
 
 def with_schemas(
@@ -29,7 +31,7 @@ def with_schemas(
     env: Mapping[str, str],
 ) -> Signature:
     """Return the signature with the schemas that can be generated, and warn about the others."""
-    report = _report(source, image, backend, env)
+    report = without_defaults_from(env, _report(source, image, backend, env))
     if "schema" not in report:  # `source_warnings` has the warning
         report_progress(f"can't generate the schema of the arguments: {report.get('error')}")
         return signature
@@ -48,6 +50,28 @@ def with_schemas(
     if reason := report.get("result_error", "it is too large" if is_dropped else ""):
         report_warning(f"{source.handler} validates its result, but publishes no schema: {reason}")
     return signature
+
+
+def without_defaults_from(env: Mapping[str, str], schema: Any) -> Any:
+    """Remove the defaults that contain the value of a variable, because a schema may be public."""
+    values = [value for value in env.values() if len(value) >= _MIN_HIDDEN_CHARS]
+
+    def is_hidden(value: Any) -> bool:
+        text = json.dumps(value)
+        return any(json.dumps(variable)[1:-1] in text for variable in values)
+
+    def cleaned(value: Any, *, has_names: bool = False) -> Any:
+        if isinstance(value, list):
+            return [*map(cleaned, value)]
+        if not isinstance(value, dict):
+            return value
+        return {
+            key: cleaned(item, has_names=not has_names and key in ("properties", "$defs"))
+            for key, item in value.items()
+            if has_names or key != "default" or not is_hidden(item)
+        }
+
+    return cleaned(schema)
 
 
 def _report(

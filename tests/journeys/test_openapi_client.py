@@ -124,6 +124,21 @@ def test_a_reader_sees_the_functions_that_it_may_call(local_home, token):
     assert "/system/functions" in fetch(local_home, admin["token"])["paths"]
 
 
+def test_a_hint_names_no_function_that_the_client_may_not_call(local_home, token):
+    def hint(name, token=""):
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        request = urllib.request.Request(f"{local_home.url}/function/{name}x", headers=headers)
+        with pytest.raises(urllib.error.HTTPError) as caught:
+            urllib.request.urlopen(request)
+        with caught.value as response:
+            return json.load(response)["hint"]
+
+    private = min(PRIVATE)
+    assert hint("scans") == "did you mean 'scans'?"
+    assert private not in hint(private)
+    assert hint(private, token) == f"did you mean {private!r}?"
+
+
 def test_the_url_of_the_server_is_that_of_a_trusted_proxy(local_home):
     headers = {"X-Forwarded-Host": "example.com", "X-Forwarded-Proto": "https"}
     request = urllib.request.Request(f"{local_home.url}/openapi.json", headers=headers)

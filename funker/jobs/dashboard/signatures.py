@@ -10,6 +10,7 @@ from funker.protocol.key_permissions import ANONYMOUS_OWNER, FLEET, covers, is_r
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request, read_request
 from funker.spec.canary import LABEL as CANARY
+from funker.spec.labels import read_http
 from funker.spec.signature import LABEL as SIGNATURE
 
 
@@ -31,11 +32,11 @@ async def handle_signatures(context: DashboardContext, call: Call) -> object:
     names = {function["name"] for function in functions}
     if not call.caller and any(not is_reserved(name) and name not in names for name in public):
         functions = await context.functions(bypass_cache=True)
-    entries = [
-        {"name": name, "label": labels[SIGNATURE], "is_public": covers(public, name)}
-        for function in functions
-        if SIGNATURE in (labels := function["labels"])
-        and CANARY not in labels
-        and covers([*public, *granted], name := function["name"])
-    ]
+    entries = []
+    for function in functions:
+        name, labels = function["name"], function["labels"]
+        # The cached labels may be those of a private version, from before a rollback.
+        is_public = covers(public, name) and bool(read_http(labels).get("public"))
+        if SIGNATURE in labels and CANARY not in labels and (is_public or covers(granted, name)):
+            entries.append({"name": name, "label": labels[SIGNATURE], "is_public": is_public})
     return {"functions": entries, "is_admin": covers(granted, FLEET)}

@@ -171,6 +171,11 @@ class Access:
         is_token = credential not in ("", PUBLIC_PATH_CREDENTIAL, PROXY_PORT_CREDENTIAL)
         return is_token and not self.has_all_tokens and not self.caller(peer, credential)
 
+    def may_know_of(self, peer: bytes, credential: str, on_behalf_of: str, function: str) -> bool:
+        """Whether a hint may name a function. One that the caller can't call stays unknown."""
+        key = self._caller(peer, credential, on_behalf_of) or self._anonymous
+        return self.is_open or key.may_call(function) or function in self._open_functions
+
     def check_call(
         self, peer: bytes, credential: str, function: str, on_behalf_of: str = ""
     ) -> Error | None:

@@ -23,7 +23,7 @@ Instead of the first three fields, a SNAPSHOT may have only changes:
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -149,7 +149,13 @@ class NameResolver:
     def __contains__(self, function: object) -> bool:
         return self._function_names is not None and function in self._function_names
 
-    def resolve(self, name: str, now: float, service: str = "") -> str | Error:
+    def resolve(
+        self,
+        name: str,
+        now: float,
+        service: str = "",
+        may_suggest: Callable[[str], bool] = lambda _: True,
+    ) -> str | Error:
         """Return the full name of the function, or an error.
 
         `service` is the caller's service, or empty if it has none.
@@ -166,12 +172,12 @@ class NameResolver:
                 hint="call it by its full name",
                 function=name,
             )
-        error = self._not_found(name)
+        error = self._not_found(name, may_suggest)
         if self.is_overdue(now):
             return error.replace(hint="; ".join(filter(None, (_OVERDUE_HINT, error.hint))))
         return error
 
-    def _not_found(self, name: str) -> Error:
+    def _not_found(self, name: str, may_suggest: Callable[[str], bool]) -> Error:
         assert self._function_names is not None
         if missing := self.environments.missing(name):
             environment, short = missing
@@ -186,7 +192,7 @@ class NameResolver:
         return Error(
             code="function_not_found",
             message=f"no function {name!r}",
-            hint=f"did you mean {suggestion!r}?" if suggestion else "",
+            hint=f"did you mean {suggestion!r}?" if suggestion and may_suggest(suggestion) else "",
             function=name,
         )
 

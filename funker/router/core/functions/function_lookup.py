@@ -11,6 +11,7 @@ dispatched.
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import partial
 
 from funker.names.canaries import function_of_canary
 from funker.protocol.errors import Unauthorized
@@ -101,7 +102,8 @@ class FunctionLookup:
         if is_served and not self._names.is_in_stack(name, service):
             function: str | Error = name
         else:
-            function = self._names.resolve(name, now, service)
+            may_suggest = partial(self._access.may_know_of, peer, credential, on_behalf_of)
+            function = self._names.resolve(name, now, service, may_suggest)
         if isinstance(function, Error):
             return function
         refusal = self._access.check_call(peer, credential, function, on_behalf_of)
