@@ -7,14 +7,20 @@ Each value gets the form from which a `funker.typed` handler restores it. Types 
 from __future__ import annotations
 
 import binascii
+import contextlib
 import math
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from funker.util import fast_json
 
 _JSON_SCALARS = (str, int, float, bool, type(None))
+#: Why a value that pydantic's JSON mode refuses can't be sent in its Python mode either.
+BINARY_BESIDE_SERIALIZER = (
+    "a serializer for JSON fails, or can't run because a `bytes` field isn't UTF-8. Declare binary "
+    "fields as `Base64Bytes`"
+)
 
 
 class AsJson:
@@ -64,29 +70,59 @@ def has_secret(value: Any) -> bool:
     return isinstance(items, list | tuple | set | frozenset) and any(map(has_secret, items))
 
 
-def dumped(dump: Callable[..., Any], *, keeps_nan: bool = False) -> Any:
-    """Return what a pydantic serializer, `dump(mode=…)`, makes of its value.
+def with_exact_values(fields: Any, dump: Callable[[], Any], *, keeps_nan: bool = False) -> Any:
+    """Undo the losses of pydantic's JSON mode in `fields`. `dump` serializes in the Python mode.
 
-    The JSON mode has `bytes` as text. The other mode, whose `bytes` become data URLs, is used if
-    they aren't UTF-8, or if their text would be taken for a data URL. With `keeps_nan`, it is also
-    used for a NaN or an infinity of the type `Any`, which the JSON mode turns into null.
+    `bytes` whose text would be taken for a data URL are restored, and with `keeps_nan`, so is a NaN
+    or an infinity of the type `Any`, which has become null. Nothing else is taken from the Python
+    mode, because it skips the serializers that are for JSON only, which may mask a field.
     """
-    try:
-        fields = dump(mode="json")
-    except ValueError:
-        return dump(mode="python")
 
     def may_have_changed(value: Any) -> bool:
         return value.startswith("data:") if type(value) is str else keeps_nan and value is None
 
-    def changes(value: Any) -> bool:
-        if isinstance(value, float):
-            return keeps_nan and not math.isfinite(value)
-        return isinstance(value, bytes) and value.startswith(b"data:")
+    def restored(value: Any, original: Any) -> Any:
+        if isinstance(value, dict) and isinstance(original, dict):
+            return {key: restored(item, original.get(key)) for key, item in value.items()}
+        if isinstance(value, list) and isinstance(original, list | tuple):
+            return [*map(restored, value, original)] if len(value) == len(original) else value
+        if not may_have_changed(value):
+            return value
+        if value is None:
+            return original if isinstance(original, float) and not math.isfinite(original) else None
+        return original if isinstance(original, bytes) and original == value.encode() else value
 
-    if _contains(fields, may_have_changed) and _contains(original := dump(mode="python"), changes):
-        return original
+    return restored(fields, dump()) if _contains(fields, may_have_changed) else fields
+
+
+def with_text_for_bytes(fields: Any) -> Any:
+    """Convert the `bytes` of pydantic's Python mode as its JSON mode does, where that is exact."""
+    if isinstance(fields, dict):
+        return {key: with_text_for_bytes(item) for key, item in fields.items()}
+    if isinstance(fields, list | tuple):
+        return [*map(with_text_for_bytes, fields)]
+    if isinstance(fields, bytes) and not fields.startswith(b"data:"):
+        with contextlib.suppress(UnicodeDecodeError):
+            return fields.decode()
     return fields
+
+
+def own_serializers(core_schema: Any) -> Iterator[Mapping[str, Any]]:
+    """Yield the schemas of a type's serializer functions, except those of pydantic itself."""
+    if isinstance(core_schema, dict):
+        serializer = core_schema.get("serialization")
+        function = serializer.get("function") if isinstance(serializer, dict) else None
+        if callable(function) and not str(getattr(function, "__module__", "")).startswith(
+            "pydantic"
+        ):
+            yield core_schema["serialization"]
+        core_schema = [*core_schema.values()]
+    for item in core_schema if isinstance(core_schema, list | tuple) else ():
+        yield from own_serializers(item)
+
+
+def is_json_only(serializer: Mapping[str, Any]) -> bool:
+    return "json" in serializer.get("when_used", "")
 
 
 def _contains(value: Any, matches: Callable[[Any], bool]) -> bool:
@@ -144,7 +180,13 @@ def _sorted_items(items: Any) -> list[Any]:
 def _model_fields(model: Any) -> Any:
     if not hasattr(model, "model_dump"):  # pydantic 1
         return model.dict(by_alias=True)
-    return dumped(lambda mode: model.model_dump(mode=mode, by_alias=True))
+    try:
+        fields = model.model_dump(mode="json", by_alias=True)
+    except ValueError:  # the JSON mode refuses `bytes` that aren't UTF-8
+        if any(map(is_json_only, own_serializers(model.__pydantic_core_schema__))):
+            raise ValueError(f"{type(model).__name__}: {BINARY_BESIDE_SERIALIZER}") from None
+        return model.model_dump(by_alias=True)
+    return with_exact_values(fields, lambda: model.model_dump(by_alias=True))
 
 
 def _numpy_scalar(scalar: Any) -> Any:

@@ -15,6 +15,11 @@ from funker.spec.signature import Signature
 from funker.spec.signature_schema import Schema
 
 _MULTIPART = "multipart/form-data"
+_SUCCESSES = {
+    "200": "The function's result",
+    "201": "The result, if the function has set this status",
+    "202": "The result, if the function has set this status",
+}
 _ERRORS = {
     "400": "The arguments are invalid",
     "401": "The token is missing, or may not call the function",
@@ -55,7 +60,9 @@ def _responses(function: str, signature: Signature, components: Components) -> d
     errors = {
         status: {"description": text, "content": error_content} for status, text in _ERRORS.items()
     }
-    return {"200": {"description": "The function's result", "content": content}, **errors}
+    return {
+        status: {"description": text, "content": content} for status, text in _SUCCESSES.items()
+    } | errors
 
 
 class _Arguments:

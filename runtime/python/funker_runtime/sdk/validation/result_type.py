@@ -10,17 +10,17 @@ import types
 import typing
 import warnings
 from collections import abc
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Container, Iterator, Mapping
 from typing import Any
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
-from funker.protocol.messages import JSON
+from funker.protocol.messages import JSON, TEXT
 from funker.util import fast_json, json_values
 from funker_runtime.codec.annotations import is_file, is_text, raw_annotations
 from funker_runtime.codec.errors import InvalidResult, UnsupportedSignature
 from funker_runtime.codec.parameters import unwrapped
-from funker_runtime.codec.results import BYTES_LIKE, EncodedResult
+from funker_runtime.codec.results import BYTES_LIKE, EncodedResult, text_type
 from funker_runtime.sdk.http import Response
 from funker_runtime.sdk.validation.by_schema import Schema, Schemas
 from funker_runtime.sdk.validation.validator import (
@@ -48,7 +48,7 @@ class ResultType:
         self._function_name: str = function.__name__
         has_annotation = "return" in raw_annotations(function)
         members = [*_members(resolve_annotation(function, "return") if has_annotation else Any)]
-        members = [member for member in members if member is not Response]
+        members = [member for member in members if not _is_response_type(member)]
         files = [member for member in members if is_file(member)]
         streams = [member for member in members if _is_stream_type(member)]
         values = [member for member in members if member not in files + streams]
@@ -70,6 +70,7 @@ class ResultType:
 
     def filtered(self, result: Any) -> Any:
         """Return a result with only its declared fields. Raises `InvalidResult`."""
+        result = _from_starlette(result)
         if not self._is_declared:
             return result
         if isinstance(result, Response):
@@ -85,7 +86,10 @@ class ResultType:
         if self._item and _is_stream(result):
             return _mapped(result, self._item.filtered)
         if self._value:
-            return self._value.filtered(result)
+            value = self._value.filtered(result)
+            if isinstance(value, str) and text_type(value) != TEXT:  # the schema says plain text
+                return Response(value, headers={"content-type": TEXT})
+            return value
         if self._item and self._takes_lists and isinstance(result, abc.Iterable):
             return _mapped(iter(result), self._item.filtered)
         raise InvalidResult("invalid result: the annotation declares a stream or a file")
@@ -169,7 +173,9 @@ class _Type:
             value = _without_numpy(value) if "numpy" in sys.modules else value
             value = self._adapter.validate_python(value, from_attributes=True, **_BY_NAME)
         except ValidationError as error:
-            raise InvalidResult(f"invalid result: {describe_errors(error)}") from None
+            names = {*_texts_in(self._adapter.core_schema)}
+            problems = describe_errors(_without_values(each, names) for each in error.errors())
+            raise InvalidResult(f"invalid result: {problems}") from None
         except ValueError as error:
             raise InvalidResult(f"invalid result: {error}") from None
         if self.kind != "json" and isinstance(value, (str, *BYTES_LIKE)):
@@ -178,11 +184,22 @@ class _Type:
         # was assigned a wrong type. Its message would quote the value.
         dump = functools.partial(self._adapter.dump_python, value, by_alias=True, warnings="error")
         try:
-            fields = json_values.dumped(dump, keeps_nan=True)
+            fields = self._dumped(dump)
         except ValueError:
             problem = "a field of a model has a value of the wrong type, or its serializer fails"
             raise InvalidResult(f"invalid result: {problem}") from None
         return json_values.AsJson(fields) if isinstance(fields, str) else fields
+
+    def _dumped(self, dump: Callable[..., Any]) -> Any:
+        try:
+            return json_values.with_exact_values(dump(mode="json"), dump, keeps_nan=True)
+        except ValueError:  # the JSON mode refuses `bytes` that aren't UTF-8
+            fields = dump()
+        # A serializer with an `info` argument can depend on the mode, too.
+        serializers = json_values.own_serializers(self._adapter.core_schema)
+        if any(json_values.is_json_only(each) or each.get("info_arg") for each in serializers):
+            raise InvalidResult(f"invalid result: {json_values.BINARY_BESIDE_SERIALIZER}")
+        return json_values.with_text_for_bytes(fields)
 
     def undeclared_fields(self, value: Any) -> list[str]:
         return self._schemas.unknown_fields(value, self.schema)
@@ -199,6 +216,39 @@ def unenforced_result_type(function: Any) -> ResultType | None:
     except Exception:  # noqa: BLE001 - without the option, any annotation is allowed
         return None
     return result_type if result_type.has_fields else None
+
+
+def _without_values(details: Mapping[str, Any], names: Container[str]) -> Mapping[str, Any]:
+    """Remove what an error may quote of the result: keys of dicts, and the text of exceptions."""
+    path = [part if isinstance(part, int) or part in names else "*" for part in details["loc"]]
+    message = details["msg"]
+    if not details.get("ctx", {}).keys().isdisjoint({"error", "tag"}):
+        message = f"the value is refused ({details['type']})"
+    return {**details, "loc": path, "msg": message}
+
+
+def _texts_in(core_schema: Any) -> Iterator[str]:
+    """Yield the strings in a schema, which include the names of its fields and classes."""
+    if isinstance(core_schema, str | type):
+        yield getattr(core_schema, "__name__", str(core_schema))
+    elif isinstance(core_schema, dict | list | tuple):
+        for item in core_schema.items() if isinstance(core_schema, dict) else core_schema:
+            yield from _texts_in(item)
+
+
+def _from_starlette(result: Any) -> Any:
+    """Convert a response of Starlette or FastAPI, whose attributes would be read as a model's."""
+    cls = getattr(sys.modules.get("starlette.responses"), "Response", None)
+    if cls is None or not isinstance(result, cls):
+        return result
+    response: Any = result
+    if not hasattr(response, "body") or response.background:
+        raise InvalidResult(
+            f"invalid result: a {type(result).__name__} with a stream, a file or a background task "
+            "can't be sent. Return a `funker.Response`"
+        )
+    headers = [pair for pair in response.headers.items() if pair[0] != "content-length"]
+    return Response(response.body, status=response.status_code, headers=headers)
 
 
 def _without_numpy(value: Any) -> Any:
@@ -230,6 +280,11 @@ def _is_bytes(annotation: Any) -> bool:
 
 def _origin(annotation: Any) -> Any:
     return typing.get_origin(annotation) or annotation
+
+
+def _is_response_type(annotation: Any) -> bool:
+    classes = (Response, getattr(sys.modules.get("starlette.responses"), "Response", Response))
+    return any(cls in classes for cls in getattr(annotation, "__mro__", ()))
 
 
 def _is_stream_type(annotation: Any) -> bool:

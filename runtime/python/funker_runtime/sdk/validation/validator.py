@@ -8,7 +8,7 @@ from __future__ import annotations
 import inspect
 import types
 import typing
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Annotated, Any
 
 from pydantic import Field, PydanticUserError, TypeAdapter, ValidationError, WithJsonSchema
@@ -65,7 +65,7 @@ class ArgumentValidator:
         try:
             converted = self._adapter.validate_python(arguments)
         except ValidationError as error:
-            problems = describe_errors(error, expected=self.schema["properties"])
+            problems = describe_errors(error.errors(include_url=False), self.schema["properties"])
             raise InvalidArguments(f"invalid arguments: {problems}") from None
         return {name: value for name, value in converted.items() if value is not _ABSENT}
 
@@ -122,12 +122,14 @@ class ArgumentValidator:
             ) from None
 
 
-def describe_errors(error: ValidationError, *, expected: Collection[str] | None = None) -> str:
+def describe_errors(
+    errors: Iterable[Mapping[str, Any]], expected: Collection[str] | None = None
+) -> str:
     """Describe the invalid fields. Omits their values, which may be secrets: errors are logged.
 
     `expected` are the function's parameters, if the error is about its arguments.
     """
-    problems = [_describe(details, expected) for details in error.errors(include_url=False)]
+    problems = [_describe(details, expected) for details in errors]
     if (excess := len(problems) - MAX_REPORTED_ERRORS) > 0:
         problems[MAX_REPORTED_ERRORS:] = [f"and {excess} more"]
     return "; ".join(problems)

@@ -8,12 +8,13 @@ import json
 import sqlite3
 import types
 from collections.abc import AsyncIterator, Iterable, Iterator
-from typing import Any, BinaryIO, Literal
+from typing import Annotated, Any, BinaryIO, Literal
 
 import numpy as np
 import pytest
-from pydantic import BaseModel, Field
+from pydantic import AfterValidator, Base64Bytes, BaseModel, Field, field_serializer
 from starlette.exceptions import HTTPException
+from starlette.responses import JSONResponse, RedirectResponse, StreamingResponse
 from typing_extensions import TypedDict
 
 import funker
@@ -54,6 +55,20 @@ class StoredPlain(Plain):
 
 class Keys(TypedDict):
     name: str
+
+
+class Card(BaseModel):
+    number: str
+    photo: bytes
+
+    @field_serializer("number", when_used="json")
+    def mask(self, _) -> str:
+        return "****"
+
+
+class Signed(BaseModel):
+    photo: bytes = b"\xff"
+    signature: Base64Bytes = b"hi"
 
 
 ADA = {"name": "Ada"}
@@ -145,6 +160,10 @@ def test_only_the_option_needs_a_usable_annotation(annotation):
         (None, ROW, "Input should be None"),
         (list[int], ["s3cret"], r"\[0\]: Input should be a valid integer"),
         (Other, Other.model_construct(code=ROW), "wrong type"),
+        (dict[str, int], {"s3cret": "x"}, r"\*: Input should be a valid integer"),
+        (Annotated[str, AfterValidator(int)], "s3cret", "the value is refused"),
+        (Card, Card(number="s3cret", photo=b"\xff"), "Declare binary fields as `Base64Bytes`"),
+        (Member, lambda: StreamingResponse(iter(())), "Return a `funker.Response`"),
         (Iterator[Member], ROW, "declares a stream"),
         (Iterator[Other], lambda: iter([ROW]), "code is missing"),
     ],
@@ -160,6 +179,7 @@ def test_an_invalid_result_is_the_functions_failure(annotation, value, problem):
     ("annotation", "value", "kind", "content_type", "body"),
     [
         (str, "a", "text", TEXT, b"a"),
+        (str, "<h1>a</h1>", "text", TEXT, b"<h1>a</h1>"),
         (bytes, b"\xff", "bytes", BYTES, b"\xff"),
         (str | None, "a", "json", JSON, b'"a"'),
         (Literal["a"], "a", "json", JSON, b'"a"'),
@@ -175,6 +195,34 @@ def test_the_content_type_is_the_described_one(annotation, value, kind, content_
     handler = funker.typed(result=True)(returning(annotation, value))
     head, sent = run(handler)
     assert (ResultType(handler).kind, head["content_type"], sent) == (kind, content_type, body)
+
+
+@pytest.mark.parametrize("has_option", [True, False])
+def test_no_content_of_a_bytes_field_turns_a_mask_off(has_option):
+    def sent(photo):
+        card = Card(number="s3cret", photo=photo)
+        return json.loads(run(funker.typed(returning(Card, card), result=has_option))[1])
+
+    assert sent(b"text")["number"] == sent(b"data:,a")["number"] == "****"
+    assert sent(b"data:,a")["photo"].endswith(";base64,ZGF0YTosYQ==")
+    with pytest.raises(TypeError, match="Base64Bytes"):
+        sent(b"\xff")
+
+
+def test_base64_beside_binary_data_is_encoded_once():
+    _, body = run(funker.typed(returning(Signed, Signed()), result=True))
+    assert json.loads(body)["signature"] == "aGk="
+
+
+@pytest.mark.parametrize("annotation", [Team, JSONResponse, Any])
+def test_a_response_of_starlette_keeps_its_status_headers_and_body(annotation):
+    def sent(response):
+        return run(funker.typed(returning(annotation, lambda: response), result=True))
+
+    head, body = sent(JSONResponse({"a": 1}, status_code=402))
+    assert (head["http"]["status"], head["content_type"], body) == (402, JSON, b'{"a":1}')
+    head, _ = sent(RedirectResponse("/login"))
+    assert head["http"] == {"status": 307, "headers": [("location", "/login")]}
 
 
 def raising(error, how):
