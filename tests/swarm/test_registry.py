@@ -119,6 +119,7 @@ def test_a_deploy_with_a_key_uses_the_controller_s_login(
     def push_version(number: int) -> list[str]:
         """Push a version that the swarm's engine lacks, and return the command that deploys it."""
         (tmp_path / name / "handler.py").write_text(f"def handle(): return {number}\n")
+        (tmp_path / "funker.yaml").unlink(missing_ok=True)  # or `push` takes its image
         reference = funker.ok("push", name, "--registry", registry).stdout.strip()
         engine.images.remove(engine.images.get(reference).id, force=True)
         project = f"name: shop\nfunctions:\n  {name}:\n    image: {reference}\n"

@@ -261,7 +261,7 @@ def _image(id: str, tag: str, labels: Mapping[str, str]) -> Image:
     return Image(
         id=id,
         tag=tag,
-        name=repository_of(tag).rpartition("/")[2],
+        name=repository_of(tag.partition("@")[0]).rpartition("/")[2],
         platform=labels.get("funker.platform", ""),
     )
 
