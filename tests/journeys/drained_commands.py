@@ -49,7 +49,7 @@ REFUSING = {
     "keys create": "keys create another --call echo",
     "keys rotate": "keys rotate echo",
     "keys shared": "keys shared",
-    "invite": "invite ada",
+    "invite": "invite ada --call wiki",
     "mcp": "mcp echo",
     "backup": "backup drained.backup",
 }

@@ -23,6 +23,7 @@ from funker.backends.swarm.services.placement import hostname, matching_nodes, n
 from funker.backends.swarm.services.service_reader import variables_of
 from funker.backends.swarm.services.tasks import is_wanted, state_of
 from funker.backends.swarm.storage.error_log import ErrorLog
+from funker.backends.swarm.storage.registry import is_in_registry
 from funker.protocol.status import HealthReport
 
 #: Interval between checks. The engine logs an error for each request.
@@ -38,8 +39,9 @@ _NO_ANSWER = re.compile(
 
 
 class _Outage(NamedTuple):
-    registry: str
     reason: str
+    #: Whether the built-in registry has no replica. Otherwise only this node may be cut off.
+    is_stopped: bool
     #: The monotonic time of the first failed check.
     since: float
 
@@ -58,9 +60,9 @@ class RegistryHealth:
         return [HealthReport("registry", why=outage.reason, age_s=round(now - outage.since, 1))]
 
     def is_unreachable(self, image: str) -> bool:
-        """Whether the image is in a registry that was down at the last check."""
+        """Whether the image is in the built-in registry, and that has no replica."""
         outage = self._outage
-        return outage is not None and image.startswith(f"{outage.registry}/")
+        return outage is not None and outage.is_stopped and is_in_registry(image)
 
     def run(self, closing: threading.Event) -> None:
         delay_s = _RECHECK_INTERVAL_S
@@ -79,10 +81,11 @@ class RegistryHealth:
         reason = ""
         if registry == components.BUILTIN_REGISTRY and "registry" in controller:
             reason = self._why_not_running(controller["registry"])
-        if registry and not reason and not self._responds(registry):
-            reason = f"{registry} doesn't respond"
+        is_stopped = bool(reason)
+        if registry and not is_stopped and not self._responds(registry):
+            reason = f"{registry} doesn't respond to {self._engine.api.info()['Name']}"
         since = self._outage.since if self._outage else time.monotonic()
-        self._outage = _Outage(registry, reason, since) if reason else None
+        self._outage = _Outage(reason, is_stopped, since) if reason else None
 
     def _why_not_running(self, service: Service) -> str:
         tasks = Services(self._engine).tasks(service)
