@@ -173,7 +173,8 @@ def test_every_command_works_on_a_drained_manager_or_says_why_not(swarm):
     deploy(swarm)
     deploy(swarm)
     server = ("--command", "python3 -m http.server 8000", "--port", "8000")
-    swarm.funker.ok("deploy", swarm.source("wiki", ""), *server)  # `invite` needs a web app
+    host = ("--http-host", "wiki.localhost")  # `invite` needs a web app with a host name
+    swarm.funker.ok("deploy", swarm.source("wiki", ""), *server, *host)
     swarm.funker.ok("keys", "create", "spare", "--call", "echo")
     swarm.funker.ok("backup", "--new-key", swarm.directory / "backup.key")
     (swarm.directory / "stack.yml").write_text(
