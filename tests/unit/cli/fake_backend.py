@@ -339,6 +339,8 @@ class NothingStored:
         told: dict[str, Any] = {"gaps": [], "calls": []}
         if b'"dependents"' in (call.body or b""):
             told = {"count": 0, "jobs": []}
+        if b'"count"' in (call.body or b""):
+            told = {"waiting": 0, "running": 0}
         if b'"waiting_places"' in (call.body or b""):
             told = {"places": [], "is_complete": True}
         if call.function == DASHBOARD_FUNCTION:
