@@ -51,3 +51,19 @@ def test_all_replicas_keep_serving_while_their_database_is_down(home, app):
         until(lambda: "saved 1" in app.events(), "the end of the preflight")
         assert until(lambda: len(servers := app.servers()) == 2 and servers) == old
     assert app.events().count("serve 1") == 3
+
+
+@pytest.mark.release
+def test_a_rollback_leaves_the_replicas_alone_while_their_database_is_down(home, app):
+    options = ("--public", "--health-path", "/healthz", "-e", "STOP_S=0")
+    for version in (1, 2):
+        app.deploy(*options, "-e", "FUNKER_LOAD_TIMEOUT=8s", "-e", f"VERSION={version}")
+    until(lambda: app.events().count("serve 2") - app.events().count("saved 2") == 1)
+    with visitor(app):
+        old = until(lambda: len(servers := app.servers()) == 1 and servers)
+        (app.data / "database-down").touch()
+        assert home.funker("rollback", app.name).code != 0
+        assert app.servers() == old
+    (app.data / "database-down").unlink()
+    home.funker.ok("rollback", app.name)
+    assert app.servers().isdisjoint(old)

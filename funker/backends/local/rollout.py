@@ -79,7 +79,7 @@ class LocalRollout:
         agent_api.send_request(self._state, "status")
         code_snapshot = snapshot.load(self._state, self._spec.image.rpartition("sha256:")[2])
         with self._released() as stopped:
-            is_verified = self._verify_without_replicas()
+            is_verified = self._verify_beforehand()
             before, after = self._put(stopped)
         notify_agent(self._state, retry=self._spec.name)
         missing = ", ".join(code_snapshot.packages)
@@ -161,11 +161,14 @@ class LocalRollout:
                 notify_agent(self._state)
                 raise
 
-    def _verify_without_replicas(self) -> bool:
-        """Run a preflight if no replica will start to verify the update. Return whether one ran."""
+    def _verify_beforehand(self) -> bool:
+        """Run a preflight if the update itself can't verify the version. Return whether one ran."""
         before = self._state.record(self._spec.name)
         spec = self._spec
-        if before is None or with_replicas(spec, None).replicas:
+        # A rollback stops the old replicas first, and no new one passes its health path while,
+        # say, a database is down.
+        is_risky = self._immediate and spec.health_path
+        if before is None or (with_replicas(spec, None).replicas and not is_risky):
             return False
         if replace(before, spec=spec).revision == before.revision:
             return False

@@ -264,10 +264,14 @@ class Rollback(ServiceRollout):
     _pull_timeout_s = 10.0
 
     def _verify(self, change: ServiceChange) -> None:
-        """Skip the preflight, because a rollback is urgent. `wait` verifies the version instead."""
-        change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
-        if not desired_replicas(change.desired_spec):  # scaled to zero, so `wait` can't verify it
+        """Skip the preflight if `wait` can verify the version, because a rollback is urgent."""
+        if not desired_replicas(change.desired_spec):
+            change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
             super()._verify(change)
+            return
+        if self._spec.health_path:  # no new replica passes it while, say, a database is down
+            super()._verify(change)
+        change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
 
 
 def running_version(engine: Engine, service: Service | None) -> RunningVersion | None:
