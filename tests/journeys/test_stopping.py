@@ -84,6 +84,14 @@ def test_a_server_gets_its_time_when_the_local_controller_stops(home, app):
     assert events == ["serve 1", "saved 1"]
 
 
+@pytest.mark.release
+def test_stop_first_waits_for_a_server_that_needs_more_than_a_minute(home, app):
+    app.deploy("--public", *STOP_FIRST, "--stop-timeout", "90s", "-e", "STOP_S=70")
+    app.deploy("--public", *STOP_FIRST, "-e", "STOP_S=0")
+    assert app.events() == ["serve 1", "saved 1", "serve 1"]
+    assert app.ask("GET", "/").status == 200
+
+
 @contextlib.contextmanager
 def download(app, seconds):
     until(lambda: app.ask("GET", "/").status == 200)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from funker.backends import restarts
@@ -29,12 +29,18 @@ from funker.backends.swarm.services.service_reader import (
     is_function,
     reserves_generic_resources,
     stack_of,
+    stop_settings,
 )
 from funker.backends.swarm.services.service_spec import specs_equal
 from funker.backends.swarm.services.tasks import live_slots
 from funker.backends.swarm.services.update_config import UPDATE, UPDATE_AT_ONCE, UPDATE_IN_PLACE
-from funker.progress_log import report_progress
+from funker.progress_log import report_progress, report_warning
 from funker.spec.labels import stops_first
+from funker.util.interrupt_guard import interrupt_guard
+
+#: With `stop-first`, a swarm starts the new task after a minute, even if the old one still runs.
+#: This leaves a margin of 5 s.
+_SWARM_STOP_WAIT_S = 55.0
 
 
 class ServiceChange:
@@ -113,9 +119,32 @@ class ServiceChange:
             report_progress(f"creating the service {self.name}")
             self._services.create(self.desired_spec)
         else:
-            report_progress(f"updating the service {self.name}")
-            self._services.update(self.before["ID"], self.desired_spec, restart=self.is_forced)
+            with self._slow_replicas_stopped(self.before):
+                report_progress(f"updating the service {self.name}")
+                self._services.update(self.before["ID"], self.desired_spec, restart=self.is_forced)
         self.after = self._services.existing(self.name)
+
+    @contextlib.contextmanager
+    def _slow_replicas_stopped(self, before: Service) -> Iterator[None]:
+        """With `stop-first`, scale to zero first if the swarm wouldn't wait for the replicas."""
+        current = before["Spec"]
+        settings = stop_settings(current)
+        is_slow = (settings.drain_timeout or 0) + settings.stop_timeout >= _SWARM_STOP_WAIT_S
+        replaces = self.is_forced or not specs_equal(
+            current["TaskTemplate"], self.desired_spec["TaskTemplate"]
+        )
+        is_own = not stack_of(before) and desired_replicas(current)
+        if not (self.excludes_old_version and is_slow and replaces and is_own):
+            yield
+            return
+        with interrupt_guard(f"{self.name} is stopping. If you quit now, it may stay stopped."):
+            try:
+                self._services.scale(before, 0)
+                self._services.wait_for_surplus(self._services.existing(self.name))
+                yield
+            except BaseException:
+                self._services.update(before["ID"], current, is_undo=True)
+                raise
 
     def wait(self) -> None:
         """Wait until the new replicas serve. Raises the same errors as `wait_for_update`."""
@@ -144,8 +173,10 @@ class ServiceChange:
                 return True
             self._restore(self.before)
             if self._stops_first:  # otherwise the old replicas are still running
-                with contextlib.suppress(BackendError):
+                try:
                     wait_for_update(self._engine, self._services.existing(self.name))
+                except BackendError as error:
+                    report_warning(f"the restored version doesn't start either: {error.message}")
         return True
 
     @property
