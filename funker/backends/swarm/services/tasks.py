@@ -27,8 +27,10 @@ POLL_INTERVAL_S = 0.2
 PROGRESS_TIMEOUT_S = 300.0
 #: How long a task may be unschedulable before the rollout fails. Nodes may come back meanwhile.
 _SCHEDULING_TIMEOUT_S = 3.0
-#: How long image pulls may fail before the image counts as missing. The swarm tries up to five
-#: times on one node, and then moves on to the next.
+#: The swarm tries this often on one node, and then moves on to the next.
+_PULL_ATTEMPTS = 5
+#: How long image pulls may fail before the image counts as missing, unless the swarm is still
+#: trying other nodes.
 _PULL_FAILURE_TIMEOUT_S = 10.0
 #: A task that ran for longer than this had loaded its handler, unless FUNKER_LOAD_TIMEOUT allows
 #: more.
@@ -246,6 +248,8 @@ class TaskWatch:
     _pull_failing_since: float | None = None
     #: The last error from a node that couldn't pull the image.
     _pull_error: str = ""
+    #: The node of each task that couldn't pull it, by task ID.
+    _rejections: dict[str, str] = field(default_factory=dict)
 
     def observe(self, tasks: Sequence[Task], now: float) -> bool:
         """Record a poll of the tasks, and return whether all slots have been up.
@@ -296,17 +300,28 @@ class TaskWatch:
             f"of {self.desired} replicas up{suffix}"
         )
 
+    def _raise_if_no_image(self, new: Sequence[Task], now: float) -> None:
+        if not (rejected := [task for task in new if has_no_image(task)]):
+            return
+        if self._pull_failing_since is None:
+            self._pull_failing_since = now
+        self._pull_error = error_of(rejected[0])
+        self._rejections |= {task["ID"]: task.get("NodeID", "") for task in rejected}
+        # The swarm returns to a node that keeps failing only if it has no better one.
+        attempts = max(collections.Counter(self._rejections.values()).values())
+        may_find_node = attempts <= _PULL_ATTEMPTS + self.desired and any(
+            state_of(task) in ACTIVE_STATES and state_of(task) != "running" for task in new
+        )
+        is_of_registry = "@" in self._pull_error
+        is_overdue = now - self._pull_failing_since >= _PULL_FAILURE_TIMEOUT_S
+        if not is_of_registry or (is_overdue and not may_find_node):
+            raise _no_image_error(self.name, self._pull_error, is_from_registry=is_of_registry)
+
     def _raise_if_failed(
         self, new: Sequence[Task], now: float, *, has_stopping_tasks: bool
     ) -> None:
         """Raise if the rollout has failed. Stopping replicas will free resources for new ones."""
-        if pull_errors := [error_of(task) for task in new if has_no_image(task)]:
-            if self._pull_failing_since is None:
-                self._pull_failing_since = now
-            self._pull_error = pull_errors[0]
-            is_of_registry = "@" in pull_errors[0]
-            if now - self._pull_failing_since >= (_PULL_FAILURE_TIMEOUT_S if is_of_registry else 0):
-                raise _no_image_error(self.name, pull_errors[0], is_from_registry=is_of_registry)
+        self._raise_if_no_image(new, now)
         stuck = [task for task in new if state_of(task) == "pending" and error_of(task)]
         if stuck and not has_stopping_tasks:
             if self._unschedulable_since is None:

@@ -255,6 +255,18 @@ def test_some_nodes_may_fail_to_pull_an_image_before_another_succeeds() -> None:
     assert "docker login" in caught.value.hint
 
 
+def test_slow_failures_to_pull_are_tolerated_until_the_swarm_has_no_better_node() -> None:
+    def refused(name):
+        return new(name, "rejected", error="No such image: r/add@sha256:aa") | {"NodeID": "third"}
+
+    watched = watch(1)
+    watched.observe([], now=0)
+    for attempt in range(1, 7):
+        assert not watched.observe([refused(str(attempt)), new("next", "preparing")], 15 * attempt)
+    with pytest.raises(ImageMissing, match="No such image"):
+        watched.observe([refused("7"), new("next", "preparing")], now=105)
+
+
 def test_a_deploy_fails_when_replicas_end_again_and_again() -> None:
     watched = watch(1)
     watched.observe([], now=0)
