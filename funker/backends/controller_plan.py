@@ -21,6 +21,8 @@ from funker.backup import stored_key
 from funker.backup.scheduled.settings import DESTINATION, LOGIN, missing_login, needs_login
 from funker.protocol.pause import is_paused
 
+_TEST = "test "
+
 
 class StoredSecret(NamedTuple):
     name: str
@@ -73,11 +75,16 @@ class OptionsPlan:
         for secret in self.secrets.values():
             yield from secret.changes("store", "remove")
         if self.config.backups and self.tests_backups:
-            yield f"test {self.config.backups.destination}"
+            yield f"{_TEST}{self.config.backups.destination}"
         if not is_paused(settings):
-            yield from (f"test {option.description}" for option in self.config.notification_urls)
+            yield from (f"{_TEST}{option.description}" for option in self.config.notification_urls)
         if self.config.move_jobs:
             yield "move the jobs of earlier job stores"
+
+
+def is_change(step: str) -> bool:
+    """Whether a step of a dry run changes anything. A test doesn't."""
+    return not step.startswith(_TEST)
 
 
 def plan_options(

@@ -54,7 +54,7 @@ def push(
     `version` is a hash of the image's content, by default its ID. An existing version isn't pushed
     again. Uses the credentials of `docker login`. Raises `PushError`.
     """
-    target = _target(image.name, registry)
+    target = repository_in(image.name, registry)
     version = version or image.id.removeprefix("sha256:")[:TAG_DIGITS]
     if existing := find_pushed(image.name, registry, version, docker=docker):
         return existing
@@ -83,7 +83,7 @@ def _upload(image: Image, target: str, version: str, docker: DockerClient) -> tu
 
 def find_pushed(name: str, registry: str, version: str, *, docker: DockerClient) -> str:
     """Return `REGISTRY/NAME@sha256:...` if the registry has this version, or ""."""
-    target = _target(name, registry)
+    target = repository_in(name, registry)
     digest = remote_digest(docker, f"{target}:{version}")
     return f"{target}@{digest}" if digest else ""
 
@@ -133,7 +133,8 @@ def _pull_messages(reference: str, docker: DockerClient) -> Iterator[Mapping[str
         yield {"error": getattr(exc, "explanation", None) or exc}
 
 
-def _target(function: str, registry: str) -> str:
+def repository_in(function: str, registry: str) -> str:
+    """Return the name of a function's repository in a registry. Raises `PushError`."""
     registry = registry.rstrip("/")
     if not _REGISTRY.fullmatch(registry):
         raise PushError(

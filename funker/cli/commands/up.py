@@ -123,10 +123,13 @@ def up(
         _require_free(host, backend)
         variables["FUNKER_PAGE_HOST"] = host.lower()
     if dry_run:
+        from funker.backends.controller_plan import is_change
+
         with output.progress():
             steps = backend.preview_up(variables, reset=reset)
         print_changes(steps, output_format, if_unchanged="Nothing would change.")
-        raise typer.Exit(exit_codes.CHANGES_PENDING if steps else exit_codes.OK)
+        has_changes = any(map(is_change, steps))
+        raise typer.Exit(exit_codes.CHANGES_PENDING if has_changes else exit_codes.OK)
 
     from funker.backends.errors import JobsOnSeveralNodes
 

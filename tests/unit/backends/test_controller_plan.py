@@ -194,6 +194,11 @@ def test_a_local_dry_run_lists_the_steps(controller):
     controller.run("FUNKER_LOG=json up")
     assert controller.run("up --dry-run") == {"exit": "0"}
     assert controller.output == "Nothing would change.\n"
+    notify = "up --notify json://localhost/hook"
+    controller.run(f"FUNKER_PAUSED=1 {notify}")  # which sends no test message
+    controller.run("up --resume")
+    assert controller.run(f"{notify} --dry-run") == {"exit": "0"}
+    assert controller.output == "test the notification URLs\n"
     assert steps("FUNKER_LOG= up --http 81 --access-log") == [
         "set --http 127.0.0.1:81 in place of --http 127.0.0.1:8080",
         "set --access-log",

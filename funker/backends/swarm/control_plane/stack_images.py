@@ -117,5 +117,11 @@ class ImageLookup(ImageProvider):
             docker = self._engine.client
             if pushed := registry.find_pushed(image.name, target, version, docker=docker):
                 return pushed
+            # The registry may be down, and `up` starts the built-in one before it pushes.
+            digests = (inspect_image(docker, image.id) or {}).get("RepoDigests") or ()
+            repository = f"{registry.repository_in(image.name, target)}@"
+            if known := [digest for digest in digests if digest.startswith(repository)]:
+                self.steps.append(f"push the controller's image to {target}, if it lacks it")
+                return str(known[0])
         self.steps.append(f"push the controller's image to {target}")
         return f"{target}/{image.name}@{_UNKNOWN_DIGEST}"
