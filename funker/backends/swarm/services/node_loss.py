@@ -18,7 +18,7 @@ from funker.backends.swarm.services.placement import (
     node_state,
 )
 from funker.backends.swarm.services.service_reader import container_of, is_function, variables_of
-from funker.backends.swarm.services.tasks import is_wanted, state_of
+from funker.backends.swarm.services.tasks import has_started, is_wanted, state_of
 from funker.spec.attachments import is_shared_volume
 
 #: The components that run on every node, and serve only that node.
@@ -91,13 +91,9 @@ class _PlacedService:
 
 
 def _last_node(tasks: Iterable[Task]) -> set[str]:
-    started = [task for task in tasks if _has_started(task)]
+    started = [task for task in tasks if has_started(task)]
     newest = max(started, key=lambda task: task["CreatedAt"], default=None)
     return {newest["NodeID"]} if newest else set()
-
-
-def _has_started(task: Task) -> bool:
-    return bool((task["Status"].get("ContainerStatus") or {}).get("ContainerID"))
 
 
 def _breaks_quorum(node: Node, nodes: Sequence[Node]) -> bool:

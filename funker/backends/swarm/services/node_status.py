@@ -12,7 +12,7 @@ from funker.backends.swarm.services.node_images import has_image, nodes_without_
 from funker.backends.swarm.services.node_loss import single_points_of_failure
 from funker.backends.swarm.services.placement import hostname, node_state
 from funker.backends.swarm.services.service_reader import container_of, is_function
-from funker.backends.swarm.services.tasks import has_no_image, state_of
+from funker.backends.swarm.services.tasks import has_no_image, has_started, state_of
 
 #: The global component, which runs on every node that can get the controller's image.
 _GLOBAL_COMPONENT = "anchor"
@@ -37,9 +37,11 @@ def node_reports(
     running: defaultdict[str, Counter[str]] = defaultdict(Counter)
     missing_images: defaultdict[str, set[str]] = defaultdict(set)
     anchor_nodes = set()
-    for task in tasks:
+    for task in sorted(tasks, key=lambda task: task.get("CreatedAt", "")):
         node_id = str(task.get("NodeID") or "")
         service_id = task["ServiceID"]
+        if has_started(task):  # the image has arrived since any earlier rejection
+            missing_images[node_id].discard(service_id)
         if task.get("DesiredState") == "running":
             if state_of(task) == "running":
                 running[node_id][service_id] += 1

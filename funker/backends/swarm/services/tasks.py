@@ -178,6 +178,10 @@ def is_port_in_use(task: Task) -> bool:
     return any(fragment in error_of(task) for fragment in ("already in use", "already allocated"))
 
 
+def has_started(task: Task) -> bool:
+    return bool((task["Status"].get("ContainerStatus") or {}).get("ContainerID"))
+
+
 def has_no_image(task: Task) -> bool:
     return state_of(task) == "rejected" and "No such image" in error_of(task)
 

@@ -95,6 +95,14 @@ def test_a_rejected_task_shows_a_missing_image_until_the_node_has_pulled_it(has_
     assert report.lacks == lacks
 
 
+def test_a_rejection_does_not_count_once_a_later_task_has_run_on_the_node():
+    anchor = component("anchor")
+    rejected = task(anchor, 1, "rejected", error="No such image: funker", desired="shutdown")
+    tasks = [rejected, task(anchor, 1, "shutdown", desired="shutdown")]
+    (report,) = node_reports([node(1)], [anchor], tasks)
+    assert "the image of anchor" not in report.lacks
+
+
 def test_a_node_does_not_lack_the_image_of_a_function_that_may_not_run_there():
     nodes = [node(1), node(2, has_image=False)]
     reports = node_reports(nodes, [service("add", constraint="node.id==id1")], [])
