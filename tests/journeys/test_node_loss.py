@@ -169,6 +169,7 @@ def test_each_node_is_lost_in_turn(swarm):
 
     last_due = time.time() // SCHEDULE_S * SCHEDULE_S
     times = range(int(first_due), int(last_due) + 1, SCHEDULE_S)
+    until(lambda: is_settled(swarm), "the last node's return", within=180)
     with contextlib.suppress(AssertionError):  # the assertion below shows what is missing
         until(lambda: not any(fault.kind == "lost" for fault in faults(swarm, users, times)))
     assert [fault.says for fault in faults(swarm, users, times)] == []
