@@ -61,11 +61,13 @@ def count_failed_jobs(
         return by_function
 
     failed = store.latest_failures({}, unauthorized=False)
-    return FailedJobCounts(
+    result = FailedJobCounts(
         failed=counts(failed, unauthorized=False),
         unauthorized=counts(store.latest_failures({}, unauthorized=True), unauthorized=True),
-        is_partial=len(failed) >= SCAN_BATCH_SIZE,
     )
+    if len(failed) >= SCAN_BATCH_SIZE:
+        result["is_partial"] = True
+    return result
 
 
 def _count(

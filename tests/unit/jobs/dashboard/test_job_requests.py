@@ -35,6 +35,5 @@ def test_the_latest_failed_job_of_each_function_comes_with_its_own_error(tmp_pat
             "tax": entry(1, tax, "timeout: took 60 s"),
         },
         "unauthorized": {"pay": entry(1, refused, "unauthorized: no key")},
-        "is_partial": False,
     }
     assert without_jobs["failed"]["pay"] == {"count": 2, "last_at": NOW + 1}
