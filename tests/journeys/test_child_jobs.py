@@ -172,3 +172,17 @@ def test_a_bulk_cancellation_counts_only_the_jobs_that_it_has_cancelled(home) ->
     cancelled = funker.call("funker.jobs", do="cancel_all", function="quick")["cancelled"]
     counts = funker.call("funker.jobs", do="count", function="quick")
     assert (counts["cancelled"], counts["done"]) == (cancelled, 501 - cancelled)
+
+
+def test_a_function_cancels_only_its_own_jobs_in_bulk(home) -> None:
+    code = """
+import funker
+def handle():
+    funker.function("part").later(delay="1d").submit()
+    return funker.call("funker.jobs", do="cancel_all", function="part", children=True)
+"""
+    home.funker.ok("deploy", home.write(code, "tenant"), "--isolation", "none")
+    other = funker.function("part").later(delay="1d").submit()
+    assert funker.call("tenant") == {"cancelled": 1, "cancelled_children": 0}
+    assert other.status()["state"] == "waiting"
+    other.cancel()
