@@ -97,7 +97,9 @@ class Users:
 
     def call(self, function):
         def act(promise):
-            assert self.ask(f"/function/{function}", {"key": promise.key}).strip() == promise.key
+            # While the swarm has no leader, a call to a sleeping function waits, and must succeed.
+            text = self.ask(f"/function/{function}", {"key": promise.key}, timeout_s=RECOVERY_S)
+            assert text.strip() == promise.key
 
         return self.attempt(function, act)
 

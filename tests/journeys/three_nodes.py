@@ -137,12 +137,12 @@ class ThreeNodes:
         recorded = ("-e", "LEDGER=/ledger", "--mount", mount, "--isolation", "process")
         return self.funker("deploy", self.source(name, code), *recorded, *options)
 
-    def request(self, path, body=None, *, host="funker.example.com"):
+    def request(self, path, body=None, *, host="funker.example.com", timeout_s=CLIENT_TIMEOUT_S):
         """Send a request through HAProxy, and return the response's status and text."""
         context = ssl.create_default_context(cafile=self._certificate)
         headers = {"Content-Type": "application/json", "Authorization": f"Bearer {self.token}"}
         with contextlib.closing(HTTPSConnection(host)) as connection:
-            plain = socket.create_connection(("127.0.0.1", self._port), CLIENT_TIMEOUT_S)
+            plain = socket.create_connection(("127.0.0.1", self._port), timeout_s)
             connection.sock = context.wrap_socket(plain, server_hostname=host)
             if body is None:
                 connection.request("GET", path)
