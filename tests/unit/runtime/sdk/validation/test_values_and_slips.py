@@ -92,7 +92,7 @@ VALUES = [
     (pydantic.HttpUrl, pydantic.HttpUrl("https://example.com/a")),
     (bytes, b"\xff\0"),
     (bytes, b"data:text/plain,a"),
-    (tuple[int, frozenset[str]], (1, frozenset("ab"))),
+    (tuple[int, frozenset[int]], (1, frozenset({2, 3}))),
     (Camel, Camel(userId=1)),
     (Blob, Blob(data=b"text", encoded="/wA=")),
     (Blob, Blob(data=b"\xff", encoded="/wA=")),
