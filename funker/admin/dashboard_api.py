@@ -36,8 +36,6 @@ class SignatureEntry(TypedDict):
 
 class SignatureList(TypedDict):
     functions: list[SignatureEntry]
-    #: Whether the caller may call `funker.fleet`.
-    is_admin: bool
 
 
 class FunctionSummary(TypedDict):

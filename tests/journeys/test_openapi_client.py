@@ -115,13 +115,11 @@ def test_a_reader_sees_the_functions_that_it_may_call(local_home, token):
     for stranger in ("", "funker_unknown"):
         described = fetch(local_home, stranger)
         assert functions_in(described) == {"scans"}
-        assert {*described["components"]["schemas"]} == {"Error", "Scan"}
+        platform_schemas = document(())["components"]["schemas"]
+        assert described["components"]["schemas"].keys() - platform_schemas == {"Scan"}
     described = fetch(local_home, token)
     assert functions_in(described) == {"scans", *PRIVATE}
     assert described["servers"] == [{"url": local_home.url}]
-    assert "/system/functions" not in described["paths"]
-    admin = local_home.funker.ok("keys", "create", "admin", "--call=funker.fleet", "--json").json
-    assert "/system/functions" in fetch(local_home, admin["token"])["paths"]
 
 
 def test_a_hint_names_no_function_that_the_client_may_not_call(local_home, token):
@@ -170,7 +168,7 @@ def test_the_generator_understands_each_style_of_handler(python, tmp_path, monke
         Function(handler.__name__, label_of(handler), is_public=False) for handler in handlers
     ]
     del sys.modules["tools"], sys.modules["shop_models"]
-    generate(python, tmp_path, document(functions, is_admin=True))
+    generate(python, tmp_path, document(functions))
     modules = ", ".join(handler.__name__ for handler in handlers)
     python(tmp_path, "-c", f"from funker_client.api.default import {modules}")
 

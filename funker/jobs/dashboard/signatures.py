@@ -6,7 +6,7 @@ Unlike `funker.page`, it needs no key. A client without one sees only the public
 from __future__ import annotations
 
 from funker.jobs.dashboard.context import DashboardContext
-from funker.protocol.key_permissions import ANONYMOUS_OWNER, FLEET, covers, is_reserved
+from funker.protocol.key_permissions import ANONYMOUS_OWNER, covers, is_reserved
 from funker.protocol.messages import Call
 from funker.service.builtin_request import Request, read_request
 from funker.spec.canary import LABEL as CANARY
@@ -39,4 +39,4 @@ async def handle_signatures(context: DashboardContext, call: Call) -> object:
         is_public = covers(public, name) and bool(read_http(labels).get("public"))
         if SIGNATURE in labels and CANARY not in labels and (is_public or covers(granted, name)):
             entries.append({"name": name, "label": labels[SIGNATURE], "is_public": is_public})
-    return {"functions": entries, "is_admin": covers(granted, FLEET)}
+    return {"functions": entries}

@@ -68,7 +68,7 @@ EVENT = {"type": "a", "id": "a", "source": "a", "datacontenttype": "text/plain",
 
 def routes() -> list[tuple[str, str]]:
     """Return the method and the path template of each route."""
-    documented = document((), is_admin=True)["paths"]
+    documented = document(())["paths"]
     pairs = [(method.upper(), path) for path in documented for method in documented[path]]
     pairs += [(method, route.path) for route in app.ROUTES for method in route.methods or ()]
     pairs += [("POST", "/mcp"), *(("POST", f"/function/{name}") for name in BUILT_IN)]
@@ -127,7 +127,7 @@ def test_a_bad_path_query_or_body_is_no_server_error(
     send: Send, method: str, template: str
 ) -> None:
     path = with_parameter(template, "add")
-    operation = document((), is_admin=True)["paths"].get(template, {}).get(method.lower(), {})
+    operation = document(())["paths"].get(template, {}).get(method.lower(), {})
     parameters = [item["name"] for item in operation.get("parameters", ()) if item["in"] == "query"]
     problems = {}
     for case, value in URL_VALUES.items():

@@ -20,10 +20,9 @@ class Function(NamedTuple):
     is_public: bool
 
 
-def document(functions: Iterable[Function], *, is_admin: bool) -> dict[str, Any]:
-    """Return the document. The OpenFaaS API is only for a key that may manage functions."""
+def document(functions: Iterable[Function]) -> dict[str, Any]:
+    # Every reader gets the OpenFaaS API, as from release 0.2.0.
     admin_paths, admin_schemas = platform_paths.openfaas()
-    # A function's models have the same names whether or not the reader sees the OpenFaaS API.
     components = Components(reserved=["Error", *admin_schemas])
     paths = {
         f"/function/{function.name}": _path_item(function, components)
@@ -34,9 +33,9 @@ def document(functions: Iterable[Function], *, is_admin: bool) -> dict[str, Any]
     return {
         "openapi": "3.1.0",
         "info": {"title": "Funker", "version": __version__},
-        "paths": paths | platform_paths.calls() | (admin_paths if is_admin else {}),
+        "paths": paths | platform_paths.calls() | admin_paths,
         "components": {
-            "schemas": schemas | (admin_schemas if is_admin else {}),
+            "schemas": schemas | admin_schemas,
             "securitySchemes": {
                 "token": {"type": "http", "scheme": "bearer"},
                 "password": {"type": "http", "scheme": "basic"},

@@ -27,7 +27,7 @@ async def openapi(http: Request) -> Response:
     try:
         listed = request.result(await http.app.state.router.run_routed(call))
     except CallError:
-        described = document((), is_admin=True)
+        described = document(())
         described["info"]["description"] = (
             "The functions are missing, because the controller isn't responding. Try again."
         )
@@ -37,13 +37,13 @@ async def openapi(http: Request) -> Response:
             for entry in listed["functions"]
         )
         # With hundreds of functions, this would delay other requests.
-        described = await asyncio.to_thread(_cached, functions, is_admin=listed["is_admin"])
+        described = await asyncio.to_thread(_cached, functions)
     return JSONResponse({**described, "servers": [{"url": _base_url(http)}]}, headers=_HEADERS)
 
 
 @functools.lru_cache(8)
-def _cached(functions: tuple[Function, ...], *, is_admin: bool) -> dict[str, Any]:
-    return document(functions, is_admin=is_admin)
+def _cached(functions: tuple[Function, ...]) -> dict[str, Any]:
+    return document(functions)
 
 
 def _base_url(http: Request) -> str:

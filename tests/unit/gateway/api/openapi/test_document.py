@@ -29,7 +29,7 @@ def typed(name, handler):
 
 
 def described(*functions):
-    found = document(functions, is_admin=False)
+    found = document(functions)
     paths = {path.removeprefix("/function/"): item for path, item in found["paths"].items()}
     return paths, found["components"]["schemas"]
 
@@ -46,7 +46,7 @@ def test_a_model_has_a_name_for_each_direction_in_which_it_differs():
     def handle(line: Line) -> Line: ...
 
     paths, schemas = described(typed("a", handle), typed("b", handle))
-    assert {*schemas} == {"Error", "Line", "LineOutput"}
+    assert schemas.keys() - described()[1] == {"Line", "LineOutput"}
     assert body_of(paths["a"]) == body_of(paths["b"]) == reference("Line")
     response = paths["b"]["post"]["responses"]["200"]["content"]["application/json"]
     assert response["schema"] == reference("LineOutput")
