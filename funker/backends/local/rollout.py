@@ -165,9 +165,9 @@ class LocalRollout:
         """Run a preflight if the update itself can't verify the version. Return whether one ran."""
         before = self._state.record(self._spec.name)
         spec = self._spec
-        # A rollback stops the old replicas first, and no new one passes its health path while,
-        # say, a database is down.
-        is_risky = self._immediate and spec.health_path
+        # A rollback stops the old replicas first, and no new one is ready while its database is
+        # down.
+        is_risky = self._immediate and spec.has_own_readiness
         if before is None or (with_replicas(spec, None).replicas and not is_risky):
             return False
         if replace(before, spec=spec).revision == before.revision:

@@ -128,8 +128,7 @@ class ServiceChange:
     def _slow_replicas_stopped(self, before: Service) -> Iterator[None]:
         """With `stop-first`, scale to zero first if the swarm wouldn't wait for the replicas."""
         current = before["Spec"]
-        settings = stop_settings(current)
-        is_slow = (settings.drain_timeout or 0) + settings.stop_timeout >= _SWARM_STOP_WAIT_S
+        is_slow = stop_settings(current).planned_stop_duration >= _SWARM_STOP_WAIT_S
         replaces = self.is_forced or not specs_equal(
             current["TaskTemplate"], self.desired_spec["TaskTemplate"]
         )

@@ -269,7 +269,7 @@ class Rollback(ServiceRollout):
             change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
             super()._verify(change)
             return
-        if self._spec.health_path:  # no new replica passes it while, say, a database is down
+        if self._spec.has_own_readiness:  # no new replica is ready while its database is down
             super()._verify(change)
         change.desired_spec["UpdateConfig"] = UPDATE_AT_ONCE
 
