@@ -124,16 +124,19 @@ class ServiceChange:
                 self._services.update(self.before["ID"], self.desired_spec, restart=self.is_forced)
         self.after = self._services.existing(self.name)
 
+    def _needs_scale_to_zero(self, before: Service) -> bool:
+        current = before["Spec"]
+        if not self.excludes_old_version or stack_of(before) or not desired_replicas(current):
+            return False
+        replaces_tasks = self.is_forced or not specs_equal(
+            current["TaskTemplate"], self.desired_spec["TaskTemplate"]
+        )
+        return replaces_tasks and stop_settings(current).planned_stop_duration >= _SWARM_STOP_WAIT_S
+
     @contextlib.contextmanager
     def _slow_replicas_stopped(self, before: Service) -> Iterator[None]:
         """With `stop-first`, scale to zero first if the swarm wouldn't wait for the replicas."""
-        current = before["Spec"]
-        is_slow = stop_settings(current).planned_stop_duration >= _SWARM_STOP_WAIT_S
-        replaces = self.is_forced or not specs_equal(
-            current["TaskTemplate"], self.desired_spec["TaskTemplate"]
-        )
-        is_own = not stack_of(before) and desired_replicas(current)
-        if not (self.excludes_old_version and is_slow and replaces and is_own):
+        if not self._needs_scale_to_zero(before):
             yield
             return
         with interrupt_guard(f"{self.name} is stopping. If you quit now, it may stay stopped."):
@@ -142,7 +145,7 @@ class ServiceChange:
                 self._services.wait_for_surplus(self._services.existing(self.name))
                 yield
             except BaseException:
-                self._services.update(before["ID"], current, is_undo=True)
+                self._services.update(before["ID"], before["Spec"], is_undo=True)
                 raise
 
     def wait(self) -> None:
