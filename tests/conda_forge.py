@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 
-def conda_program(name: str, package: str, place: Path) -> str:
+def conda_program(name: str, package: str, directory: Path) -> str:
     """Return a program's path. Installs `package` below `place` if needed, or skips the test."""
     if program := shutil.which(name):
         return program
     if not shutil.which("micromamba"):
         pytest.skip(f"needs {package}: neither {name} nor micromamba is on the PATH")
     install = ["micromamba", "create", "-qy", "--no-deps", "-c", "conda-forge", package]
-    subprocess.run([*install, "-p", place / "conda"], check=True)
-    return str(place / "conda/bin" / name)
+    subprocess.run([*install, "-p", directory / "conda"], check=True)
+    return str(directory / "conda/bin" / name)

@@ -65,17 +65,17 @@ def _is_for_release(item: pytest.Item) -> bool:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _nothing_of_the_users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+def _isolated_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Hide the user's local controller from commands, and the user's cache from functions.
 
     All tests of a run share a new cache.
     """
-    place = tmp_path_factory.getbasetemp()
+    directory = tmp_path_factory.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:
-        place = place.parent
+        directory = directory.parent
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("FUNKER_STATE_DIR", "/nonexistent")
-        patch.setenv("XDG_CACHE_HOME", str(place / "cache"))
+        patch.setenv("XDG_CACHE_HOME", str(directory / "cache"))
         # Compiling Go's standard library takes half a minute, so later runs reuse the result.
         patch.setenv("GOCACHE", str(Path.home() / ".cache" / "go-build"))
         patch.delenv("FUNKER_BACKEND", raising=False)

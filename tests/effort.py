@@ -17,7 +17,7 @@ def by_tier(usual: T, *, release: T) -> T:
     return release if os.environ.get("FUNKER_TESTS") == "release" else usual
 
 
-def tries(number: int) -> int:
+def case_count(number: int) -> int:
     """Return the number for a release, and a tenth for other runs."""
     return by_tier(max(1, number // 10), release=number)
 

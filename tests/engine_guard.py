@@ -20,7 +20,7 @@ NO_ENGINE = "unix:///nonexistent/docker.sock"
 #: Lists the engines that were approved before the run. By now they may have the run's controller.
 APPROVED = "FUNKER_TEST_ENGINES"
 #: Variables that lead commands to another engine or controller.
-OF_THE_USER = (
+USER_VARIABLES = (
     "DOCKER_CONTEXT",
     "DOCKER_TLS_VERIFY",
     "DOCKER_CERT_PATH",
@@ -35,7 +35,7 @@ OF_THE_USER = (
 
 def confine(environ: MutableMapping[str, str]) -> str:
     """Leave only a disposable engine in the environment. Return why there is none, or ""."""
-    for name in OF_THE_USER:
+    for name in USER_VARIABLES:
         environ.pop(name, None)
     address = environ.get("DOCKER_HOST") or surroundings.DEFAULT_ENGINE
     if address in environ.get(APPROVED, "").split():

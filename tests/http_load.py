@@ -66,7 +66,7 @@ def under_load(hosts: Sequence[str], port: int, path: str, *, rate: float) -> It
         error = _get([*hosts[first:], *hosts[:first]], port, path)
         load.requests.append(Request(sent_at, time.monotonic(), error))
 
-    def pace() -> None:
+    def send_at_rate() -> None:
         started_at = time.monotonic()
         with ThreadPoolExecutor(MAX_PENDING) as threads:
             for number in itertools.count():
@@ -74,7 +74,7 @@ def under_load(hosts: Sequence[str], port: int, path: str, *, rate: float) -> It
                     return
                 threads.submit(send, number)
 
-    pacer = threading.Thread(target=pace)
+    pacer = threading.Thread(target=send_at_rate)
     pacer.start()
     try:
         yield load

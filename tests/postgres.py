@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 
-from tests.processes import PATIENCE
+from tests.waiting import SHORT_TIMEOUT_S
 
 _OPTIONS = "-c listen_addresses= -c max_connections=50"
 #: The data of tests needn't survive a crash of the machine.
@@ -93,7 +93,7 @@ class Postgres:
         subprocess.run(
             [self._programs / program, *arguments],
             # The server outlives a test that restarts it, so it gets none of the test's variables.
-            check=True, cwd="/", env={"LANG": "C.UTF-8"}, user=self._user, timeout=PATIENCE,
+            check=True, cwd="/", env={"LANG": "C.UTF-8"}, user=self._user, timeout=SHORT_TIMEOUT_S,
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
         )  # fmt: skip
 

@@ -9,14 +9,13 @@ import select
 import signal
 import time
 
+from tests.waiting import SHORT_TIMEOUT_S
+
 #: The environment variable that marks a test's processes and their descendants.
 TOKEN = "FUNKER_TEST_TOKEN"
-#: Seconds until a test fails because a process hasn't ended. Functions without isolation have five
-#: seconds to close connections after their replica was killed; nothing takes nearly 30.
-PATIENCE = 30.0
 
 
-def is_gone(pid: int, within: float = PATIENCE) -> bool:
+def is_gone(pid: int, within: float = SHORT_TIMEOUT_S) -> bool:
     """Wait up to `within` seconds for the end of any process, and return whether it has ended."""
     try:
         fd = os.pidfd_open(pid)
@@ -30,14 +29,14 @@ def is_gone(pid: int, within: float = PATIENCE) -> bool:
 
 def keep_terminating(pid: int) -> None:
     """Send SIGTERM again and again until the process has ended, to hit each step of its end."""
-    give_up = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + SHORT_TIMEOUT_S
     with contextlib.suppress(ProcessLookupError), io.FileIO(os.pidfd_open(pid)) as process:
         while not select.select([process], [], [], 0)[0]:
-            assert time.monotonic() < give_up, f"process {pid} doesn't end"
+            assert time.monotonic() < deadline, f"process {pid} doesn't end"
             signal.pidfd_send_signal(process.fileno(), signal.SIGTERM)
 
 
-def bearers(token: str) -> list[int]:
+def processes_with_token(token: str) -> list[int]:
     """Return the processes with this token in their environment."""
     return processes_with(f"{TOKEN}={token}\0".encode())
 

@@ -20,15 +20,15 @@ WITHOUT_ROLLOUT_RECORDS = "711148d"
 WITHOUT_STREAMS = ("2f1ba64",)
 
 
-def unpacked(release: str, place: Path) -> Path:
+def unpacked(release: str, directory: Path) -> Path:
     """Unpack a release from this clone's history into a directory, and return the directory."""
     packed = subprocess.run(
         ["git", "-C", ROOT, "archive", release], capture_output=True, check=False
     )
     if packed.returncode:
         pytest.skip(f"this clone has no history: {packed.stderr.decode().strip()}")
-    subprocess.run(["tar", "-x", "-C", place], input=packed.stdout, check=True)
-    return place
+    subprocess.run(["tar", "-x", "-C", directory], input=packed.stdout, check=True)
+    return directory
 
 
 def funker(source: Path, environ: Mapping[str, str], *words: str) -> str:

@@ -15,19 +15,19 @@ def node_addresses(manager: docker.DockerClient) -> list[str]:
     return sorted(node["Status"]["Addr"] for node in manager.api.nodes())
 
 
-def tasks_of(manager: docker.DockerClient, part: str) -> list[dict[str, Any]]:
+def tasks_of(manager: docker.DockerClient, component: str) -> list[dict[str, Any]]:
     """Return the tasks that the swarm wants a component to run."""
-    return list(manager.api.tasks({"service": f"funker_{part}", "desired-state": "running"}))
+    return list(manager.api.tasks({"service": f"funker_{component}", "desired-state": "running"}))
 
 
-def nodes_of(manager: docker.DockerClient, part: str) -> list[str]:
+def nodes_of(manager: docker.DockerClient, component: str) -> list[str]:
     """Return the host names of a component's nodes."""
     names = {node["ID"]: node["Description"]["Hostname"] for node in manager.api.nodes()}
-    return sorted(names[task["NodeID"]] for task in tasks_of(manager, part))
+    return sorted(names[task["NodeID"]] for task in tasks_of(manager, component))
 
 
-def image_of(manager: docker.DockerClient, part: str) -> str:
-    spec = manager.api.inspect_service(f"funker_{part}")["Spec"]
+def image_of(manager: docker.DockerClient, component: str) -> str:
+    spec = manager.api.inspect_service(f"funker_{component}")["Spec"]
     return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
 
 

@@ -46,8 +46,8 @@ class S3Server:
 def s3_server(host: str = "127.0.0.1") -> Iterator[S3Server]:
     """Yield a server with the bucket `backups`. Skips the test if it can't be installed."""
     with tempfile.TemporaryDirectory(prefix="s3-") as name:
-        place = Path(name)
-        program = conda_program("weed", SEAWEEDFS, place)
+        directory = Path(name)
+        program = conda_program("weed", SEAWEEDFS, directory)
         identities = [
             {
                 "name": f"user{number}",
@@ -58,7 +58,7 @@ def s3_server(host: str = "127.0.0.1") -> Iterator[S3Server]:
             }
             for number, (login, actions) in enumerate(_ACTIONS.items())
         ]
-        (place / "s3.json").write_text(json.dumps({"identities": identities}))
+        (directory / "s3.json").write_text(json.dumps({"identities": identities}))
         ports = {
             f"{part}.port{kind}": free_port()
             for part in ("master", "volume", "filer", "s3")
@@ -66,7 +66,7 @@ def s3_server(host: str = "127.0.0.1") -> Iterator[S3Server]:
         }
         options = {
             **ports,
-            "dir": place,
+            "dir": directory,
             "ip": "127.0.0.1",
             "master.telemetry": "false",
             "master.raftHashicorp": "true",  # elects itself sooner
@@ -74,21 +74,21 @@ def s3_server(host: str = "127.0.0.1") -> Iterator[S3Server]:
             "master.volumeSizeLimitMB": 1024,
             "volume.max": 30,
             "volume.minFreeSpace": "200MiB",
-            "filer.localSocket": place / "filer.sock",
+            "filer.localSocket": directory / "filer.sock",
             "s3": "true",
-            "s3.config": place / "s3.json",
+            "s3.config": directory / "s3.json",
             "s3.ip.bind": host,
-            "s3.localSocket": place / "s3.sock",
+            "s3.localSocket": directory / "s3.sock",
             "s3.port.iceberg": 0,
         }
         command = [program, "server", *(f"-{name}={value}" for name, value in options.items())]
         with (
-            (place / "log").open("wb") as log,
-            subprocess.Popen(command, cwd=place, stdout=log, stderr=log) as process,
+            (directory / "log").open("wb") as log,
+            subprocess.Popen(command, cwd=directory, stdout=log, stderr=log) as process,
         ):
             server = S3Server(f"http://{host}:{ports['s3.port']}", process)
             try:
-                until(lambda: _accepts_files(server, place / "log"), "the S3 server")
+                until(lambda: _accepts_files(server, directory / "log"), "the S3 server")
                 yield server
             finally:
                 process.kill()

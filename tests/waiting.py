@@ -11,24 +11,26 @@ from typing import TypeVar
 T = TypeVar("T")
 
 #: Seconds until the test fails. Nothing takes nearly as long, even on a busy machine.
-PATIENCE = 90.0
+WAIT_TIMEOUT_S = 90.0
+#: The same for one message, or for the start or exit of one process.
+SHORT_TIMEOUT_S = 30.0
 
 
-def until(condition: Callable[[], T], what: object = "", *, within: float = PATIENCE) -> T:
+def until(condition: Callable[[], T], what: object = "", *, within: float = WAIT_TIMEOUT_S) -> T:
     """Return the first true value of the condition. `what` is for the failure's message.
 
     The pauses grow, because a condition that takes long often runs a command. Keep `within`
     below any time limit of the product that would also make the condition true.
     """
-    give_up, pause_s = time.monotonic() + within, 0.01
+    deadline, pause_s = time.monotonic() + within, 0.01
     while not (value := condition()):
-        assert time.monotonic() < give_up, f"never came: {what or condition}"
+        assert time.monotonic() < deadline, f"timed out waiting for: {what or condition}"
         time.sleep(pause_s)
         pause_s = min(1.2 * pause_s, 1.0)
     return value
 
 
-def result_of(call: Callable[[], T], *, within: float = PATIENCE) -> T:
+def result_of(call: Callable[[], T], *, within: float = WAIT_TIMEOUT_S) -> T:
     """Return the result of a blocking call, or raise its exception.
 
     Keep `within` below any time limit of the product that would end the call in the same way.

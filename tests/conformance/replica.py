@@ -18,8 +18,8 @@ from typing import Self
 
 from tests import warm_python
 from tests.conformance.runtimes import ACTS, Runtime
-from tests.conformance.wire import PATIENCE
-from tests.processes import TOKEN, bearers, is_gone
+from tests.conformance.wire import STEP_TIMEOUT_S
+from tests.processes import TOKEN, is_gone, processes_with_token
 
 
 class Replica:
@@ -84,7 +84,7 @@ class Replica:
     def signal(self, number: int = signal.SIGTERM) -> None:
         self.process.send_signal(number)
 
-    def status(self, within: float = PATIENCE) -> int:
+    def status(self, within: float = STEP_TIMEOUT_S) -> int:
         """The exit status, after the replica has ended by itself."""
         return self.process.wait(within)
 
@@ -98,7 +98,7 @@ class Replica:
 
     def told(self, word: str) -> str:
         """The texts after a word in the handler's reports."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + STEP_TIMEOUT_S
         while not (found := [text for text in self._told if text.split()[0] == word]):
             left = give_up - time.monotonic()
             assert left > 0, f"the handler never told {word!r}"
@@ -120,8 +120,8 @@ class Replica:
         """End the replica. Raises AssertionError for processes left behind."""
         if self.runs():
             os.killpg(self.process.pid, signal.SIGKILL)
-            self.process.wait(PATIENCE)
-        left = [pid for pid in bearers(self._token) if not is_gone(pid)]
+            self.process.wait(STEP_TIMEOUT_S)
+        left = [pid for pid in processes_with_token(self._token) if not is_gone(pid)]
         for pid in left:
             os.kill(pid, signal.SIGKILL)
         print(f"--- {self.runtime.id} wrote\n{self.output()[-4000:]}")

@@ -13,7 +13,7 @@ import zmq
 from funker.protocol.messages import Error, Pong, Result
 from tests.conformance.peers import Dial
 from tests.conformance.replica import Replica
-from tests.conformance.wire import PATIENCE, Caller
+from tests.conformance.wire import STEP_TIMEOUT_S, Caller
 from tests.vectors import VECTORS, frame
 
 OF_THE_FRONT = True
@@ -24,7 +24,7 @@ def replies(caller: Caller, frames: list[bytes]) -> list[Any]:
     caller.socket.send_multipart(frames)
     caller.socket.send_multipart([b"PING", b'{"number": 4711}'])
     said = []
-    while (message := caller.next(PATIENCE)) is not None:
+    while (message := caller.next(STEP_TIMEOUT_S)) is not None:
         if isinstance(message, Pong) and message.number == 4711:
             return said
         said.append(message)

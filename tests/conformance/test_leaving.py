@@ -12,7 +12,7 @@ import pytest
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
-from tests.conformance.wire import PATIENCE, Caller, made
+from tests.conformance.wire import STEP_TIMEOUT_S, Caller, made
 
 OF_THE_FRONT = True
 
@@ -80,7 +80,7 @@ def test_the_lifeline_reports_the_replica_and_ends_it(start: Start, dial: Dial) 
         theirs.close()
         dial(replica).state("idle")
         words = b""
-        ours.settimeout(PATIENCE)
+        ours.settimeout(STEP_TIMEOUT_S)
         while b'"idle"' not in words.replace(b" ", b""):
             words += ours.recv(4096)
         assert b'"worker"' in words

@@ -26,7 +26,7 @@ from funker.protocol.messages import (
 )
 from tests.conformance.peers import Dial, Peers, Routed, Start
 from tests.conformance.runtimes import Runtime
-from tests.conformance.wire import PATIENCE
+from tests.conformance.wire import STEP_TIMEOUT_S
 from tests.limits import NEVER_S
 from tests.processes import is_gone
 from tests.waiting import until
@@ -183,7 +183,7 @@ def test_a_router_that_refuses_the_key_is_dialled_anew(
     try:
         doorman.configure_curve(location=tmp_path)  # a directory without certificates
         start(FUNKER_ROUTER=router.address, FUNKER_KEY_FILE=str(file))
-        assert refusals.poll(int(PATIENCE * 1000))
+        assert refusals.poll(int(STEP_TIMEOUT_S * 1000))
         doorman.configure_curve(location=CURVE_ALLOW_ANY)
         router.ready()
     finally:

@@ -9,12 +9,12 @@ from typing import Any
 from funker.protocol.messages import Result
 from tests.conformance.peers import Dial, Start
 from tests.conformance.replica import Replica
-from tests.conformance.wire import PATIENCE, Caller
+from tests.conformance.wire import STEP_TIMEOUT_S, Caller
 
 
 def lines(replica: Replica, count: int) -> list[dict[str, Any]]:
     """Return the first lines of the log."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + STEP_TIMEOUT_S
     while len(found := [line for line in replica.output().split("\n") if line]) < count:
         assert time.monotonic() < give_up, f"the log has {found}"
         time.sleep(0.01)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from tests.conformance.replica import Replica
 
 #: Seconds to wait for a message. Nothing here takes nearly as long.
-PATIENCE = 20.0
+STEP_TIMEOUT_S = 20.0
 #: Bytes of the largest body that these peers accept.
 LARGEST = 80 * 1024 * 1024
 
@@ -51,7 +51,7 @@ class Peer:
         """Return the next message within `seconds`."""
         raise NotImplementedError
 
-    def receive(self, *kinds: type[Message], within: float = PATIENCE) -> Any:
+    def receive(self, *kinds: type[Message], within: float = STEP_TIMEOUT_S) -> Any:
         """Return the next message, of one of `kinds` if given."""
         give_up = time.monotonic() + within
         while (message := self.next(max(0.0, give_up - time.monotonic()))) is not None:
@@ -59,7 +59,9 @@ class Peer:
                 return message
         raise TimeoutError(f"no {' or '.join(kind.kind for kind in kinds) or 'message'}")
 
-    def outcome(self, call: Call, *, ack: bool = True, within: float = PATIENCE) -> Result | Error:
+    def outcome(
+        self, call: Call, *, ack: bool = True, within: float = STEP_TIMEOUT_S
+    ) -> Result | Error:
         """Return the outcome of a call, and acknowledge it unless told otherwise."""
         give_up = time.monotonic() + within
         while True:
@@ -110,7 +112,7 @@ class Caller(Peer):
 
     def state(self, *states: str) -> Pong:
         """Return the PONG of a replica in one of these states."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + STEP_TIMEOUT_S
         while (pong := self.ask()).state not in states:
             if time.monotonic() > give_up:
                 raise TimeoutError(f"the replica is {pong.state}, not {' or '.join(states)}")

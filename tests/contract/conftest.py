@@ -36,7 +36,7 @@ from tests.swarm import kept_controller
 
 ACTS = Path(__file__).parent / "acts"
 #: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 #: Part of the name of each function in this run.
 RUN = secrets.token_hex(3)
 
@@ -106,7 +106,7 @@ class Function:
 
     def send(self, body: bytes, content_type: str, **options: Any) -> Any:
         """Call the function with exactly this body."""
-        options.setdefault("deadline", PATIENCE)
+        options.setdefault("deadline", STEP_TIMEOUT_S)
         result = invoke(self.platform.transport, self.name, body, content_type, **options)
         return decode_value(result.content_type, result.body or b"")
 
@@ -125,7 +125,7 @@ class Function:
 
     def until(self, **counts: int) -> None:
         """Wait until the controller's counts for the function match: busy=1."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + STEP_TIMEOUT_S
         while True:
             functions = RouterStatus.from_json(self.platform.controller.query("status")).functions
             status = functions.get(self.name, FunctionStatus())

@@ -19,8 +19,6 @@ from funker.spec.versions import DeployInfo
 from tests.effort import pause
 from tests.waiting import until
 
-PATIENCE = 90.0
-
 
 @pytest.mark.parametrize(
     ("is_good", "isolation"),

@@ -12,7 +12,7 @@ import pytest
 
 from funker.protocol import errors
 from funker.protocol.messages import BYTES, JSON, MAX_BODY, Call, Error
-from tests.waiting import PATIENCE, result_of
+from tests.waiting import WAIT_TIMEOUT_S, result_of
 
 pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
@@ -95,7 +95,7 @@ def test_a_call_that_runs_is_cancelled(
         call = background(function, act="loop", cancel=cancel)
         function.until(busy=1)
         cancel.set()
-        raise call.exception(timeout=PATIENCE) or AssertionError("it was answered")
+        raise call.exception(timeout=WAIT_TIMEOUT_S) or AssertionError("it was answered")
 
     function.until(busy=0)
 
@@ -111,8 +111,8 @@ def test_a_call_that_waits_is_cancelled_and_never_runs(
     function.until(queued=1)
     cancel.set()
 
-    assert isinstance(second.exception(timeout=PATIENCE), errors.Cancelled)
-    assert first.result(timeout=PATIENCE) == {"seconds": 5}
+    assert isinstance(second.exception(timeout=WAIT_TIMEOUT_S), errors.Cancelled)
+    assert first.result(timeout=WAIT_TIMEOUT_S) == {"seconds": 5}
     function.serves()
     assert "never" not in [line.text for line in platform.backend.logs(function.name)]
 

@@ -17,7 +17,7 @@ from tests.docs.pages import Run, Step, Tree, Type, Watch, Write, shows
 from tests.warm_python import FUNKER, IS_ENABLED, loaded
 
 #: Seconds until a test gives up waiting. No step takes nearly as long.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 #: Reads names of files and runs each file in this shell, so variables and background jobs stay.
 #: Ends when the reader closes the pipe.
 _SHELL = r"""
@@ -50,7 +50,7 @@ class _Terminal:
 
     def wait_for(self, where: str, output: str) -> None:
         """Wait until what the command has printed since the last wait matches `output`."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + STEP_TIMEOUT_S
         while True:
             is_running = _lives(self._process)
             said = _read(self._notes)
@@ -64,7 +64,7 @@ class _Terminal:
             time.sleep(0.02)
 
     def interrupt(self, where: str) -> None:
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + STEP_TIMEOUT_S
         while _lives(self._process):  # like a reader, press Ctrl-C again if nothing happens
             assert time.monotonic() < give_up, f"{where}: {self._command}: Ctrl-C doesn't end it"
             os.kill(self._process, signal.SIGINT)
@@ -123,7 +123,7 @@ class Reader:
         trace: TracebackType | None,
     ) -> None:
         os.close(self._steps)
-        self._shell.wait(PATIENCE)
+        self._shell.wait(STEP_TIMEOUT_S)
         os.close(self._ended)
 
     def follow(self, page: str, steps: Sequence[Step]) -> None:

@@ -12,10 +12,11 @@ from typing import Any
 from funker.protocol.errors import FunkerError
 from tests.faults import processes, schedule
 from tests.faults.checker import Verdict, check
-from tests.faults.ground import JOBS, PATIENCE, RECONCILER, ROUTER, Ground
+from tests.faults.ground import JOBS, RECONCILER, ROUTER, Ground
 from tests.faults.ledger import Injected
 from tests.faults.plans import Plan
 from tests.faults.schedule import Fault, Target
+from tests.waiting import WAIT_TIMEOUT_S
 
 #: The share of all calls that a campaign's faults may cost.
 HARM = 0.005
@@ -64,7 +65,7 @@ class Campaign:
             ground.call(ground.order(names, **limits, **plan.load, seed=self._seed))
             ground.until_written("made", 1)
             self._inject(faults)
-            ground.until_over(self._seconds - self._now() + PATIENCE + plan.longest)
+            ground.until_over(self._seconds - self._now() + WAIT_TIMEOUT_S + plan.longest)
             self._until_calm()
         finally:
             with ThreadPoolExecutor() as threads:

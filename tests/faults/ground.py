@@ -28,11 +28,10 @@ from funker.spec import FunctionSpec
 from tests.faults import ledger, processes
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS
+from tests.waiting import WAIT_TIMEOUT_S
 
 HERE = Path(__file__).parent
 PROGRAM, LOAD = HERE / "program", HERE / "load.py"
-#: Seconds until a test gives up waiting.
-PATIENCE = 90.0
 ROUTER, RECONCILER, JOBS = "funker.router", "funker.reconciler", "funker.jobs"
 GATEWAY, AGENT = "funker.gateway", "funker.backends.local.agent"
 
@@ -128,7 +127,7 @@ class Ground(ABC):
             "callers": self.callers,
             "takes": self.takes,
             "pause": self.pause,
-            "deadline": PATIENCE - 10,
+            "deadline": WAIT_TIMEOUT_S - 10,
             "seed": 0,
             **more,
         }
@@ -178,7 +177,7 @@ class Ground(ABC):
 
     def kill(self, victim: Callable[[], Process]) -> Process:
         """Kill the process that `victim()` returns, or the next if the process has just ended."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while not processes.kill(process := victim()):
             assert time.monotonic() < give_up
         return process
@@ -198,7 +197,7 @@ class Ground(ABC):
         return len(victims)
 
     def _victim(self, find: Find, pick: float) -> Process:
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while not (found := find(self.processes())):
             assert time.monotonic() < give_up, "there is nothing to kill"
             threading.Event().wait(0.05)
@@ -238,7 +237,7 @@ class Ground(ABC):
 
     def until(self, name: str, **counts: int) -> None:
         """Wait until the router's counts for a function match: free=3."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             status = self.status(name)
             if {key: getattr(status, key) for key in counts} == counts:
@@ -248,7 +247,7 @@ class Ground(ABC):
 
     def until_calm(self, name: str) -> None:
         """Wait until all wanted replicas of a function are free and no call waits."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             wanted = self.backend.find(name).wanted  # the autoscaler may lower this number
             status = self.status(name)
@@ -259,7 +258,7 @@ class Ground(ABC):
 
     def until_written(self, what: str, count: int) -> None:
         """Wait until the ledger has this many events of a kind."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while (seen := len(getattr(self.ledger(), what))) < count:
             assert time.monotonic() < give_up, f"{seen} of {count} calls {what}"
             threading.Event().wait(0.02)

@@ -24,10 +24,10 @@ from funker.backends.swarm.backend import Swarm
 from funker.backends.swarm.engine.client import Engine
 from funker.images.source.reader import read_source
 from tests.faults import processes
-from tests.faults.ground import PATIENCE, PROGRAM, Ground, as_word
+from tests.faults.ground import PROGRAM, Ground, as_word
 from tests.faults.processes import Process
 from tests.faults.schedule import KINDS, PARTITION
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 LAB = Path(__file__).parents[2] / "scripts" / "lab"
 #: A variable in the environment of the lab's engines and their child processes.
@@ -199,7 +199,7 @@ class SwarmGround(Ground):
             self._lab("link", number, "up")
         time.sleep(NOTICED_S)  # the engines may still be removing containers
         hosts = os.environ["FUNKER_LAB_NODES"].split()
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while any(self._peers(host) < len(hosts) for host in hosts):
             assert time.monotonic() < give_up, f"the network never got {node} back"
             time.sleep(0.2)  # engines have no events for this
@@ -211,7 +211,7 @@ class SwarmGround(Ground):
         return len(network.get("Peers") or ())
 
     def stop_a_replica(self, function: str) -> None:
-        """Stop a container like `docker stop`, with a grace period of `PATIENCE` seconds."""
+        """Stop a container like `docker stop`, with a grace period of `WAIT_TIMEOUT_S` seconds."""
         while True:
             label = f"com.docker.swarm.service.name={function}"
             there = self._engine.client.containers.list(
@@ -219,7 +219,7 @@ class SwarmGround(Ground):
             )
             for container in there:
                 with contextlib.suppress(NotFound):  # the container has just ended by itself
-                    container.stop(timeout=round(PATIENCE))
+                    container.stop(timeout=round(WAIT_TIMEOUT_S))
                     return
 
     def drain(self, seconds: float, node: str = "node1") -> None:
@@ -274,9 +274,9 @@ def share_management() -> None:
         for node in ("node2", "node3"):
             _change(ours, node, Role="manager")
         _change(other, "node1", Role="worker")
-        until(lambda: views() == {False}, "node1 as a worker", within=PATIENCE)
+        until(lambda: views() == {False}, "node1 as a worker", within=WAIT_TIMEOUT_S)
         _change(other, "node1", Role="manager")
-        until(lambda: views() == {True}, "node1 as a manager", within=PATIENCE)
+        until(lambda: views() == {True}, "node1 as a manager", within=WAIT_TIMEOUT_S)
 
 
 def _change(engine: DockerClient, name: str, **fields: str) -> None:
@@ -292,7 +292,7 @@ def _change(engine: DockerClient, name: str, **fields: str) -> None:
 
 def _node(engine: DockerClient, name: str) -> Any:
     """Return a node. Waits for an election, and for the engine to become a manager."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         try:
             (node,) = engine.nodes.list(filters={"name": name})

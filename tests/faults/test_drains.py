@@ -8,8 +8,9 @@ from collections.abc import Callable
 import pytest
 
 from tests.faults.checker import check
-from tests.faults.ground import PATIENCE, Ground
+from tests.faults.ground import Ground
 from tests.faults.swarm_ground import SwarmGround
+from tests.waiting import WAIT_TIMEOUT_S
 
 #: Seconds of the longest calls. For a thorough run by hand, set 30.
 LONG = float(os.environ.get("FUNKER_FAULT_LONG_S", "6"))
@@ -40,7 +41,7 @@ def test_deploys_scalings_and_drains_cost_no_call(
         ground.until_written("started", before + 2)
 
     ground.dismiss()
-    ground.until_over(PATIENCE + LONG)
+    ground.until_over(WAIT_TIMEOUT_S + LONG)
     verdict = check(ground.ledger(), [])
     say(str(verdict))
     assert not verdict.problems, str(verdict)

@@ -19,9 +19,10 @@ from funker.spec import Triggers
 from tests.effort import by_tier
 from tests.faults import ledger, plans
 from tests.faults.checker import check_ticks
-from tests.faults.ground import PATIENCE, Ground
+from tests.faults.ground import Ground
 from tests.faults.local_ground import LocalGround
 from tests.faults.test_campaign import campaign
+from tests.waiting import WAIT_TIMEOUT_S
 
 #: Seconds of load, and of the longest jobs. For a thorough run by hand, set `LONG` to 120.
 SECONDS = by_tier(8.0, release=20.0)
@@ -70,7 +71,7 @@ def ticking(ground: Ground, name: str) -> Iterator[None]:
     try:
         yield
         over, last = time.time(), None
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while last is None:
             assert time.monotonic() < give_up, "the schedule doesn't catch up"
             threading.Event().wait(0.2)
@@ -87,7 +88,7 @@ def ticking(ground: Ground, name: str) -> Iterator[None]:
 def jobs_of(ground: Ground, function: str) -> list[dict[str, Any]]:
     content_type, body = encode_value({"do": "ls", "function": function, "limit": 1000})
     with ground.backend.transport() as transport:
-        answer = invoke(transport, "funker.jobs", body, content_type, deadline=PATIENCE)
+        answer = invoke(transport, "funker.jobs", body, content_type, deadline=WAIT_TIMEOUT_S)
     found: list[dict[str, Any]] = decode_value(answer.content_type, answer.body or b"")
     return found
 

@@ -17,9 +17,10 @@ from tests.effort import by_tier
 from tests.faults import processes, schedule
 from tests.faults.campaign import Campaign
 from tests.faults.checker import Verdict
-from tests.faults.ground import GATEWAY, PATIENCE, Ground
+from tests.faults.ground import GATEWAY, Ground
 from tests.faults.plans import HAMMER_RATE, HAMMER_SOON_S, Plan
 from tests.faults.schedule import Fault, Target
+from tests.waiting import WAIT_TIMEOUT_S
 
 CLIENTS = 8
 KINDS = ("worker", "front", schedule.GATEWAY, "router", schedule.JOBS)
@@ -68,7 +69,7 @@ class LeaseCampaign(Campaign):
     """
 
     def __init__(self, ground: Ground, plan: Plan, seed: int, say: Callable[[str], None]) -> None:
-        super().__init__(ground, plan, seed, seconds=2 * ROUNDS * PATIENCE, say=say)
+        super().__init__(ground, plan, seed, seconds=2 * ROUNDS * WAIT_TIMEOUT_S, say=say)
         self._leased_by_router: dict[str, int] = {}
 
     def run(self) -> Verdict:
@@ -119,7 +120,7 @@ class LeaseCampaign(Campaign):
         self._count_leased_calls()
 
     def _wait_for_leased_calls(self) -> None:
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         time.sleep(0.5)  # calls from before the fault are still being reported
         wanted = self._count_leased_calls() + CALLS_PER_FAULT
         while (leased := self._count_leased_calls()) < wanted:

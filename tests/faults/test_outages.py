@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.faults.checker import check
-from tests.faults.ground import PATIENCE, RECONCILER, ROUTER, Ground
+from tests.faults.ground import RECONCILER, ROUTER, Ground
+from tests.waiting import WAIT_TIMEOUT_S
 
 #: Seconds without a controller.
 AWAY = 10.0
@@ -34,7 +35,7 @@ def begin(ground: Ground, function: str) -> int:
 
 def check_answers(ground: Ground) -> None:
     """Check that each call ran once and got the correct answer."""
-    ground.until_over(PATIENCE)
+    ground.until_over(WAIT_TIMEOUT_S)
     verdict = check(ground.ledger(), [])
     assert not verdict.problems, str(verdict)
     assert verdict.outcomes == {"ok": CALLS}

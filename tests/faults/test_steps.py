@@ -23,9 +23,10 @@ from funker.images.source.reader import read_source
 from funker.jobs.queue.store import Store
 from tests.effort import by_tier
 from tests.faults import load
-from tests.faults.ground import JOBS, PATIENCE, PROGRAM, ROUTER
+from tests.faults.ground import JOBS, PROGRAM, ROUTER
 from tests.faults.local_ground import LocalGround
 from tests.faults.test_jobs import check_ticket_use, jobs_of
+from tests.waiting import WAIT_TIMEOUT_S
 
 #: The steps of every finished job. It also has one of `left won` and `right won`.
 STEPS = {"first", *(f"{branch} {part}" for branch in "abc" for part in (1, 2)), "last"}
@@ -142,7 +143,7 @@ def test_no_step_runs_twice_and_each_job_ends_or_names_its_step(
             second.restart_if_ended()
     last_kill_at = time.monotonic()
     while left := [job for job in jobs_of(ground, name) if not job["ended_at"]]:
-        assert time.monotonic() < last_kill_at + 2 * PATIENCE, left
+        assert time.monotonic() < last_kill_at + 2 * WAIT_TIMEOUT_S, left
         threading.Event().wait(0.2)
     drain_s = time.monotonic() - last_kill_at
     jobs = jobs_of(ground, name)

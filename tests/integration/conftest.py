@@ -35,10 +35,9 @@ from funker.client.transport.fallback import RoutedOrDirect
 from funker.protocol.messages import Call, Message, Ping, Pong, decode, encode
 from tests import processes, warm_python
 from tests.ports import free_port
+from tests.waiting import SHORT_TIMEOUT_S
 
 ROOT = Path(__file__).resolve().parents[2]
-#: Seconds until a test fails. Nothing here takes nearly as long.
-PATIENCE = 30.0
 #: A missing state directory, so that tests don't find the user's router.
 NOWHERE = "/nonexistent"
 
@@ -65,7 +64,7 @@ class News:
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", 0))
-        self._socket.settimeout(PATIENCE)
+        self._socket.settimeout(SHORT_TIMEOUT_S)
         self.port: int = self._socket.getsockname()[1]
 
     def wait(self) -> str:
@@ -102,7 +101,7 @@ class Served:
         return function(**kwargs) if value is None else function(value)
 
     def function(self, **options: Any) -> funker.Function:
-        options = {"address": self.address, "deadline": PATIENCE, **options}
+        options = {"address": self.address, "deadline": SHORT_TIMEOUT_S, **options}
         return funker.function(self.name, **options)
 
     @property
@@ -120,7 +119,7 @@ class Served:
 
     def next_exit(self) -> Exited:
         """Return the next exit, and wait for it if necessary."""
-        return self.exits.get(timeout=PATIENCE)
+        return self.exits.get(timeout=SHORT_TIMEOUT_S)
 
     def stdout(self) -> str:
         return (self.directory / "stdout").read_text(errors="replace")
@@ -133,7 +132,7 @@ class Served:
             self._stopping = True
             if self._process.returncode is None:  # not reaped, so no other process has this ID
                 os.killpg(self._process.pid, signal.SIGKILL)
-        self._supervisor.join(PATIENCE)
+        self._supervisor.join(SHORT_TIMEOUT_S)
         assert not self._supervisor.is_alive()
         print(f"--- {self.name} wrote\n{self.stdout()[-4000:]}\n{self.stderr()[-4000:]}")
 
@@ -179,7 +178,7 @@ class Peer:
 
     def receive(self, *kinds: type[Message]) -> Any:
         """Return the next message, of one of `kinds` if given."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + SHORT_TIMEOUT_S
         while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
             message = decode(self.socket.recv_multipart())
             if not kinds or isinstance(message, kinds):
@@ -192,7 +191,7 @@ class Peer:
 
     def state(self, *states: str) -> Pong:
         """Wait until the replica is in one of these states, and return its PONG."""
-        give_up, state = time.monotonic() + PATIENCE, "silent"
+        give_up, state = time.monotonic() + SHORT_TIMEOUT_S, "silent"
         while time.monotonic() < give_up:
             self._pings += 1
             self.send(Ping(number=self._pings, function=self._function))
@@ -298,7 +297,7 @@ def _environment(token: str, news: News) -> dict[str, str]:
 
 
 def _check_gone(token: str) -> None:
-    left = [pid for pid in processes.bearers(token) if not processes.is_gone(pid)]
+    left = [pid for pid in processes.processes_with_token(token) if not processes.is_gone(pid)]
     for pid in left:
         os.kill(pid, signal.SIGKILL)
     assert not left, "the test has left processes running"

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import docker
 
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 APP = Path(__file__).parent / "access_app"
 ORIGIN, OTHER_ORIGIN = "https://site.example", "https://other.example"
@@ -74,7 +74,7 @@ class App:
         headers = {"Origin": ORIGIN, "X-Forwarded-Email": "ann@site.example", "X-Timeout": "60"}
         if with_token:
             headers["Funker-Authorization"] = f"Bearer {self._token}"
-        connection = http.client.HTTPConnection(self.address, timeout=PATIENCE)
+        connection = http.client.HTTPConnection(self.address, timeout=WAIT_TIMEOUT_S)
         try:
             connection.request("GET", f"/function/{name or self.name}/hook", headers=headers)
             response = connection.getresponse()

@@ -15,9 +15,10 @@ import pytest
 from funker.backends.base import Backend
 from funker.backends.local.process import remove_tree
 from tests.command_line import Funker
-from tests.integration.local.conftest import PATIENCE, Machine
+from tests.integration.local.conftest import Machine
 from tests.ports import free_port
 from tests.swarm import kept_controller
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 class Home:
@@ -43,7 +44,7 @@ class Home:
             headers["Authorization"] = f"Bearer {token}"
         request = urllib.request.Request(self.url + path, data, headers)
         try:
-            with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
+            with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as answer:
                 return answer.status, answer.read().decode()
         except urllib.error.HTTPError as error:
             return error.code, error.read().decode()

@@ -19,7 +19,7 @@ import pytest
 from funker.names.canaries import canary_of
 from funker.spec.access import LABEL as RESTRICTED_ACCESS
 from tests.journeys.access import APP, SETTINGS, TRUST_THE_TESTS, App, Reconciler
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 DIAGONAL = {
     ("deploy", "widened", "up"): "public",
@@ -78,11 +78,11 @@ class Change:
     @contextlib.contextmanager
     def reconciler_as_in_the_case(self):
         for barrier in self._barriers[:1]:
-            barrier.wait(2 * PATIENCE)
+            barrier.wait(2 * WAIT_TIMEOUT_S)
         yield
         self.app.until_requested(5)
         for barrier in self._barriers[1:]:
-            barrier.wait(2 * PATIENCE)
+            barrier.wait(2 * WAIT_TIMEOUT_S)
 
     @property
     def is_refused(self):
@@ -187,7 +187,7 @@ def automatic_rollback(change):
     with app.requested():
         with change.reconciler_as_in_the_case():
             app.until_requested(10)
-        text = until(note, "the rollback", within=2 * PATIENCE)
+        text = until(note, "the rollback", within=2 * WAIT_TIMEOUT_S)
         app.until_settled(1, is_wide=False)
     assert text.startswith("Rolled back from version 2 to 1: ")
     assert ("the narrower access stays, without `--" in text) == (change.new == "wide")
@@ -206,7 +206,7 @@ def canary(change):
             assert not app.request().is_wide
             done = app.funker.ok("rollback", app.name)
         assert ("is open again" in done.stderr) == (change.old == "wide")
-        assert command.wait(PATIENCE) == 1
+        assert command.wait(WAIT_TIMEOUT_S) == 1
         app.until_settled(1, is_wide=change.old == "wide")
 
 
@@ -216,7 +216,7 @@ def promotion(change):
     with app.requested(), change.canary("70%") as command:
         with change.reconciler_as_in_the_case():
             pass
-        _, stderr = command.communicate(timeout=3 * PATIENCE)
+        _, stderr = command.communicate(timeout=3 * WAIT_TIMEOUT_S)
         assert command.returncode == 0, stderr
         app.until_settled(2, is_wide=change.new == "wide")
     change.assert_no_request_failed()
@@ -229,7 +229,7 @@ def abort(change):
     with app.requested(), change.canary("70%", FAULT="errors") as command:
         with change.reconciler_as_in_the_case():
             pass
-        _, stderr = command.communicate(timeout=PATIENCE)
+        _, stderr = command.communicate(timeout=WAIT_TIMEOUT_S)
         assert (command.returncode, b"canary aborted" in stderr) == (1, True), stderr
         assert (b"keeps its wider access" in stderr) == (change.old == "wide")
         app.until_settled(1, is_wide=change.old == "wide")
@@ -362,7 +362,7 @@ def test_a_command_that_removes_a_private_canary_says_what_becomes_public(home, 
     with app.funker.started(*app.deploy_command(3, "narrow", "--canary", "10%")) as canary:
         until(lambda: not app.request().is_wide, "narrower access")
         done = app.funker.ok(*command.format(app=app.name).split())
-        assert canary.wait(PATIENCE) == 1
+        assert canary.wait(WAIT_TIMEOUT_S) == 1
     assert "again: it is public" in done.stderr
     until(lambda: app.request().is_wide, "wider access")
 
@@ -383,7 +383,7 @@ def test_a_canary_s_own_name_has_only_the_access_of_the_function(home, new_app):
             assert app.request(with_token=True, name=name).version == 2
             response = app.request(name=name)
             app.funker.ok("rollback", app.name)
-            assert command.wait(PATIENCE) == 1
+            assert command.wait(WAIT_TIMEOUT_S) == 1
         return response.status, response.is_wide
 
     with ThreadPoolExecutor(len(apps)) as threads:
@@ -401,7 +401,7 @@ def test_keep_does_not_open_what_a_canary_has_closed(home, new_app):
             hint = "its canary has turned off `--public`"
             until(lambda: hint in app.funker.ok("ls").stderr, "the hint")
             done = app.deploy(3, "narrow", "--keep")
-            assert canary.wait(PATIENCE) == 1
+            assert canary.wait(WAIT_TIMEOUT_S) == 1
         assert (done.code, "--public. A canary or an unfinished" in done.stderr) == (0, True), done
         app.until_settled(3, is_wide=False)
 

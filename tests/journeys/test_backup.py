@@ -28,7 +28,7 @@ from tests.ports import free_port
 from tests.s3_server import LOGIN, OTHER_LOGIN, READ_ONLY_LOGIN, SECRET, s3_server
 from tests.swarm import shared_images
 from tests.swarm.test_nodes import registry_image
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 PASSWORD = "correct-horse-battery"
 #: A step that runs again gives another payment.
@@ -69,7 +69,7 @@ class Site:
     def call(self, function: str, token: str) -> Any:
         url = f"http://{self.gateway_host or self.host}:{self.http}/function/{function}"
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
-        with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
             return json.load(response)
 
     def visit(self) -> tuple[bytes, bytes] | None:
@@ -79,7 +79,7 @@ class Site:
         context.verify_mode = ssl.CERT_NONE
         with (
             contextlib.suppress(ConnectionError, ssl.SSLError),
-            socket.create_connection((self.host, self.https), PATIENCE) as plain,
+            socket.create_connection((self.host, self.https), WAIT_TIMEOUT_S) as plain,
             context.wrap_socket(plain, server_hostname="shop.localhost") as tls,
         ):
             certificate = tls.getpeercert(binary_form=True)
@@ -376,7 +376,9 @@ def test_a_wiped_node_comes_back_from_a_scheduled_backup_in_a_bucket(
         visible = json.dumps([manager.api.services(), manager.api.secrets(), manager.api.configs()])
         second = funker.ok("up", env=login(OTHER_LOGIN))  # while the backup uses the first login
         assert len(manager.secrets.list(filters={"label": "funker.backup-login"})) == 1
-        digests = until(lambda: logged_digests(manager, url), "the archive", within=2 * PATIENCE)
+        digests = until(
+            lambda: logged_digests(manager, url), "the archive", within=2 * WAIT_TIMEOUT_S
+        )
         assert SECRET not in f"{refused}{first}{second}{visible}{reconciler_log(manager)}"
         assert not [each for each in manager.services.list() if "backup" in each.name]
 

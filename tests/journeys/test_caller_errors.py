@@ -10,7 +10,7 @@ import pytest
 
 import funker
 from tests import releases
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 pytestmark = pytest.mark.parametrize("home", ["local"], indirect=True)
 
@@ -86,7 +86,7 @@ def refusal(action):
 @both
 def test_calls_and_requests_get_the_status_without_a_retry_or_a_failure(home, name):
     with pytest.raises(urllib.error.HTTPError) as caught:
-        urllib.request.urlopen(f"{home.url}/function/{name}", timeout=PATIENCE)
+        urllib.request.urlopen(f"{home.url}/function/{name}", timeout=WAIT_TIMEOUT_S)
     with caught.value as response:
         assert (response.code, response.headers["x-order"], json.load(response)) == (404, "7", BODY)
     assert refusal(lambda: funker.call(name)) == (404, "no such order")
@@ -112,18 +112,18 @@ def test_a_stream_ends_with_the_error(home, name):
 @pytest.mark.parametrize("do", ["refuse", "step"])
 def test_a_job_fails_without_retries(home, name, do):
     job = funker.function(name).later(retries=5).submit(do=do)
-    assert refusal(lambda: job.result(PATIENCE)) == (404, "no such order")
+    assert refusal(lambda: job.result(WAIT_TIMEOUT_S)) == (404, "no such order")
     status = home.funker.ok("jobs", "inspect", job.id, "--json").json
     assert (status["state"], status["attempt"]) == ("dead", 1)
 
 
 @both
 def test_a_parent_learns_the_status_of_its_child(home, name):
-    assert funker.submit(name, do="child").result(PATIENCE) == 404
+    assert funker.submit(name, do="child").result(WAIT_TIMEOUT_S) == 404
 
 
 def test_the_result_of_a_job_over_http_has_the_status(home):
-    with urllib.request.urlopen(f"{home.url}/async-function/py", b"{}", PATIENCE) as accepted:
+    with urllib.request.urlopen(f"{home.url}/async-function/py", b"{}", WAIT_TIMEOUT_S) as accepted:
         status, text = home.ask(f"{accepted.headers['location']}/result?wait=30s")
     assert (status, json.loads(text)) == (404, BODY)
 

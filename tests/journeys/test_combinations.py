@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 import funker
-from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import LocalHome as Home
+from tests.waiting import WAIT_TIMEOUT_S
 
 PYTHON = """
 import os
@@ -114,7 +114,7 @@ def _rows(home: Home) -> None:
 
 
 def by_python(_: Home, name: str, given: dict[str, Any]) -> Any:
-    return funker.function(name, deadline=PATIENCE)(**given)
+    return funker.function(name, deadline=WAIT_TIMEOUT_S)(**given)
 
 
 def by_command(home: Home, name: str, given: dict[str, Any]) -> Any:
@@ -132,13 +132,13 @@ def by_http(home: Home, name: str, given: dict[str, Any]) -> Any:
 
 
 def by_job(_: Home, name: str, given: dict[str, Any]) -> Any:
-    return funker.submit(name, **given).result(PATIENCE)
+    return funker.submit(name, **given).result(WAIT_TIMEOUT_S)
 
 
 def by_event(_: Home, name: str, given: dict[str, Any]) -> Any:
     """Publish an event. Each function subscribes to events with its own name as their type."""
     told = funker.call("funker.jobs", do="publish", events=[an_event(name, given)])
-    return funker.Job(told[0]["jobs"][name]).result(PATIENCE)
+    return funker.Job(told[0]["jobs"][name]).result(WAIT_TIMEOUT_S)
 
 
 def an_event(kind: str, data: Any) -> dict[str, Any]:

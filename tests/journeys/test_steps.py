@@ -14,9 +14,8 @@ from funker.client.call_encoding import decode_result, encode_value
 from funker.client.jobs import decode_job_result
 from funker.client.transport.base import invoke
 from funker.jobs.queue.store import Store
-from tests.integration.local.conftest import PATIENCE
 from tests.journeys.conftest import Home, LocalHome
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: Each run of a step's function submits a job, which outlives any replica on any backend.
 HANDLERS = """
@@ -136,7 +135,7 @@ def ask(home: Home, **fields: Any) -> Any:
     content_type, body = encode_value(fields)
     with home.backend.transport() as transport:
         return decode_result(
-            invoke(transport, "funker.jobs", body, content_type, deadline=PATIENCE)
+            invoke(transport, "funker.jobs", body, content_type, deadline=WAIT_TIMEOUT_S)
         )
 
 
@@ -146,7 +145,7 @@ def submit(home: Home, function: str, do: str = "", **options: Any) -> str:
 
 
 def until_job(home: Home, job: str, **expected: Any) -> dict[str, Any]:
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     while not expected.items() <= (status := ask(home, do="status", id=job)).items():
         assert time.monotonic() < give_up, status
         time.sleep(0.05)

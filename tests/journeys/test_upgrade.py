@@ -18,12 +18,12 @@ import pytest
 from funker.spec.canary import weight_of
 from tests.cluster import another_lab
 from tests.command_line import COMMAND_TIMEOUT, Finished, Funker
-from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.journeys.access import App
 from tests.journeys.waiting_workflows import ORDER, Order
 from tests.ports import free_port
 from tests.releases import FIRST, PREVIOUS, RELEASES, WITHOUT_ROLLOUT_RECORDS, unpacked
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 SOURCE = """
 import os
@@ -96,7 +96,7 @@ def test_functions_keys_jobs_and_calls_go_on(release: Path, machine: Machine) ->
         # The old controller still runs, as in any upgrade.
         machine.funker.ok("--backend", "local", "up", "--http", "off")
         machine.funker.ok("scale", "late", "1")
-        assert program.communicate(timeout=PATIENCE) == ("at last 5\n", None)
+        assert program.communicate(timeout=WAIT_TIMEOUT_S) == ("at last 5\n", None)
     assert machine.call("greet", x=4) == "hello 4"
     assert machine.funker.ok("jobs", "result", done).stdout == "hello 2"
     (waiting,) = machine.funker.ok("jobs", "ls", "--state", "waiting", "--json").json

@@ -12,7 +12,7 @@ import pytest
 
 from tests.journeys.conftest import Home
 from tests.journeys.hosting import CATALOGUE, COMMANDS, deploy, hosting
-from tests.journeys.website import PATIENCE, Website
+from tests.journeys.website import STEP_TIMEOUT_S, Website
 
 pytestmark = pytest.mark.release(on="swarm")
 all_apps = pytest.mark.parametrize("site", COMMANDS, indirect=True)
@@ -121,7 +121,7 @@ def test_a_websocket_repeats_messages(site: Website) -> None:
     with site.chat() as chat:
         for text in ("apples", "pears"):
             chat.send(text)
-            assert chat.recv(PATIENCE) == text
+            assert chat.recv(STEP_TIMEOUT_S) == text
 
 
 @all_apps

@@ -9,7 +9,7 @@ import pytest
 
 from tests.journeys.conftest import Home
 from tests.journeys.hosting import CATALOGUE, Hosting, deploy, hosting, until_status
-from tests.journeys.website import PATIENCE, Customers, Website
+from tests.journeys.website import STEP_TIMEOUT_S, Customers, Website
 from tests.waiting import until
 
 pytestmark = pytest.mark.release(on="swarm")
@@ -61,7 +61,7 @@ def test_a_websocket_wakes_a_sleeping_app_and_outlasts_its_time_out(nap: Website
     with nap.chat() as chat:
         for _ in range(2):
             chat.send("apples")
-            assert chat.recv(PATIENCE) == "apples"
+            assert chat.recv(STEP_TIMEOUT_S) == "apples"
             time.sleep(3)  # longer than --timeout and --idle
 
 

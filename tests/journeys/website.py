@@ -19,7 +19,7 @@ from tests.effort import pause
 from tests.waiting import until
 
 #: Seconds until a test fails. Nothing here takes nearly as long.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 CUSTOMERS = 8
 #: Between two orders of a customer. Without a pause, the customers take both cores.
 PAUSE_S = pause(0.05)
@@ -70,14 +70,14 @@ class Website:
         return Answer(response.status, response.msg, response.read())
 
     def connection(self) -> http.client.HTTPConnection:
-        return http.client.HTTPConnection(*self.address, timeout=PATIENCE)
+        return http.client.HTTPConnection(*self.address, timeout=STEP_TIMEOUT_S)
 
     def socket(self) -> socket.socket:
-        return socket.create_connection(self.address, PATIENCE)
+        return socket.create_connection(self.address, STEP_TIMEOUT_S)
 
     def chat(self, **options: Any) -> ClientConnection:
         """Open a WebSocket."""
-        options = {"proxy": None, "open_timeout": PATIENCE, **options}
+        options = {"proxy": None, "open_timeout": STEP_TIMEOUT_S, **options}
         return connect(f"ws://{self.host}/chat", sock=self.socket(), **options)
 
     def orders(self) -> dict[str, list[str]]:

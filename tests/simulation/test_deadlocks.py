@@ -33,7 +33,7 @@ from funker.protocol.messages import (
 from funker.router.core.events import Action, Received, Send, Tick, Unreachable
 from funker.router.core.router import Router
 from funker.router.core.scheduling.deadlocks import AVOIDANCE_IDLE_S, STUCK_AFTER_S
-from tests.effort import tries
+from tests.effort import case_count
 from tests.simulation.simulated import Time
 
 CALLER = b"caller"
@@ -307,7 +307,7 @@ def test_a_chain_that_needs_more_slots_than_there_are_ends_soon() -> None:
     spare=st.integers(0, 3),
     callers=st.sampled_from([10, 30]),
 )
-@settings(max_examples=tries(200))
+@settings(max_examples=case_count(200))
 def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
     seed: int, depth: int, spare: int, callers: int
 ) -> None:
@@ -327,7 +327,7 @@ def test_chains_that_fit_into_the_slots_end_well_but_for_a_few(
     insists=st.sampled_from([0.0, 0.3]),
     lost=st.sampled_from([0, 5]),
 )
-@settings(max_examples=tries(1000))
+@settings(max_examples=case_count(1000))
 def test_each_call_ends_even_if_replicas_get_lost_and_handlers_call_again(
     seed: int, depth: int, slots: list[int], callers: int, insists: float, lost: int
 ) -> None:

@@ -22,7 +22,7 @@ from funker.client.transport import direct_call
 from funker.protocol.call_ledger import Identity
 from funker.protocol.messages import Call, Error, Message, Result
 from funker_runtime import events as served
-from tests.effort import tries
+from tests.effort import case_count
 from tests.simulation.simulated import SimulatedMachine, Time
 
 NAME = "add"
@@ -254,7 +254,7 @@ def simulate(
     trouble=st.sampled_from([0.0, 0.1, 0.5, 1.0]),
     reuse=st.booleans(),
 )
-@settings(max_examples=tries(3000))
+@settings(max_examples=case_count(3000))
 def test_each_call_has_one_outcome_and_runs_at_most_once_whatever_the_network_does(
     seed: int, replicas: int, callers: int, trouble: float, reuse: bool
 ) -> None:
@@ -274,7 +274,7 @@ def test_each_call_has_one_outcome_and_runs_at_most_once_whatever_the_network_do
 
 
 @given(seed=st.integers(0, 2**32), replicas=st.integers(1, 4), callers=st.integers(1, 16))
-@settings(max_examples=tries(1000))
+@settings(max_examples=case_count(1000))
 def test_on_a_sound_network_every_call_is_answered_and_runs_exactly_once(
     seed: int, replicas: int, callers: int
 ) -> None:

@@ -16,7 +16,7 @@ from funker.spec import FunctionSpec
 from funker.spec.access import Access, AccessState
 from funker.spec.canary import as_canary
 from funker.spec.versions import DeployInfo
-from tests.effort import tries
+from tests.effort import case_count
 from tests.simulation.rollout_world import World
 
 #: Faults stop after this many seconds, well before a step's deadline.
@@ -80,7 +80,7 @@ def run(world, interfere=lambda: None):
         assert not state.current.beyond(state.own)
 
 
-@pytest.mark.parametrize("seed", range(tries(200)))
+@pytest.mark.parametrize("seed", range(case_count(200)))
 def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed):
     world = World(random.Random(seed))
     access = {name: start(world, name, scenario) for name, scenario in SCENARIOS.items()}
@@ -100,7 +100,7 @@ def test_each_rollout_ends_with_its_outcome_and_stores_its_versions_once(seed):
         assert Access.of(running) == Access(public=is_public), (name, old, new)
 
 
-@pytest.mark.parametrize("seed", range(tries(200)))
+@pytest.mark.parametrize("seed", range(case_count(200)))
 def test_a_user_may_abort_or_replace_a_canary_at_any_moment(seed):
     world = World(random.Random(seed))
     backend = world.backend

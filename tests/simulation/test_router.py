@@ -39,7 +39,7 @@ from funker.router.core.takeover import (
 )
 from funker.spec import ScalePolicy
 from funker_runtime import events as served
-from tests.effort import by_tier, tries
+from tests.effort import by_tier, case_count
 from tests.simulation.world import (
     FUNCTIONS,
     SimulatedCaller,
@@ -337,7 +337,7 @@ def taking_turns(world: World) -> Turns:
 
 
 @given(seed=st.integers(0, 2**32))
-@settings(max_examples=tries(50))
+@settings(max_examples=case_count(50))
 def test_after_any_fault_one_of_two_routers_soon_serves_again(seed: int) -> None:
     world = World(seed, trouble=0.0, deadline=8.0)
     turns = taking_turns(world)
@@ -382,7 +382,7 @@ def check_all_answered(world: World) -> None:
     trouble=st.sampled_from([0.0, 0.1, 0.5, 1.0]),
     rules=st.just({}) | RULES,
 )
-@settings(max_examples=tries(500))
+@settings(max_examples=case_count(500))
 def test_in_any_world_each_call_has_one_outcome_and_at_most_one_run(
     seed: int,
     replicas: int,
@@ -415,7 +415,7 @@ def test_in_any_world_each_call_has_one_outcome_and_at_most_one_run(
     number=st.integers(1, 16),
     router_wait=ROUTER_WAITS,
 )
-@settings(max_examples=tries(250))
+@settings(max_examples=case_count(250))
 def test_callers_and_replicas_between_two_routers_run_no_call_twice(
     seed: int, replicas: int, callers: int, number: int, router_wait: float
 ) -> None:
@@ -445,7 +445,7 @@ def test_callers_and_replicas_between_two_routers_run_no_call_twice(
     number=st.integers(1, 16),
     router_wait=ROUTER_WAITS,
 )
-@settings(max_examples=tries(200))
+@settings(max_examples=case_count(200))
 def test_connections_that_break_and_routers_that_are_away_cost_callers_nothing_but_time(
     routers: Callable[[World], None],
     seed: int,
@@ -606,7 +606,7 @@ def test_bursts_of_quick_calls_run_at_most_once_in_any_world(
 
 
 @given(seed=st.integers(0, 2**32), replicas=st.integers(2, 5), callers=st.integers(1, 4))
-@settings(max_examples=tries(250))
+@settings(max_examples=case_count(250))
 def test_a_lost_call_ends_soon_even_after_many_routers(
     seed: int, replicas: int, callers: int
 ) -> None:
@@ -634,7 +634,7 @@ def test_a_lost_call_ends_soon_even_after_many_routers(
     rules=RULES,
     failures=st.sampled_from([0.0, 0.2, 0.6]),
 )
-@settings(max_examples=tries(150))
+@settings(max_examples=case_count(150))
 def test_failures_are_tried_again_as_often_as_may_be_and_no_more_run_at_once_than_may(
     seed: int, replicas: int, number: int, rules: dict[str, CallPolicy], failures: float
 ) -> None:
@@ -674,7 +674,7 @@ def test_failures_are_tried_again_as_often_as_may_be_and_no_more_run_at_once_tha
     share=st.sampled_from([0.2, 0.5, 1.0]),
     failures=st.sampled_from([0.0, 0.5]),
 )
-@settings(max_examples=tries(150))
+@settings(max_examples=case_count(150))
 def test_a_function_with_a_canary_runs_each_call_at_most_once(
     routers: Callable[[World], None],
     seed: int,
@@ -722,7 +722,7 @@ def test_a_function_with_a_canary_runs_each_call_at_most_once(
     rules=st.just({}) | RULES,
     trouble=st.sampled_from([0.0, 0.0, 0.1, 0.5]),
 )
-@settings(max_examples=tries(200))
+@settings(max_examples=case_count(200))
 def test_a_pool_that_grows_and_shrinks_meanwhile_loses_no_call(
     seed: int,
     minimum: int,

@@ -28,7 +28,7 @@ import docker
 from docker.models.containers import Container
 
 from tests.command_line import Funker
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 PROGRAMS = Path(__file__).parent / "programs/adopted"
 TRAEFIK = "traefik=3.7.1"
@@ -164,7 +164,7 @@ def request(
     method: str = "GET",
     body: bytes | None = None,
     headers: Mapping[str, str] | None = None,
-    timeout: float = PATIENCE,
+    timeout: float = WAIT_TIMEOUT_S,
 ) -> Response:
     with contextlib.closing(HTTPConnection(*address, timeout=timeout)) as connection:
         try:
@@ -199,7 +199,11 @@ class Load:
             self.responses.append(self.send(f"/sleep?{duration_s}", method="POST", body=b"data"))
 
     def wait_for(
-        self, condition: Callable[[dict[str, str]], bool], what: str, *, within: float = PATIENCE
+        self,
+        condition: Callable[[dict[str, str]], bool],
+        what: str,
+        *,
+        within: float = WAIT_TIMEOUT_S,
     ) -> dict[str, str]:
         """Return what the app reports in the first response from now on that meets a condition."""
         start = len(self.responses)
@@ -383,7 +387,7 @@ class Deployed:
 
     @contextlib.contextmanager
     def hold(self) -> Iterator[HeldRequest]:
-        with contextlib.closing(HTTPConnection(*self.proxy, timeout=PATIENCE)) as connection:
+        with contextlib.closing(HTTPConnection(*self.proxy, timeout=WAIT_TIMEOUT_S)) as connection:
             connection.request("GET", "/hold", headers={"host": host_of(self.name)})
             with connection.getresponse() as response:
                 assert response.status == 200
@@ -404,7 +408,7 @@ class Deployed:
         assert load.responses
         assert may_fail or not load.failures, f"of {len(load.responses)}: {load.failures}"
 
-    def wait_for_tasks(self, count: int, *, within: float = PATIENCE) -> None:
+    def wait_for_tasks(self, count: int, *, within: float = WAIT_TIMEOUT_S) -> None:
         what = f"{count} tasks of {self.name}"
         until(lambda: self.replicas == count == len(self.tasks), what, within=within)
 

@@ -9,8 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-#: Seconds to wait for the end of the threads.
-PATIENCE = 30.0
+from tests.waiting import SHORT_TIMEOUT_S
 
 
 class Forwarder:
@@ -39,7 +38,7 @@ class Forwarder:
             with contextlib.suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
         for thread in self._threads:
-            thread.join(PATIENCE)
+            thread.join(SHORT_TIMEOUT_S)
         for each in self._sockets:
             each.close()
         self._sockets, self._threads = [], []

@@ -52,7 +52,7 @@ from tests.swarm.adopted_stacks import (
     traefik,
     unique,
 )
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: The network of a second Traefik, which lacks the HTTP provider. It serves the services with the
 #: label `proxy=plain`.
@@ -65,7 +65,7 @@ CADDY_PORT, NGINX_PORT = 82, 83
 SWARM_POLLING = by_tier(["--providers.swarm.refreshseconds=3"], release=[])
 HTTP_POLLING = by_tier(["--providers.http.pollinterval=2s"], release=[])
 CYCLES = by_tier(2, release=20)
-#: With more, a busy machine's engines can take longer than `PATIENCE` to start or stop a task.
+#: With more, busy engines can take longer than `WAIT_TIMEOUT_S` to start or stop a task.
 MAX_CONCURRENT_TESTS = 14
 #: Seconds in which a service would have gone to sleep, if nothing kept it awake.
 AWAKE_S = 3 * IDLE_S
@@ -229,7 +229,7 @@ def test_a_router_restart_neither_stops_a_websocket_s_service_nor_wakes_another(
             witness.wait_until_asleep()
             holds(lambda: web.revision == revision, "it is awake", seconds=PROVIDER_TIMEOUT_S + 10)
             websocket.send("still there")
-            assert websocket.recv(PATIENCE) == "still there"
+            assert websocket.recv(WAIT_TIMEOUT_S) == "still there"
         web.wait_until_asleep()
 
 
@@ -361,7 +361,9 @@ def container_events(swarm, stack):
     """Yield an iterator of the service and the action, for each container that stops on node 2."""
     filters = {"label": f"com.docker.stack.namespace={stack}", "event": ["kill", "die"]}
     now = time.time()
-    stream = swarm.nodes[1].events(decode=True, filters=filters, since=now, until=now + PATIENCE)
+    stream = swarm.nodes[1].events(
+        decode=True, filters=filters, since=now, until=now + WAIT_TIMEOUT_S
+    )
     with contextlib.closing(stream._response), contextlib.closing(stream):
         yield (
             (event["Actor"]["Attributes"]["com.docker.swarm.service.name"], event["Action"])
@@ -647,7 +649,7 @@ def test_scaling_up_and_down_with_the_load_loses_no_request(swarm):
                 web.wait_for_tasks(3)
                 for task in web.tasks:
                     peak.wait_for(lambda report, task=task: report["task"] == task, "each task")
-            web.wait_for_tasks(1, within=STABILIZATION_WINDOW_S + PATIENCE)
+            web.wait_for_tasks(1, within=STABILIZATION_WINDOW_S + WAIT_TIMEOUT_S)
             steady.wait_for(bool, "a response after the scale-down")
 
 

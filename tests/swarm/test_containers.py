@@ -18,7 +18,7 @@ from docker.utils import version_gte
 CALLS = 10
 REPLICAS = 3
 #: Seconds for all calls. The engine starts about 3 containers a second.
-PATIENCE = 100.0
+STEP_TIMEOUT_S = 100.0
 
 #: Answers with its container: the host name is the start of the container's ID.
 WHERE = """
@@ -103,7 +103,7 @@ def test_each_answer_comes_from_a_container_of_its_own(
     lives = Lives(events(type="container", label=label, event=["create", "start", "die"]))
     values = [{"number": number} for number in range(CALLS)]
 
-    answers = caller.run(CALL_ALL, where, PATIENCE, values)
+    answers = caller.run(CALL_ALL, where, STEP_TIMEOUT_S, values)
 
     assert [answer["number"] for answer in answers] == list(range(CALLS))
     assert [answer["calls"] for answer in answers] == [f"{number}\n" for number in range(CALLS)]
@@ -186,7 +186,7 @@ def test_a_service_that_is_no_function_calls_one_by_its_service_name(
     engine.services.create(
         engine.images.get(image).id,
         command=["python3", "-c", CALL_ALL],
-        args=[json.dumps(argument) for argument in (where, PATIENCE, [{"number": 1}])],
+        args=[json.dumps(argument) for argument in (where, STEP_TIMEOUT_S, [{"number": 1}])],
         name=name,
         networks=["funker"],
         restart_policy=RestartPolicy(condition="none"),

@@ -19,10 +19,9 @@ from docker.types import EndpointSpec, RestartPolicy, SecretReference, ServiceMo
 
 from funker.reconciler.rollout.judge import STABLE_AFTER_S
 from tests.swarm.conftest import task_of
+from tests.waiting import WAIT_TIMEOUT_S
 
 PROGRAMS = Path(__file__).parent / "programs"
-#: Seconds until a test gives up waiting.
-PATIENCE = 90.0
 
 #: A user's stack file, with all settings that the router needs.
 STACK = """
@@ -145,7 +144,7 @@ def caller(
 
 def part(engine: DockerClient, name: str) -> Container:
     """Wait until this part of the controller runs, and return its container."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         found = engine.containers.list(
             filters={"label": f"funker.control={name}"}, ignore_removed=True
@@ -158,7 +157,7 @@ def part(engine: DockerClient, name: str) -> Container:
 
 def until_seen(text: str, name: str, engine: DockerClient) -> None:
     """Wait until a replica has printed this text."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     label = f"com.docker.swarm.service.name={name}"
     while time.monotonic() < give_up:
         for container in engine.containers.list(filters={"label": label}, ignore_removed=True):
@@ -170,7 +169,7 @@ def until_seen(text: str, name: str, engine: DockerClient) -> None:
 
 def until_counted(funker: Any, name: str, **counts: int) -> None:
     """Wait until the counts of `funker ls` for a function match: busy=4."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         (row,) = [row for row in funker.ok("ls", "--json").json if row["name"] == name]
         if {key: row[key] for key in counts} == counts:
@@ -198,7 +197,7 @@ def test_the_routers_end_costs_no_call(acts: str, caller: Any, engine: DockerCli
         answers = threads.submit(caller, acts, calls)
         until_seen("outlives-0 in", acts, engine)
         part(engine, "router").kill()
-        got = answers.result(timeout=PATIENCE)
+        got = answers.result(timeout=WAIT_TIMEOUT_S)
 
     assert [answer.get("mark") for answer in got] == [call["mark"] for call in calls], got
     output = "".join(line for line in _log(engine, acts) if "outlives-" in line)
@@ -290,7 +289,7 @@ def test_a_stack_s_version_that_can_t_be_loaded_is_taken_back(
         assert funker.ok(*call).stdout == "5\n"
         served_since = served_since or time.monotonic()
     docker_command("stack", "deploy", "-c", "-", stack, stdin=STACK.format(image=bad))
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     while good not in str(engine.services.get(f"{stack}_add").attrs["Spec"]["TaskTemplate"]):
         assert time.monotonic() < give_up
         time.sleep(0.1)

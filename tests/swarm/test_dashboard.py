@@ -18,7 +18,7 @@ from tests.waiting import until
 
 SHOP_HOST = "shop.example.com"
 #: Longer than a minute: the figures of a minute come after its end.
-PATIENCE = 100.0
+STEP_TIMEOUT_S = 100.0
 
 PRICE = """
 def handle(cart, items=1):

@@ -33,7 +33,7 @@ from tests.waiting import result_of
 
 PROGRAMS = Path(__file__).parent / "programs"
 #: Seconds until a test gives up waiting. Replacing a lone replica takes about 1 s.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 
 #: Calls through the router if the variable KEY has a client's key file, otherwise directly.
 CALL = """
@@ -68,7 +68,7 @@ class Function:
     def __call__(self, *, idempotent: bool = False, **given: Any) -> Any:
         """Call the function with these arguments."""
         content_type, body = encode_value(given)
-        options: dict[str, Any] = {"deadline": PATIENCE, "idempotent": idempotent}
+        options: dict[str, Any] = {"deadline": STEP_TIMEOUT_S, "idempotent": idempotent}
         result = invoke(self.transport, self.name, body, content_type, **options)
         return decode_value(result.content_type, result.body or b"")
 
@@ -79,7 +79,7 @@ class Function:
     def where(self, mark: str) -> str:
         """Wait until the call with this `mark` runs, and return the ID of its container."""
         label = f"com.docker.swarm.service.name={self.name}"
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + STEP_TIMEOUT_S
         while time.monotonic() < give_up:
             for container in self._engine.containers.list(
                 filters={"label": label}, ignore_removed=True
@@ -124,10 +124,10 @@ def background() -> Iterator[Callable[..., Future[Any]]]:
 def test_a_container_killed_in_mid_call_is_a_lost_replica(
     function: Function, engine: DockerClient, background: Callable[..., Future[Any]]
 ) -> None:
-    call = background(function, act="sleep", seconds=PATIENCE, mark="doomed")
+    call = background(function, act="sleep", seconds=STEP_TIMEOUT_S, mark="doomed")
     engine.containers.get(function.where("doomed")).kill()
 
-    error = call.exception(timeout=PATIENCE)
+    error = call.exception(timeout=STEP_TIMEOUT_S)
 
     assert isinstance(error, errors.ReplicaLost)
     assert not error.retry_safe
@@ -141,7 +141,7 @@ def test_an_idempotent_call_outlives_the_container_that_is_killed_under_it(
     first = function.where("twice")
     engine.containers.get(first).kill()
 
-    assert call.result(timeout=PATIENCE)["where"] != first[:12]
+    assert call.result(timeout=STEP_TIMEOUT_S)["where"] != first[:12]
 
 
 @pytest.mark.parametrize("kind", ["container", pytest.param("command", marks=pytest.mark.release)])
@@ -156,7 +156,7 @@ def test_a_call_ends_when_its_caller_vanishes(
 
     # The function's timeout and the caller's deadline would end the call much later.
     ended = result_of(
-        lambda: next(event for event in ends if event["id"] == container), within=PATIENCE
+        lambda: next(event for event in ends if event["id"] == container), within=STEP_TIMEOUT_S
     )
 
     assert ended["Actor"]["Attributes"]["exitCode"] == "0", "it was not left to be killed"

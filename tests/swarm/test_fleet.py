@@ -30,11 +30,10 @@ from funker.spec import ScalePolicy
 from tests.deployed import deployed
 from tests.limits import NEVER_S
 from tests.swarm.forwarder import forwarding
-from tests.waiting import result_of
+from tests.waiting import SHORT_TIMEOUT_S, result_of
 
 Names = Callable[..., str]
 
-PATIENCE = 30.0
 #: The stack file of these tests.
 STACK = """
 services:
@@ -122,7 +121,7 @@ def create(engine: DockerClient, image: str, network: str, name: str) -> Callabl
 
 def _until(true: Callable[[], Any]) -> Any:
     """Wait for a true value. Polls, because the swarm has no events for tasks."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + SHORT_TIMEOUT_S
     while not (value := true()):
         assert time.monotonic() < give_up, "it doesn't come"
         time.sleep(0.1)
@@ -350,10 +349,10 @@ def test_a_replica_with_docker_py_s_restart_policy_answers_call_after_call(
         with swarm.transport(name) as transport:
             for number in (b"1", b"2", b"3"):
                 body = b'{"value": %s}' % number
-                assert invoke(transport, name, body, deadline=PATIENCE).body == number
+                assert invoke(transport, name, body, deadline=SHORT_TIMEOUT_S).body == number
     finally:
         reconciler.terminate()
-        said = reconciler.communicate(timeout=PATIENCE)[1]
+        said = reconciler.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert reconciler.returncode == 0
     # If the engine also has a controller, its reconciler may have been faster.
     assert said.count("started replicas that had exited for good") <= 1, said

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Seconds until a test gives up waiting.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 BUILD_TIMEOUT_S = 300.0
 #: Seconds between two questions. Each starts a process, which slows the awaited deploy down.
 PAUSE_S = 1.5
@@ -100,7 +100,7 @@ def test_a_deployer_needs_no_engine(
     assert secret in ask("secrets")
     config = {"name": name, "image": image, "secrets": [secret], "limit_memory": "64m"}
     assert ask("deploy", config=config) == {"name": name, "created": True}
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + STEP_TIMEOUT_S
     while "deploy" in (function := _of(name, ask("ls"))).get("problem", "deploy"):
         assert time.monotonic() < give_up, function
         time.sleep(PAUSE_S)
@@ -152,7 +152,7 @@ def test_a_secret_is_changed_while_a_function_holds_it(
 
     new = base64.b64encode(b"new").decode()
     assert ask("secret_set", name=secret, value=new, replace=True) == {}
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + STEP_TIMEOUT_S
     while (answer := funker.ok("call", name, "-o", "json").json) != "new":
         assert answer == "old"
         assert time.monotonic() < give_up

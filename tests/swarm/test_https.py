@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tests.command_line import Funker
 
 #: Seconds until a test fails.
-PATIENCE = 60
+STEP_TIMEOUT_S = 60
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 DIRECTORY = "https://acme/acme/local/directory"
 #: The image is for Caddy, for the ACME server and for clients, who all trust the same authority.
@@ -109,7 +109,7 @@ def test_functions_and_the_page_get_certificates_from_the_chosen_certifier(
         done = client.exec_run(["curl", "-sS", "-m", "30", *options, url])
         return done.exit_code, done.output.decode()
 
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + STEP_TIMEOUT_S
     while (answer := get("https://shop.example", "-f"))[0]:
         assert time.monotonic() < give_up, f"{answer}{server.logs().decode()}"
         time.sleep(0.2)

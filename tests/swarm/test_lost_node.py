@@ -13,7 +13,7 @@ import docker
 import pytest
 
 from tests.effort import by_tier
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -120,7 +120,7 @@ def _serves(cluster: Any, number: int) -> bool:
 def _answer(url: str) -> bytes:
     """Return the response's body, which for an error is Funker's message."""
     try:
-        with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
             return answer.read()
     except urllib.error.HTTPError as error:
         with error:

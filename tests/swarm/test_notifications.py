@@ -14,7 +14,7 @@ from funker.notifications.alerts import FIRING_DELAY_S
 from funker.notifications.messages import TEST_BODY
 from tests.notification_servers import SECRET, address_for_containers, webhook
 from tests.swarm.conftest import Names
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 if TYPE_CHECKING:
     from tests.command_line import Funker
@@ -54,7 +54,9 @@ def test_a_failed_run_is_reported_and_the_urls_stay_secret(
 
             funker.ok("deploy", tmp_path, name, "--schedule", "@daily")
             funker.ok("jobs", "run", name)
-            until(lambda: server.messages[1:], "the message", within=FIRING_DELAY_S + PATIENCE)
+            until(
+                lambda: server.messages[1:], "the message", within=FIRING_DELAY_S + WAIT_TIMEOUT_S
+            )
             assert server.messages[1].startswith(f"Problem: {name}: 1 failed job")
 
             configs = [engine.configs.get(config.id).attrs for config in engine.configs.list()]

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parents[2]
 PARTS = ("funker_router", "funker_reconciler", "funker_jobs", "funker_gateway", "funker_anchor")
 #: Milliseconds to wait for the answer of a router on this machine.
-PATIENCE = 3000
+ROUTER_TIMEOUT_MS = 3000
 UNCHANGED = "The controller is up already; nothing was changed.\n"
 
 Engine = docker.DockerClient
@@ -128,7 +128,7 @@ def ask(address: str, keys: Keys | None) -> Mapping[str, Any] | None:
     enable_curve(dealer, keys)
     dealer.connect(f"tcp://{address}")
     dealer.send_multipart(encode(Query(number=1, what="status")))
-    answer = decode(dealer.recv_multipart()) if dealer.poll(PATIENCE) else None
+    answer = decode(dealer.recv_multipart()) if dealer.poll(ROUTER_TIMEOUT_MS) else None
     context.destroy()
     if answer is None:
         return None
@@ -293,7 +293,7 @@ def test_a_published_port_answers_callers_with_the_key(
 
     stranger = _keys(make_keys()[1], tmp_path)
     strangers = [None, stranger._replace(router=keys.router), stranger]
-    with ThreadPoolExecutor() as threads:  # in parallel, because each waits for `PATIENCE`
+    with ThreadPoolExecutor() as threads:  # in parallel, because each waits for `ROUTER_TIMEOUT_MS`
         assert list(threads.map(functools.partial(ask, address), strangers)) == [None] * 3
 
     before = tasks(engine)
@@ -317,7 +317,7 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
     changed, told = funker.ok("up", "--http", str(port)).stdout.splitlines()
     assert changed == f"updated the service funker_gateway (published on port {port})"
     url = told.removeprefix("functions have URLs: ").removesuffix("/function/NAME")
-    with urllib.request.urlopen(f"{url}/healthz", timeout=PATIENCE / 1000) as answer:
+    with urllib.request.urlopen(f"{url}/healthz", timeout=ROUTER_TIMEOUT_MS / 1000) as answer:
         assert answer.read() == b"ok\n"
     assert funker.ok("up").stdout == UNCHANGED
     taken = free_port(engine)
@@ -326,7 +326,7 @@ def test_functions_have_urls_on_the_chosen_port_until_it_changes(
     other.remove(force=True)
     assert failed.code == 125, failed
     assert f"the port {taken} is taken on " in failed.stderr
-    with urllib.request.urlopen(f"{url}/healthz", timeout=PATIENCE / 1000) as answer:
+    with urllib.request.urlopen(f"{url}/healthz", timeout=ROUTER_TIMEOUT_MS / 1000) as answer:
         assert answer.read() == b"ok\n"
     funker.ok("down", "-y")
     assert told in funker.ok("up").stdout.splitlines()

@@ -19,7 +19,7 @@ from funker.images.plan import LABEL_BASE, TAG_DIGITS
 from tests.waiting import until
 
 #: Seconds for one job on each node.
-PATIENCE = 60
+STEP_TIMEOUT_S = 60
 
 
 @pytest.mark.usefixtures("control_plane")

@@ -39,7 +39,7 @@ Names = Callable[..., str]
 Docker = Callable[..., None]
 
 #: Seconds until a test gives up waiting.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 #: Seconds in which a repeated log line would appear.
 QUIET = 2.5
 
@@ -61,7 +61,7 @@ class Reconciler:
 
     def hears(self, words: str, *, times: int = 1) -> str:
         """Wait until the log has `times` lines with these words. Returns the last such line."""
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + STEP_TIMEOUT_S
         while len(found := self.said(words)) < times:
             assert time.monotonic() < until, f"{words!r} is not in {self.lines}"
             with self._news:
@@ -74,7 +74,7 @@ class Reconciler:
 
     def close(self) -> None:
         self._process.terminate()
-        assert self._process.wait(PATIENCE) == 0
+        assert self._process.wait(STEP_TIMEOUT_S) == 0
         self._reader.join()
         assert self._process.stderr is not None
         self._process.stderr.close()
@@ -106,7 +106,7 @@ def control() -> Iterator[str]:
     assert "serving" in router.stderr.readline()
     yield control
     router.terminate()
-    assert router.communicate(timeout=PATIENCE)[1] == ""
+    assert router.communicate(timeout=STEP_TIMEOUT_S)[1] == ""
 
 
 @contextmanager
@@ -141,7 +141,7 @@ def function(host: str, name: str, **labels: str) -> Iterator[DockerClient]:
 
 
 def _until(condition: Callable[[], Any]) -> None:
-    until = time.monotonic() + PATIENCE
+    until = time.monotonic() + STEP_TIMEOUT_S
     while not condition():
         assert time.monotonic() < until
         time.sleep(0.05)

@@ -19,7 +19,7 @@ from funker.images.languages.language_versions import DEFAULT_BASE
 from tests.command_line import Funker
 from tests.ports import free_port
 from tests.swarm.conftest import Names
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 pytestmark = [pytest.mark.smoke, pytest.mark.swarm]
 
@@ -81,7 +81,7 @@ def replicas(engine: DockerClient, name: str) -> set[str]:
 
 
 def get(url: str) -> HTTPResponse:
-    return urllib.request.urlopen(url, timeout=PATIENCE)
+    return urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S)
 
 
 def replica_of(response: HTTPResponse) -> str:

@@ -27,7 +27,7 @@ ROOT = Path(__file__).resolve().parents[2]
 BASE = os.environ.get("FUNKER_BASE") or DEFAULT_BASE
 CONSTRAINTS = ROOT / "constraints.txt"
 #: Seconds for one command, because pip may have to download packages.
-PATIENCE = 300
+COMMAND_TIMEOUT_S = 300
 
 #: A caller's image with only pyzmq and the wheel.
 RECIPE = f"""
@@ -79,7 +79,7 @@ class Environment:
             env={**self.variables, **variables},
             capture_output=True,
             text=True,
-            timeout=PATIENCE,
+            timeout=COMMAND_TIMEOUT_S,
             check=False,
         )
         assert done.returncode == 0, f"{command}: {done.stderr}"
@@ -94,7 +94,7 @@ class Environment:
         pip = [sys.executable, "-m", "pip", "--python", self.directory / "bin" / "python"]
         options = ("--disable-pip-version-check", "--no-compile")
         command = [*pip, "install", *options, *arguments]
-        subprocess.run(command, env=self.variables, timeout=PATIENCE, check=True)
+        subprocess.run(command, env=self.variables, timeout=COMMAND_TIMEOUT_S, check=True)
 
 
 @pytest.fixture(scope="module")
@@ -107,7 +107,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
         [sys.executable, "-m", "build", "--outdir", directory, ROOT],
         env={**os.environ, "PIP_CONSTRAINT": str(CONSTRAINTS)},
         stdout=subprocess.DEVNULL,
-        timeout=PATIENCE,
+        timeout=COMMAND_TIMEOUT_S,
         check=True,
     )
     (found,) = directory.glob("*.whl")
@@ -119,7 +119,7 @@ def new_environment(tmp_path_factory: pytest.TempPathFactory) -> Callable[[], En
     def make() -> Environment:
         directory = tmp_path_factory.mktemp("environment")
         command = [sys.executable, "-m", "venv", "--without-pip", directory]
-        subprocess.run(command, timeout=PATIENCE, check=True)
+        subprocess.run(command, timeout=COMMAND_TIMEOUT_S, check=True)
         return Environment(directory)
 
     return make
@@ -179,7 +179,7 @@ def test_a_released_wheel_runs_the_image_that_was_published_with_it(
     def release(*arguments: str | Path) -> None:
         command = [ROOT / "scripts" / "release", *arguments]
         variables = {**os.environ, **cluster.env, "DOCKER_BUILDKIT": "0"}
-        subprocess.run(command, env=variables, timeout=PATIENCE, check=True)
+        subprocess.run(command, env=variables, timeout=COMMAND_TIMEOUT_S, check=True)
 
     release("image", f"v{__version__}", repository)
     architecture = "arm64" if os.uname().machine == "aarch64" else "amd64"
@@ -233,7 +233,7 @@ def test_a_caller_needs_pyzmq_and_the_wheel_alone_and_so_does_a_program_that_ser
     with serving(bare, PROGRAM, address) as process:
         answer = bare("python", "-c", CALL, *map(json.dumps, ("add", address, {"x": 1, "y": 2})))
         assert answer == "3\n"
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(COMMAND_TIMEOUT_S) == 0
 
 
 def context_of(files: dict[str, bytes]) -> io.BytesIO:

@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).resolve().parents[1]
+#: These only detect a hang, so a duration may be compared with them.
+TEST_TIMEOUTS = ("SHORT_TIMEOUT_S", "STEP_TIMEOUT_S", "WAIT_TIMEOUT_S")
 CLOCK = re.compile(r"\b(monotonic|perf_counter|time|now)(_ns)?\((UTC)?\)")
 
 
@@ -77,7 +79,7 @@ def ordered_pairs(condition: ast.AST) -> Iterator[tuple[ast.expr, ast.expr]]:
 
 
 def upper_bounds(source: str) -> list[int]:
-    """Return the lines of assertions that bound a duration by anything but the test's patience."""
+    """Return the lines of assertions that bound a duration by anything but the test's timeout."""
     if not CLOCK.search(source):
         return []
     module = ast.parse(source)
@@ -91,7 +93,7 @@ def upper_bounds(source: str) -> list[int]:
             for node in ast.walk(module)
             if isinstance(node, ast.Assert)
             for smaller, larger in ordered_pairs(node.test)
-            if name_of(larger) != "PATIENCE"
+            if name_of(larger) not in TEST_TIMEOUTS
             if measured.has_duration(smaller) or (is_clock(smaller) and node not in polling)
         }
     )
@@ -113,7 +115,7 @@ def test_no_test_bounds_a_duration_from_above() -> None:
         ("assert 1 < time.perf_counter() - started <= 5", True),
         ("assert 5 > loop.time() - started", True),
         ("assert time.monotonic() < started + 2", True),
-        ("assert time.monotonic() - started < PATIENCE / 3", True),
+        ("assert time.monotonic() - started < WAIT_TIMEOUT_S / 3", True),
         ("started = time.time(); assert event.at - started < 1", True),
         ("took = time.monotonic() - started; assert took < 1", True),
         ("seconds.append(time.monotonic() - started); assert max(seconds) < 1", True),
@@ -122,7 +124,7 @@ def test_no_test_bounds_a_duration_from_above() -> None:
         ("while busy(): assert time.monotonic() - started < 1", True),
         ("while busy(): assert time.monotonic() < give_up", False),
         ("assert time.monotonic() - started > 1", False),
-        ("assert time.monotonic() - started < PATIENCE", False),
+        ("assert time.monotonic() - started < WAIT_TIMEOUT_S", False),
         ("assert before <= written <= datetime.now(UTC)", False),
         ("assert attempts <= 2 * (time.monotonic() - started)", False),
     ],

@@ -27,7 +27,7 @@ from tests.integration.notifications.test_local_controller import notifier_for
 from tests.notification_servers import webhook
 from tests.ports import free_port
 from tests.s3_server import LOGIN, OTHER_LOGIN, READ_ONLY_LOGIN, SECRET, S3Server, s3_server
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 UP = ("up", "--http", "off")
 OFTEN = ("--backup-schedule", "@every 2s")
@@ -179,7 +179,7 @@ def test_a_failed_backup_is_shown_everywhere_until_one_succeeds(
     def get(path: str) -> str:
         headers = {"Authorization": f"Bearer {token}"}
         request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)
-        with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
             return str(response.read().decode())
 
     until(lambda: "\nfunker_backup_age_seconds " in get("/metrics"), "the metric")

@@ -13,9 +13,9 @@ import uvloop
 import funker
 from funker.client.transport import event_loop
 from tests.limits import NEVER_S
+from tests.waiting import SHORT_TIMEOUT_S
 
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "calling.md"
-PATIENCE = 30.0
 WORK = """
     import os, time
     from news import tell
@@ -33,7 +33,7 @@ EIGHT = {"code": WORK, "FUNKER_ISOLATION": "process", "FUNKER_SLOTS": "8"}
 
 async def until_free(client, function):
     """Wait until a replica has joined the router."""
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(SHORT_TIMEOUT_S):
         while True:
             with contextlib.suppress(funker.RouterUnavailable):  # the client is still connecting
                 functions = (await client.query("status"))["functions"]
@@ -52,7 +52,7 @@ def test_concurrent_calls_of_a_loop_share_one_connection(pool, hub, run):
             await until_free(client, "work")
             answers = await asyncio.gather(*(client.call("work", n=n) for n in range(40)))
             assert answers == list(range(40))
-            assert await client.call(funker.function("work", timeout=PATIENCE), n=41) == 41
+            assert await client.call(funker.function("work", timeout=SHORT_TIMEOUT_S), n=41) == 41
             assert await client.call("work", {"n": 42}) == 42
             assert (await client.query("status"))["functions"]["work"]["calls"] == 42
         async with asyncio.TaskGroup() as tasks:
@@ -66,7 +66,7 @@ def test_concurrent_calls_of_a_loop_share_one_connection(pool, hub, run):
 
 def test_the_guides_example_works(pool, hub, monkeypatch, capsys):
     hub.start()
-    monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(PATIENCE))
+    monkeypatch.setenv("FUNKER_ROUTER_WAIT", str(SHORT_TIMEOUT_S))
     pool(name="add", **{**EIGHT, "code": "def handle(x, y): return x + y"})
     section = GUIDE.read_text().partition("## From asyncio")[2]
     exec(section.partition("```python\n")[2].partition("```")[0], {})
@@ -169,7 +169,7 @@ def test_news_of_calls_comes_when_a_call_ends(pool, hub, monkeypatch):
             assert await anext(news) == []
             waiting = asyncio.ensure_future(anext(news))
             assert await client.call("work", n=1) == 1
-            (record,) = await asyncio.wait_for(waiting, PATIENCE)
+            (record,) = await asyncio.wait_for(waiting, SHORT_TIMEOUT_S)
             assert record["outcome"] == "ok"
             await news.aclose()
 

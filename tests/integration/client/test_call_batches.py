@@ -9,7 +9,7 @@ import pytest
 
 import funker
 from tests.limits import without_limits
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 CALLS = 12
 #: The call in the middle of the batch that does something special.
@@ -42,7 +42,7 @@ def run_batch(pool, hub, tmp_path):
         return [(int(n), id) for n, id in map(str.split, ledger.read_text().splitlines())]
 
     async def call_all(replica, code):
-        async with funker.aio.Client() as client, asyncio.timeout(PATIENCE):
+        async with funker.aio.Client() as client, asyncio.timeout(WAIT_TIMEOUT_S):
             calls = [client.call("work", n=n, replica=replica, code=code) for n in range(CALLS)]
             outcomes = asyncio.gather(*calls, return_exceptions=True)
             for n in (0, 1):

@@ -15,7 +15,7 @@ import pytest
 
 import funker
 from funker.client.transport import direct
-from tests.effort import tries
+from tests.effort import case_count
 from tests.integration.conftest import answers_while
 from tests.waiting import result_of
 
@@ -56,7 +56,7 @@ def ledger(replicas):
 
 
 #: Calls of each caller.
-EACH = tries(30)
+EACH = case_count(30)
 
 
 def go(replicas, name):

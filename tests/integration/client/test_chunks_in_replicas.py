@@ -11,11 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import funker
-from tests.integration.conftest import PATIENCE
+from tests.waiting import SHORT_TIMEOUT_S
 
 
 def function(name="work", **options):
-    return funker.function(name, **{"deadline": PATIENCE, **options})
+    return funker.function(name, **{"deadline": SHORT_TIMEOUT_S, **options})
 
 
 @pytest.fixture

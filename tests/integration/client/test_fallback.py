@@ -37,10 +37,9 @@ from funker.protocol.messages import (
 )
 from funker.rpc.relay import Unpacker, pack
 from tests.limits import NEVER_S
-from tests.waiting import result_of, until
+from tests.waiting import SHORT_TIMEOUT_S, result_of, until
 from tests.warm_python import Popen
 
-PATIENCE = 30.0
 #: A program whose names are found without a DNS server: `NAME=HOST:PORT` arguments.
 KNOWN = """
 import sys
@@ -58,7 +57,7 @@ def status():
 
 def until_status(function, **expected):
     """Wait for this status of a function."""
-    give_up, found = time.monotonic() + PATIENCE, {}
+    give_up, found = time.monotonic() + SHORT_TIMEOUT_S, {}
     while time.monotonic() < give_up:
         with contextlib.suppress(funker.RouterUnavailable):  # the client is still connecting
             found = status().get(function, {})
@@ -141,7 +140,7 @@ def test_a_call_of_a_dead_router_is_not_made_again(pool, hub, news):
         worker_of(news, 1)
         hub.stop()
         with pytest.raises(funker.RouterUnavailable, match="had the call") as caught:
-            calling.result(PATIENCE)
+            calling.result(SHORT_TIMEOUT_S)
     assert not caught.value.retry_safe
     assert ledger(served) == [1]
 
@@ -363,7 +362,7 @@ def test_ctrl_c_stops_the_call(pool, hub, news, is_gone, program, way):
     process = program("work(n=1, wait=True)", served)
     worker = worker_of(news, 1)
     process.send_signal(signal.SIGINT)
-    assert b"KeyboardInterrupt" in process.communicate(timeout=PATIENCE)[1]
+    assert b"KeyboardInterrupt" in process.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert is_gone(worker)
 
 
@@ -450,7 +449,7 @@ class Relay:
         return self._messages.pop(0)
 
     def end(self):
-        rest, err = self.process.communicate(timeout=PATIENCE)
+        rest, err = self.process.communicate(timeout=SHORT_TIMEOUT_S)
         assert not rest
         return self.process.returncode, err
 
@@ -523,7 +522,7 @@ def test_a_question_that_waits_for_news_doesnt_hold_up_the_relays_end(relay, hub
     reply = talk.ask(query)
     assert (reply.number, reply.body) == (1, b"[]")
     talk.process.stdin.write(pack(encode(query.replace(number=2, seen=reply.version))))
-    _, err = talk.process.communicate(timeout=PATIENCE)
+    _, err = talk.process.communicate(timeout=SHORT_TIMEOUT_S)
     assert (talk.process.returncode, err) == (0, b"")
 
 

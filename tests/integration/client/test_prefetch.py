@@ -8,7 +8,7 @@ import pytest
 
 import funker
 from tests.limits import without_limits
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 CALLS = 40
 #: Records each run. The first two calls wait for the test, and the second then runs `fail`.
@@ -66,7 +66,7 @@ def fail_with_prefetched_calls(pool, hub, tmp_path):
         return (await client.query("status"))["functions"]["work"]["queued"]
 
     async def call_all(replica):
-        async with funker.aio.Client() as client, asyncio.timeout(PATIENCE):
+        async with funker.aio.Client() as client, asyncio.timeout(WAIT_TIMEOUT_S):
             calls = [client.call("work", n=n, replica=replica) for n in range(CALLS)]
             outcomes = asyncio.gather(*calls, return_exceptions=True)
             for n in (0, 1):

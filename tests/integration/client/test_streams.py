@@ -20,10 +20,9 @@ from funker.client.transport import pool as shared_transports
 from funker.client.transport.fallback import open_transport
 from funker.protocol.messages import BYTES
 from tests.limits import NEVER_S
-from tests.waiting import result_of
+from tests.waiting import SHORT_TIMEOUT_S, result_of
 from tests.warm_python import Popen
 
-PATIENCE = 30.0
 #: Counts, and can be told to wait before the next number.
 COUNT = """
     import os, time
@@ -157,7 +156,7 @@ def test_a_hundred_streams_continue_with_the_next_router(pool, hub, down_s):
         return parts
 
     async def main():
-        async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as tasks:
+        async with asyncio.timeout(SHORT_TIMEOUT_S), asyncio.TaskGroup() as tasks:
             streams = [tasks.create_task(count()) for _ in range(100)]
             await begun.wait()
             await asyncio.to_thread(hub.stop)
@@ -242,7 +241,7 @@ def test_a_closed_connection_stops_reading_bodies(pool, hub, news):
         assert outcome.result().code == "router_unavailable"
     for thread in threading.enumerate():
         if thread.name == "funker-body":
-            thread.join(PATIENCE)
+            thread.join(SHORT_TIMEOUT_S)
             assert not thread.is_alive()
 
 

@@ -16,7 +16,7 @@ from tests.integration.dashboard.conftest import ALL
 from tests.integration.dashboard.shop import Shop
 from tests.integration.local.conftest import MachineOfItsOwn
 from tests.ports import free_port
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 HOST = "shop.localhost"
 SUBJECTS = ("Add the shop", "Charge <b>cards</b> directly")
@@ -113,7 +113,7 @@ def test_a_restart_replaces_the_replicas(shop, enter):
     before = replicas()
     for _ in ("ask", "confirm"):
         page.get_by_role("button", name="Restart").click()
-    expect(page.get_by_text("Restarted 2 replicas")).to_be_visible(timeout=PATIENCE * 1000)
+    expect(page.get_by_text("Restarted 2 replicas")).to_be_visible(timeout=WAIT_TIMEOUT_S * 1000)
     for name in before:
         expect(page.locator(f'.replica-list [title="{name}"]')).to_have_count(0)
     assert len(replicas() - before) == 2

@@ -23,11 +23,8 @@ from funker.reconciler.router_link import open_link
 from tests.integration.client.conftest import Hub, run_in_thread
 from tests.integration.conftest import Served
 from tests.ports import free_port
+from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
-
-#: Seconds before a test fails. Everything here takes much less.
-PATIENCE = 30.0
-
 
 #: Answers `/raw?BYTES` with these bytes, and anything else with the request that it got. The header
 #: `x-then: close` or `reset` of a request ends the connection after the answer. `/bytewise?BYTES`
@@ -137,7 +134,7 @@ class Gateway:
         assert "serving" in first, first + self.process.stderr.read().decode()
 
     def connect(self) -> http.client.HTTPConnection:
-        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=SHORT_TIMEOUT_S)
 
     def __call__(
         self,
@@ -163,7 +160,7 @@ class Gateway:
     def stop(self) -> None:
         """Stop the gateway, which must not print an error."""
         self.process.terminate()
-        _, rest = self.process.communicate(timeout=PATIENCE)
+        _, rest = self.process.communicate(timeout=SHORT_TIMEOUT_S)
         assert (self.process.returncode, rest.decode()) == (0, "")
 
 
@@ -258,7 +255,7 @@ def web_settings() -> dict[str, str]:
 
 def await_visits(gateway: Gateway) -> None:
     """Return when the gateway knows that the function has a web server."""
-    until = time.monotonic() + PATIENCE
+    until = time.monotonic() + SHORT_TIMEOUT_S
     # Calls reach the server over another connection, and always with a length.
     while any(h.startswith("content-length") for h in gateway("/function/web/").json()["headers"]):
         assert time.monotonic() < until

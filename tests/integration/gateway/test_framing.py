@@ -10,7 +10,8 @@ from urllib.parse import quote
 import pytest
 
 from tests.integration.client.conftest import Hub
-from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report, web_settings
+from tests.integration.gateway.conftest import Gateway, await_visits, report, web_settings
+from tests.waiting import SHORT_TIMEOUT_S
 
 OK = b"HTTP/1.1 200 OK\r\n"
 TWO = OK + b"content-length: 2\r\n\r\nok"
@@ -39,7 +40,7 @@ def gateway(tmp_path_factory, shared_environment, serve_all) -> Iterator[Gateway
 
 
 def connect(gateway: Gateway) -> socket.socket:
-    return socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE)
+    return socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S)
 
 
 def received(client: socket.socket) -> bytes:

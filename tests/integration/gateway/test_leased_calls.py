@@ -30,7 +30,7 @@ from tests import releases
 from tests.integration.client.conftest import Hub
 from tests.integration.gateway.conftest import report
 from tests.limits import NEVER_S, without_limits
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 TOKEN = "fk_" + "0" * 43
 HANDLER = """
@@ -164,12 +164,12 @@ class Site:
                 until(lambda: tag in self.runs(), within=1.0)  # noqa: B023
                 return response, tag
             # A busy machine has made the replica return the call. Try again.
-            response.result(PATIENCE)
+            response.result(WAIT_TIMEOUT_S)
         raise AssertionError
 
     def leased(self, do="return", **options):
         response, tag = self.start_leased(functools.partial(self.request, do, **options))
-        return response.result(PATIENCE), tag
+        return response.result(WAIT_TIMEOUT_S), tag
 
 
 @pytest.fixture
@@ -230,7 +230,7 @@ def test_a_leased_call_has_the_same_response_and_record_as_a_routed_one(site, re
 def test_results_need_no_router_and_are_recorded_afterwards(site, replica):
     replica()
     response, _ = site.start_leased(site.request)
-    assert site.record(response.result(PATIENCE))["outcome"] == "ok"
+    assert site.record(response.result(WAIT_TIMEOUT_S))["outcome"] == "ok"
     assert site.status()["leased"] >= 1
 
 
@@ -278,10 +278,10 @@ def test_a_slow_call_is_handed_over_and_others_go_to_another_replica(site, repli
     blocked = site.threads.submit(site.request, tag="blocked")
     until(lambda: site.status()["queued"] == 1, "the other call in the router's queue")
     replica()
-    assert blocked.result(PATIENCE).status == 200
+    assert blocked.result(WAIT_TIMEOUT_S).status == 200
 
     (tmp_path / "shared/go").touch()
-    assert slow.result(PATIENCE).body == b"wait"
+    assert slow.result(WAIT_TIMEOUT_S).body == b"wait"
     assert (site.runs()[tag], site.runs()["blocked"]) == (1, 1)
 
 
@@ -316,7 +316,7 @@ def test_an_idempotent_call_in_a_killed_replica_runs_again(site, replica, hub, k
     until(lambda: site.runs()[tag] == 2, "the second run")
     (tmp_path / "shared/go").touch()
 
-    assert response.result(PATIENCE).status == 200
+    assert response.result(WAIT_TIMEOUT_S).status == 200
 
 
 def test_a_call_in_a_killed_replica_is_lost_and_not_repeated(site, replica):
@@ -325,7 +325,7 @@ def test_a_call_in_a_killed_replica_is_lost_and_not_repeated(site, replica):
 
     os.killpg(served.front, signal.SIGKILL)
 
-    assert response.result(PATIENCE).json()["error"] == "replica_lost"
+    assert response.result(WAIT_TIMEOUT_S).json()["error"] == "replica_lost"
     assert site.runs()[tag] == 1
     site.get_lease()  # on its successor
 
@@ -353,7 +353,7 @@ def under_load(site, requests, *, meanwhile=lambda: None):
     with ThreadPoolExecutor(12) as clients:
         responses = clients.map(send, requests.items())
         for _ in range(len(requests) // 3):
-            assert progress.acquire(timeout=PATIENCE)
+            assert progress.acquire(timeout=WAIT_TIMEOUT_S)
         meanwhile()
         return dict(responses)
 
@@ -391,7 +391,7 @@ def test_a_lease_is_recalled_by(site, replica, hub, keys, change):
         with site.router_stopped():
             response = site.threads.submit(site.request)
             is_waiting = not wait([response], timeout=0.3).done
-        return is_waiting and response.result(PATIENCE).status == (200 if change else 403)
+        return is_waiting and response.result(WAIT_TIMEOUT_S).status == (200 if change else 403)
 
     until(is_routed)  # this test's leases don't expire
 

@@ -8,9 +8,9 @@ from collections.abc import Callable
 import pytest
 
 from tests.integration.client.conftest import Hub
-from tests.integration.gateway.conftest import PATIENCE, Gateway, report
+from tests.integration.gateway.conftest import Gateway, report
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import SHORT_TIMEOUT_S, until
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def ask(hub: Hub, start: Callable[..., Gateway]) -> Callable[[str], int]:
     start(FUNKER_CADDY_QUESTIONS=f"127.0.0.1:{port}")
 
     def ask(line: str) -> int:
-        with socket.create_connection(("127.0.0.1", port), timeout=PATIENCE) as connection:
+        with socket.create_connection(("127.0.0.1", port), timeout=SHORT_TIMEOUT_S) as connection:
             connection.sendall(f"{line} HTTP/1.1\r\nhost: gateway\r\n\r\n".encode())
             with connection.makefile("rb") as answer:
                 return int(answer.read().split()[1])

@@ -17,8 +17,8 @@ import pytest
 from funker.protocol.key_permissions import Key
 from tests.integration.client.conftest import Hub
 from tests.integration.conftest import News, Served
-from tests.integration.gateway.conftest import PATIENCE, Answer, Gateway, report
-from tests.waiting import until
+from tests.integration.gateway.conftest import Answer, Gateway, report
+from tests.waiting import SHORT_TIMEOUT_S, until
 
 ADD = "def handle(x=0, y=0): return x + y"
 #: A replica for eight concurrent calls.
@@ -41,8 +41,8 @@ def test_a_request_is_a_call(gateway: Gateway, function: Callable[..., Served]) 
     assert (status, headers["content-type"], body) == (200, "application/json", b"3")
     assert len(headers["x-call-id"]) == 32
     assert headers["x-served-by"].startswith("funker/")
-    assert 0 < float(headers["x-duration-seconds"]) < PATIENCE
-    assert abs(int(headers["x-start-time"]) / 1e9 - time.time()) < PATIENCE
+    assert 0 < float(headers["x-duration-seconds"]) < SHORT_TIMEOUT_S
+    assert abs(int(headers["x-start-time"]) / 1e9 - time.time()) < SHORT_TIMEOUT_S
     assert gateway("/function/add").body == b"0"
     assert (
         gateway("/function/add", b'{"x": 5}', content_type="application/x-www-form-urlencoded")[2]
@@ -130,7 +130,7 @@ def test_one_connection_or_many_can_carry_many_requests(
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(PATIENCE)
+        thread.join(SHORT_TIMEOUT_S)
     assert sorted(map(int, answers)) == list(range(80))
 
 
@@ -197,7 +197,7 @@ def test_too_large_requests_are_refused(
     assert gateway("/function/add", b"x", cookie="c" * 14_000).status == 200
     answer = gateway("/function/add", b"x", cookie='"' * 9_000)
     assert (answer.status, answer.json()["error"]) == (431, "headers_too_large")
-    with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET / HTTP/1.1\r\na: ")
         until(lambda: _is_refused(client), within=30)
     assert gateway("/healthz").status == 200
@@ -243,7 +243,7 @@ def test_a_request_outlives_its_router(
     hub.stop()
     hub.start()
     (served.directory / "go").touch()
-    asking.join(PATIENCE)
+    asking.join(SHORT_TIMEOUT_S)
     assert [answer.body for answer in answers] == [b"done"]
     hub.stop()
     # The first request may still go to the old router, and then wait for the next one.
@@ -291,7 +291,7 @@ def test_invalid_requests_do_no_harm(
         odd.append(bytes(mutated))
     clients = []
     for sent in [good, *odd]:
-        clients.append(socket.create_connection(("127.0.0.1", gateway.port), PATIENCE))
+        clients.append(socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S))
         clients[-1].sendall(sent)
     statuses = [client.recv(12)[9:] for client in clients]
     for client in clients:
@@ -305,11 +305,11 @@ def test_a_request_that_arrives_too_slowly_is_refused(start: Callable[..., Gatew
     gateway = start(**{"parser.READ_TIMEOUT_S": 1})
     head = b"POST /function/work HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
     for begin in (b"", head[:-2], head):
-        with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
+        with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
             client.sendall(begin)
             client.settimeout(0.1)
             said = b""
-            until_at = time.monotonic() + PATIENCE
+            until_at = time.monotonic() + SHORT_TIMEOUT_S
             while b"408" not in said:
                 assert time.monotonic() < until_at
                 try:
@@ -325,7 +325,7 @@ def test_an_upload_may_take_long_if_it_makes_progress(
     function("def handle(body): return len(body)", **EIGHT)
     gateway = start(**{"parser.READ_TIMEOUT_S": 1, "parser.MIN_BODY_PROGRESS_BYTES": 1000})
     head = b"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Type: image/png\r\n"
-    with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(head + b"Content-Length: 30000\r\n\r\n")
         for _ in range(30):  # 3 s, because the gateway checks every second
             client.sendall(bytes(1000))
@@ -341,7 +341,7 @@ def test_a_pipelined_request_does_not_time_out(
     gateway = start(**{"parser.READ_TIMEOUT_S": 1})
     go = served.directory / "go"
     body = json.dumps({"until": str(go)}).encode()
-    with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(f"GET /function/add?until={go} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
         news.wait()
         head = f"POST /function/add HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n"
@@ -362,7 +362,7 @@ def test_urls_and_headers_may_contain_more_than_ascii(
     """
     function(code, **EIGHT)
     url = "/function/add/é?name=José"
-    with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         for name in ("José".encode(), "José".encode("latin-1")):
             request = f"GET {url} HTTP/1.1\r\nHost: a\r\nX-Name: ".encode() + name + b"\r\n\r\n"
             for part in (request[:21], request[21:]):  # in the middle of the é
@@ -376,7 +376,7 @@ def test_an_unread_answer_is_abandoned(
 ) -> None:
     function("def handle(): return b'x' * 15_000_000", **EIGHT)
     gateway = start(**{"connection.WRITE_TIMEOUT_S": 1})
-    with socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET /function/add HTTP/1.1\r\nHost: a\r\n\r\n")
         until(lambda: b"200 OK" in client.recv(20, socket.MSG_PEEK), within=30)
         connected = _descriptors(gateway)
@@ -387,7 +387,9 @@ def test_an_unread_answer_is_abandoned(
 @pytest.mark.release
 def test_the_number_of_connections_is_limited(start: Callable[..., Gateway]) -> None:
     gateway = start(**{"sockets.MAX_CONNECTIONS": 20})
-    idle = [socket.create_connection(("127.0.0.1", gateway.port), PATIENCE) for _ in range(30)]
+    idle = [
+        socket.create_connection(("127.0.0.1", gateway.port), SHORT_TIMEOUT_S) for _ in range(30)
+    ]
     assert [client.recv(1) for client in idle[20:]] == [b""] * 10
     for client in idle:
         client.close()
@@ -421,7 +423,7 @@ def test_shutdown_ends_slow_requests_with_an_error(
     gateway.process.terminate()
     response = connection.getresponse()
     assert (response.status, response.headers["retry-after"]) == (503, "1")
-    _, said = gateway.process.communicate(timeout=PATIENCE)
+    _, said = gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
     assert "graceful shutdown timed out, so 1 requests fail" in said.decode()
 
 

@@ -18,9 +18,9 @@ import pytest
 from funker.gateway.proxy import leases
 from tests.integration.client.conftest import Hub
 from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import PATIENCE, Gateway, await_visits, report
+from tests.integration.gateway.conftest import Gateway, await_visits, report
 from tests.processes import is_gone
-from tests.waiting import until
+from tests.waiting import SHORT_TIMEOUT_S, until
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def gateway(web: Callable[..., Served], start: Callable[..., Gateway]) -> Gatewa
 
 def exchange(gateway: Gateway, sent: bytes, *, until: bytes = b"") -> bytes:
     """Send bytes, and return what comes before the end of the connection, or up to `until`."""
-    with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(sent)
         got = b""
         while (not until or until not in got) and (data := client.recv(65536)):
@@ -66,7 +66,9 @@ def test_an_early_refusal_of_a_large_body_reaches_the_client(gateway: Gateway) -
     head = b"PUT /function/web/refuse HTTP/1.1\r\nhost: a\r\ncontent-length: 3000000\r\n\r\n"
     for _ in range(10):
         # A client that goes on sending may get a 502: the server resets the connection.
-        with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+        with socket.create_connection(
+            ("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S
+        ) as client:
             client.sendall(head + b"x")
             assert client.recv(65536).startswith(b"HTTP/1.1 413 ")
 
@@ -86,7 +88,9 @@ def test_a_client_that_only_sends_is_held_back(gateway: Gateway) -> None:
 def test_a_slow_download_holds_up_nobody_after_it(gateway: Gateway) -> None:
     last = 70_000  # more than the gateway writes ahead, so its end is where the gateway waits
     for first in range(3_000_000, 6_000_000, 60_000):  # for one of them, only the end waits
-        with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+        with socket.create_connection(
+            ("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S
+        ) as client:
             path = f"/function/web/long?{first}+{last}"
             client.sendall(f"GET {path} HTTP/1.1\r\nhost: a\r\n\r\n".encode())
             time.sleep(0.02)  # the answer fills all buffers, and nothing tells when they are full
@@ -241,7 +245,7 @@ def test_a_function_without_websockets_answers_a_request_for_one(
 
 def _websocket(gateway: Gateway) -> socket.socket:
     """Open a WebSocket. The server goes on reading lines there, and takes them for requests."""
-    client = socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE)
+    client = socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S)
     client.sendall(
         f"GET /function/web/raw?{SWITCH} HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\n"
         "upgrade: websocket\r\n\r\n".encode()
@@ -302,11 +306,11 @@ def test_a_gateway_that_stops_ends_websockets_at_once_and_long_answers_later(
     gateway.stop()
     gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": 1})
     await_visits(gateway)
-    with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
         assert client.recv(1)
         gateway.process.terminate()
-        _, errors = gateway.process.communicate(timeout=PATIENCE)
+        _, errors = gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
     assert (gateway.process.returncode, b"Traceback" in errors) == (0, False)
 
 
@@ -314,9 +318,9 @@ def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
     web: Callable[..., Served], start: Callable[..., Gateway]
 ) -> None:
     web()
-    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": PATIENCE})
+    gateway = start(**{"listener.GRACEFUL_SHUTDOWN_TIMEOUT_S": SHORT_TIMEOUT_S})
     await_visits(gateway)
-    with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(b"GET /function/web/flood HTTP/1.1\r\nhost: a\r\n\r\n")
         assert client.recv(1)
         with _websocket(gateway) as closed_at_sigterm:
@@ -324,7 +328,7 @@ def test_a_lone_gateway_that_stops_accepts_requests_while_a_slow_one_finishes(
             assert closed_at_sigterm.recv(1) == b""
         answer = gateway("/function/web/")
         assert (answer.status, answer.headers["connection"]) == (200, "close")
-    gateway.process.communicate(timeout=PATIENCE)
+    gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
     assert gateway.process.returncode == 0
 
 
@@ -396,7 +400,7 @@ def test_an_answer_may_take_any_time_but_not_pause_too_long(
     pieces = [1] * 400  # one every 5 ms
     assert len(gateway(f"/function/web/long?{'+'.join(map(str, pieces))}").body) == 400
     size = 50_000_000  # more than all buffers hold
-    with socket.create_connection(("127.0.0.1", gateway.port), timeout=PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", gateway.port), timeout=SHORT_TIMEOUT_S) as client:
         client.sendall(f"GET /function/web/long?{size} HTTP/1.1\r\nhost: a\r\n\r\n".encode())
         time.sleep(2)  # the client pauses, not the server
         received = 0
@@ -440,7 +444,7 @@ def test_a_replica_leaves_only_after_its_requests(
     time.sleep(0.3)  # the request is at the server by then, and for a second
     served.restarts = False
     os.kill(served.front, signal.SIGTERM)
-    client.join(PATIENCE)
+    client.join(SHORT_TIMEOUT_S)
     assert answers[0].status == 204
     assert served.next_exit().status == 0
 

@@ -10,7 +10,8 @@ import pytest
 
 from tests.integration.client.conftest import Hub
 from tests.integration.conftest import Served
-from tests.integration.gateway.conftest import PATIENCE, Gateway, report
+from tests.integration.gateway.conftest import Gateway, report
+from tests.waiting import SHORT_TIMEOUT_S
 
 
 def members(gateway: Gateway) -> list[int]:
@@ -35,7 +36,7 @@ def test_no_process_outlives_another(start: Callable[..., Gateway], victim: int)
     gateway = start(FUNKER_GATEWAY_PROCESSES="2")
     os.kill(members(gateway)[victim], signal.SIGKILL)
     # The pipe ends with the last process.
-    gateway.process.communicate(timeout=PATIENCE)
+    gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
 
 
 def test_a_gateway_whose_worker_dies_logs_the_cause_and_fails(
@@ -44,6 +45,6 @@ def test_a_gateway_whose_worker_dies_logs_the_cause_and_fails(
     gateway = start(FUNKER_GATEWAY_PROCESSES="2")
     worker = members(gateway)[1]
     os.kill(worker, signal.SIGKILL)
-    _, log = gateway.process.communicate(timeout=PATIENCE)
+    _, log = gateway.process.communicate(timeout=SHORT_TIMEOUT_S)
     assert gateway.process.returncode == 1
     assert f"process {worker} was killed by SIGKILL" in log.decode()

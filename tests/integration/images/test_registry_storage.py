@@ -22,7 +22,7 @@ from funker.images.registry_storage import collector
 from funker.images.registry_storage.__main__ import check
 from funker.images.registry_storage.layout import Storage
 from tests.ports import free_port
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 DAY_S = 86_400.0
 KEEP_S = 7 * DAY_S
@@ -72,7 +72,7 @@ class Registry:
         headers = {"accept": f"{MANIFEST}, {INDEX}", "content-type": kind}
         with requests.Session() as session:
             session.trust_env = False
-            return session.request(method, url, data=body, headers=headers, timeout=PATIENCE)
+            return session.request(method, url, data=body, headers=headers, timeout=WAIT_TIMEOUT_S)
 
     def push_blobs(self, image: Image) -> None:
         for blob in image.blobs:

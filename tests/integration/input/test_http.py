@@ -26,7 +26,8 @@ from funker.protocol.messages import MAX_BODY
 from funker.reconciler.api import fleet_function
 from tests.integration.input.bad_values import CONTENTS, DEPTH, NUL, TEXTS
 from tests.integration.input.conftest import assert_none
-from tests.integration.local.conftest import PATIENCE, Machine
+from tests.integration.local.conftest import Machine
+from tests.waiting import WAIT_TIMEOUT_S
 
 #: Sends a request, and returns what is wrong with the response, or "".
 Send = Callable[..., str]
@@ -80,7 +81,9 @@ def send(controller: Machine) -> Send:
     token = create_key(controller.backend, "sweep", call=["*", JOBS, FLEET], serve=[]).token
 
     def send(method: str, path: str, body: bytes = b"", content_type: str = JSON) -> str:
-        connection = http.client.HTTPConnection(controller.backend.gateway(), timeout=PATIENCE)
+        connection = http.client.HTTPConnection(
+            controller.backend.gateway(), timeout=WAIT_TIMEOUT_S
+        )
         headers = {"authorization": f"Bearer {token}", "content-type": content_type}
         try:
             try:

@@ -12,9 +12,9 @@ import pytest
 import funker
 from funker.spec import CallPolicy, Triggers
 from tests.integration.conftest import ROOT
-from tests.integration.local.conftest import PATIENCE, Machine
+from tests.integration.local.conftest import Machine
 from tests.postgres import Postgres
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 
 def typed(machine: Machine, *words: str) -> str:
@@ -44,12 +44,12 @@ def test_votes_wait_for_their_database_and_are_reported(up: Machine, postgres: P
     finally:
         postgres.start()
     for job in jobs:
-        job.result(PATIENCE)
+        job.result(WAIT_TIMEOUT_S)
     assert funker.call("votes", voter="eve", choice="cats") == {"cats": 2, "dogs": 1}
 
     triggers = Triggers(schedule="CRON_TZ=Europe/Berlin 0 3 * * *")
     up.deploy_source(ROOT / "examples" / "report", "report", triggers=triggers, **shared)
-    report = funker.Job(typed(up, "jobs", "run", "report")).result(PATIENCE)
+    report = funker.Job(typed(up, "jobs", "run", "report")).result(WAIT_TIMEOUT_S)
     assert [line.split() for line in report.splitlines()] == [["2", "cats"], ["1", "dogs"]]
 
 
@@ -66,7 +66,7 @@ def test_three_functions_receive_an_upload(up: Machine) -> None:
         return {each["function"]: each["id"] for each in told}
 
     until(lambda: len(publish()) == 3, "all of them")
-    answers = {name: funker.Job(id).result(PATIENCE) for name, id in publish().items()}
+    answers = {name: funker.Job(id).result(WAIT_TIMEOUT_S) for name, id in publish().items()}
     assert answers["totals"] == {"tea": 5.0, "cake": 4.0}
     assert answers["preview"] == ["item,price", "tea,2.5", "cake,4"]
     assert len(answers["digest"]) == 64

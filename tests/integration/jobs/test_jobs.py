@@ -14,8 +14,8 @@ import funker
 from funker.jobs.queue.store import NewJob, Store
 from funker.protocol.errors import CallError
 from funker.spec import CallPolicy
-from tests.integration.local.conftest import PATIENCE, Machine, kill
-from tests.waiting import until
+from tests.integration.local.conftest import Machine, kill
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: Records each run in its own file before the replica may be lost.
 NOTE = """
@@ -58,7 +58,7 @@ def typed(machine: Machine, *words: str) -> str:
 async def test_a_job_has_a_result_a_state_and_a_callback(place: Path) -> None:
     note = funker.function("note")
     job = note.later(callback="note").submit(place=str(place), n=7)
-    assert job.result(PATIENCE) == await job == 7
+    assert job.result(WAIT_TIMEOUT_S) == await job == 7
     assert job.status()["state"] == "done"
     assert funker.Job(job.id).result() == 7
     failed = funker.submit("note", place=str(place), fail=True)
@@ -109,7 +109,7 @@ def test_work_whose_answer_can_never_be_sent_is_done_once(up: Machine, place: Pa
     jobs = [function.submit(place=str(place), answer=answer) for answer in answers]
     for job in jobs:
         with pytest.raises((funker.FunctionError, funker.PayloadTooLarge)):
-            job.result(PATIENCE)
+            job.result(WAIT_TIMEOUT_S)
     assert runs(place) == dict.fromkeys(answers, 1)
     assert runs(inner) == {"object": 1}
 
@@ -140,12 +140,12 @@ def test_a_job_may_be_as_large_as_a_call(up: Machine, place: Path) -> None:
     large = funker.function("large")
     whole = os.urandom(16 * 1024 * 1024)
     job = large.later(callback="told").submit(whole)
-    assert job.result(PATIENCE) == whole
+    assert job.result(WAIT_TIMEOUT_S) == whole
     until(lambda: (place / "told").exists(), "the callback")
     until(lambda: (place / "told").read_text() == f"{job.id} done {len(whole)}", "its words")
     with pytest.raises(funker.PayloadTooLarge, match="the limit is 16777216"):
         large.submit(whole + b"1")
-    assert large.submit(b"1").result(PATIENCE) == b"1"
+    assert large.submit(b"1").result(WAIT_TIMEOUT_S) == b"1"
 
 
 def test_commands_submit_list_cancel_and_retry_jobs(up: Machine, place: Path) -> None:
@@ -212,7 +212,7 @@ def test_a_long_run_outlives_the_jobs_process(up: Machine, place: Path) -> None:
     until(lambda: runs(place), "its run")
     kill_jobs(up)
     # Longer than callers may usually be silent.
-    assert job.result(PATIENCE) == 1
+    assert job.result(WAIT_TIMEOUT_S) == 1
     assert runs(place) == {"1": 1}
 
 
@@ -225,7 +225,7 @@ def test_a_function_s_job_has_the_function_s_permissions(up: Machine, place: Pat
     up.deploy(code, "shop", may_call=["add", "funker.jobs"])
     id = up.call("shop", function="note", place=str(place))
     with pytest.raises(funker.Unauthorized, match="shop may not call note"):
-        funker.Job(id).result(PATIENCE)
+        funker.Job(id).result(WAIT_TIMEOUT_S)
     assert runs(place) == {}
     with pytest.raises(funker.FunctionError, match="called by jobs"):
         funker.submit("funker.fleet", do="ls")
@@ -249,7 +249,7 @@ def test_a_job_waits_until_the_router_knows_its_submitter(up: Machine, place: Pa
         assert runs(place) == {}
     finally:
         os.kill(children["reconciler"], signal.SIGCONT)
-    assert job.result(PATIENCE) == 1
+    assert job.result(WAIT_TIMEOUT_S) == 1
 
 
 @pytest.mark.release
@@ -275,9 +275,9 @@ def test_each_acknowledged_job_ends_once_however_often_the_process_is_killed(
     for thread in submitting:
         thread.start()
     for thread in submitting:
-        thread.join(PATIENCE)
+        thread.join(WAIT_TIMEOUT_S)
     assert len(jobs) == 80
-    results = {n: job.result(PATIENCE) for n, job in jobs.items()}
+    results = {n: job.result(WAIT_TIMEOUT_S) for n, job in jobs.items()}
     assert results == {n: n for n in range(80)}
     assert {job.status()["state"] for job in jobs.values()} == {"done"}
     assert all(count == 1 for count in runs(place).values()), runs(place)

@@ -18,7 +18,8 @@ from funker.client import jobs_api
 from funker.jobs.api.job_requests import OPTION_NAMES, Submit
 from funker.jobs.queue.store import Store
 from funker.spec import CallPolicy
-from tests.integration.local.conftest import PATIENCE, MachineOfItsOwn
+from tests.integration.local.conftest import MachineOfItsOwn
+from tests.waiting import WAIT_TIMEOUT_S
 
 INPUT = {"function", "value", "body", "content_type"}
 OPTIONS = sorted(Submit.model_fields.keys() - INPUT)
@@ -100,7 +101,7 @@ def test_a_job_runs_with_each_extreme_value_and_each_pair_of_options(machine):
     store = Store(str(next(machine.root.rglob("jobs.db"))))
     for fields, reply in submitted:
         assert "warnings" not in reply, fields
-        assert funker.Job(reply["id"]).result(timeout=PATIENCE) == 1, fields
+        assert funker.Job(reply["id"]).result(timeout=WAIT_TIMEOUT_S) == 1, fields
         stored, _ = store.options(reply["id"])
         for name in fields.keys() & {*stored._fields}:
             assert getattr(stored, name) == fields[name]
@@ -126,7 +127,7 @@ def test_an_option_without_its_effect_gets_a_warning(machine, fields, warning):
     assert warning in text
     if "deadline" in fields:
         with pytest.raises(funker.DeadlineExceeded, match="deadline passed"):
-            funker.Job(reply["id"]).result(timeout=PATIENCE)
+            funker.Job(reply["id"]).result(timeout=WAIT_TIMEOUT_S)
         assert funker.Job(reply["id"]).status()["started_at"] is None
 
 
@@ -159,5 +160,5 @@ def test_each_client_shows_the_warnings(machine):
 def test_the_retries_of_function_and_job_multiply(machine, tmp_path):
     job = funker.function("note").later(retries=2).submit(fail=str(tmp_path / "runs"))
     with pytest.raises(funker.FunctionError, match=r"\(attempt 2 within job attempt 3\)"):
-        job.result(timeout=PATIENCE)
+        job.result(timeout=WAIT_TIMEOUT_S)
     assert len((tmp_path / "runs").read_text()) == 6

@@ -7,8 +7,8 @@ import pytest
 import funker
 from funker.spec import ScalePolicy
 from tests.integration.jobs.test_jobs import kill_jobs
-from tests.integration.local.conftest import PATIENCE, kill
-from tests.waiting import until
+from tests.integration.local.conftest import kill
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: Records its start, and then waits until its gate exists.
 GATED = """
@@ -49,7 +49,7 @@ def test_backlogs_delay_neither_an_idle_function_nor_a_higher_priority(up, place
             submit(place, name, name, gate=name)
     until(lambda: len(starts(place)) == backlogs, "one job of each function")
     assert funker.call("funker.jobs", do="count")["running"] == backlogs
-    submit(place, "mail", "mail").result(timeout=PATIENCE)
+    submit(place, "mail", "mail").result(timeout=WAIT_TIMEOUT_S)
 
     urgent = submit(place, "import0", "urgent", priority=1)
     kill_jobs(up)
@@ -71,7 +71,7 @@ def test_a_backlog_scales_a_function_from_zero_and_fills_its_slots(up, place):
     assert funker.call("funker.jobs", do="count", function="wide")["running"] == 80
     (place / "open").touch()
     for job in jobs:
-        job.result(timeout=PATIENCE)
+        job.result(timeout=WAIT_TIMEOUT_S)
     assert len(starts(place)) == 90
 
 
@@ -90,5 +90,5 @@ def test_debouncing_cancels_a_job_that_waits_for_its_turn_at_the_router(up, plac
             until(lambda: first.status()["state"] == "cancelled", "the cancellation")
         finally:
             (place / "open").touch()
-    second.result(timeout=PATIENCE)
+    second.result(timeout=WAIT_TIMEOUT_S)
     assert starts(place) == ["call", "second"]

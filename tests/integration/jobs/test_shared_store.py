@@ -17,9 +17,9 @@ from funker.backends.local.control_plane.controller_process import controller_pr
 from funker.backends.local.state import StateDirectory
 from funker.jobs.queue.store import LEASE_TTL_S, Store
 from tests.integration.jobs.test_jobs import kill_jobs, place, runs
-from tests.integration.local.conftest import PATIENCE, Machine, kill
+from tests.integration.local.conftest import Machine, kill
 from tests.postgres import Postgres
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 from tests.warm_python import Popen
 
 __all__ = ["place"]
@@ -54,7 +54,7 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
     def submit(first: int) -> None:
         for n in range(first, first + 25):
             job = note.later(idempotency_key=str(n)).submit(place=str(place), n=n, sleep=0.05)
-            results[n] = job.result(PATIENCE)
+            results[n] = job.result(WAIT_TIMEOUT_S)
             if n in (10, 60):
                 kill_jobs(up)
 
@@ -62,7 +62,7 @@ def test_each_job_ends_once_and_whoever_waits_hears_of_it_while_processes_are_ki
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(PATIENCE)
+        thread.join(WAIT_TIMEOUT_S)
     assert results == {n: n for n in range(100)}
     assert all(count == 1 for count in runs(place).values()), runs(place)
     assert second.poll() is None
@@ -91,7 +91,7 @@ def test_a_database_that_is_away_for_longer_than_a_lease_costs_no_job_and_no_sec
         time.sleep(LEASE_TTL_S + 1)
     finally:
         postgres.start()
-    assert [job.result(PATIENCE) for job in jobs] == [*range(30)]
+    assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(30)]
     assert runs(place) == {str(n): 1 for n in (*range(30), 31)}
 
 
@@ -114,5 +114,5 @@ def test_no_job_runs_twice_though_routers_change_while_the_database_is_away(
     finally:
         postgres.start()
     up.up()
-    assert job.result(PATIENCE) == 4
+    assert job.result(WAIT_TIMEOUT_S) == 4
     assert runs(place)["4"] == 1

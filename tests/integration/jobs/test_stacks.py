@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 import funker
-from tests.integration.conftest import PATIENCE
 from tests.integration.router.conftest import hub
 from tests.integration.router.hub import Hub
+from tests.waiting import SHORT_TIMEOUT_S
 
 __all__ = ["hub"]
 
@@ -50,5 +50,5 @@ def test_a_job_keeps_the_function_of_its_caller_s_stack(
     monkeypatch.setenv("FUNKER_SERVICE", "shop_front")
     from_shop = funker.submit("name")
     assert from_shop.status()["function"] == "shop_name"
-    assert from_shop.result(PATIENCE) == "shop_name"
-    assert from_outside.result(PATIENCE) == "blog_name"
+    assert from_shop.result(SHORT_TIMEOUT_S) == "shop_name"
+    assert from_outside.result(SHORT_TIMEOUT_S) == "blog_name"

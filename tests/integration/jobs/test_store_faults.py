@@ -18,9 +18,9 @@ import funker
 from funker.backends.local.control_plane.controller_process import controller_processes
 from funker.client.jobs import send_jobs_request
 from funker.jobs.queue.store import NewJob, Store
-from tests.integration.jobs.test_jobs import PATIENCE, kill_jobs, place, runs
+from tests.integration.jobs.test_jobs import kill_jobs, place, runs
 from tests.integration.local.conftest import Machine
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 __all__ = ["place"]
 
@@ -103,7 +103,7 @@ def test_a_full_disk_refuses_new_jobs_and_loses_none(up: Machine, place: Path) -
         with pytest.raises(funker.DeadlineExceeded):
             running.result(4.0)  # the result can't be stored
 
-    assert (running.result(PATIENCE), later.result(PATIENCE)) == (1, 2)
+    assert (running.result(WAIT_TIMEOUT_S), later.result(WAIT_TIMEOUT_S)) == (1, 2)
     assert runs(place) == {"1": 1, "2": 1, "4": 1}
 
 
@@ -119,8 +119,8 @@ def test_submitting_waits_while_the_database_is_read_only(up: Machine, place: Pa
         assert refused.value.code in ("deadline_exceeded", "router_unavailable", "queue_full")
         assert up.call("note", place=str(place), n=4) == 4
 
-    assert before.result(PATIENCE) == 1
-    assert note.submit(place=str(place), n=3).result(PATIENCE) == 3
+    assert before.result(WAIT_TIMEOUT_S) == 1
+    assert note.submit(place=str(place), n=3).result(WAIT_TIMEOUT_S) == 3
     assert runs(place) == {"1": 1, "3": 1, "4": 1}
 
 
@@ -132,7 +132,7 @@ def test_a_torn_write_loses_no_acknowledged_job(up: Machine, place: Path) -> Non
     with Path(f"{up.state.jobs}-wal").open("ab") as log:
         log.write(os.urandom(1000))
     up.up()
-    assert [job.result(PATIENCE) for job in jobs] == [*range(20)]
+    assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(20)]
     assert runs(place) == {str(n): 1 for n in range(20)}
 
 
@@ -144,4 +144,4 @@ def test_setting_the_clock_back_delays_no_job(up: Machine, place: Path) -> None:
     (id,) = store.add([NewJob("note", json.dumps({"place": str(place)}).encode())], an_hour_later)
     store.close()
     up.up()
-    assert funker.Job(id).result(PATIENCE) == 0
+    assert funker.Job(id).result(WAIT_TIMEOUT_S) == 0

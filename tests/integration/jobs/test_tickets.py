@@ -26,9 +26,9 @@ from funker.protocol.messages import JSON, Busy, Call, Message, Result
 from tests import releases
 from tests.integration.jobs.test_jobs import place, runs
 from tests.integration.jobs.test_scheduling import GATED
-from tests.integration.local.conftest import PATIENCE, Machine
+from tests.integration.local.conftest import Machine
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 __all__ = ["place"]
 
@@ -87,7 +87,7 @@ def use_ticket(machine: Machine, action) -> None:
 def python(machine: Machine, code: str, *arguments: str, **variables: str) -> str:
     command = [sys.executable, "-P", "-c", code, *arguments]
     environ = machine.environ | variables
-    return subprocess.check_output(command, env=environ, text=True, timeout=PATIENCE).strip()
+    return subprocess.check_output(command, env=environ, text=True, timeout=WAIT_TIMEOUT_S).strip()
 
 
 def new_ticket() -> Ticket:
@@ -99,7 +99,7 @@ def new_ticket() -> Ticket:
 
 
 def send(ticket: Ticket, call: Call) -> Message:
-    with pinned_tls.connect(ticket.endpoint, timeout_s=PATIENCE) as connection:
+    with pinned_tls.connect(ticket.endpoint, timeout_s=WAIT_TIMEOUT_S) as connection:
         connection.sendall(pack(call.replace(credential=ticket.credential)))
         (reply,) = MessageReader(10_000).messages(connection.recv(10_000))
     return reply
@@ -127,7 +127,7 @@ async def test_submissions_results_and_steps_use_a_ticket(up: Machine, place: Pa
 
     use_ticket(up, lambda: funker.submit("note", place=str(place)))
     job = funker.submit("note", place=str(place), n=7)
-    use_ticket(up, lambda: job.result(PATIENCE))
+    use_ticket(up, lambda: job.result(WAIT_TIMEOUT_S))
     before = ticket_calls(up)
     for _ in range(100):
         assert await job == 7
@@ -183,7 +183,7 @@ def test_a_submission_that_is_repeated_through_the_router_creates_one_job(
             (place / "open").touch()
         blocker.result()
 
-    assert funker.Job(call.id).result(PATIENCE) is None  # it hasn't debounced itself
+    assert funker.Job(call.id).result(WAIT_TIMEOUT_S) is None  # it hasn't debounced itself
     assert len(up.call("funker.jobs", do="ls", function="add")) == 1
 
 
@@ -199,7 +199,7 @@ def test_requests_continue_with_the_next_job_service(up: Machine, place: Path, f
     os.kill(pid, fault)
     until(lambda: submit() or up.controller()["jobs"] not in (pid, None), "the next job service")
     use_ticket(up, submit)
-    assert [job.result(PATIENCE) for job in jobs] == [*range(len(jobs))]
+    assert [job.result(WAIT_TIMEOUT_S) for job in jobs] == [*range(len(jobs))]
     assert set(runs(place).values()) == {1}
 
 
@@ -255,7 +255,7 @@ def test_a_job_service_that_falls_silent_is_left_to_the_router(up: Machine, plac
         finally:
             os.kill(pid, signal.SIGCONT)
         assert isinstance(outcome.result(), Result)
-    funker.Job(call.id).result(PATIENCE)
+    funker.Job(call.id).result(WAIT_TIMEOUT_S)
     assert runs(place) == {"0": 1}
 
 

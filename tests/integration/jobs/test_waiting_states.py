@@ -10,8 +10,8 @@ from typing import NamedTuple
 import pytest
 
 import funker
-from tests.integration.local.conftest import PATIENCE, MachineOfItsOwn
-from tests.waiting import until
+from tests.integration.local.conftest import MachineOfItsOwn
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 HANDLER = """
 import time, funker
@@ -109,7 +109,7 @@ def waiting(wait, **options):
 
 def callbacks():
     jobs = funker.call("funker.jobs", do="ls", function="note", limit=1000)
-    return dict(funker.Job(job["id"]).result(timeout=PATIENCE) for job in jobs)
+    return dict(funker.Job(job["id"]).result(timeout=WAIT_TIMEOUT_S) for job in jobs)
 
 
 def test_a_job_ends_at_its_deadline_and_has_its_callback():
@@ -118,7 +118,7 @@ def test_a_job_ends_at_its_deadline_and_has_its_callback():
     for wait, job in jobs.items():
         # A job whose retry would come too late ends with its own error.
         with pytest.raises(funker.CallError if wait == "retry" else funker.DeadlineExceeded):
-            job.result(timeout=PATIENCE)
+            job.result(timeout=WAIT_TIMEOUT_S)
         assert job.status()["state"] == "dead", wait
         assert WAITS[wait].is_reached or not job.status()["started_at"], wait
     expected = {job.id: "dead" for job in jobs.values()}
@@ -154,5 +154,5 @@ def test_debouncing_replaces_only_a_job_that_has_not_started(wait):
 def test_a_job_that_is_not_due_leaves_its_concurrency_key_to_others(wait):
     options = {"concurrency_key": f"customer-{next(_numbers)}", "concurrency_limit": 1}
     job = waiting(wait, **options)
-    assert funker.function("work").later(**options).submit().result(timeout=PATIENCE) is None
+    assert funker.function("work").later(**options).submit().result(timeout=WAIT_TIMEOUT_S) is None
     assert job.cancel()["state"] == "cancelled"

@@ -30,10 +30,7 @@ from funker.protocol.errors import CallError
 from funker.spec import FunctionSpec
 from tests.command_line import FUNKER, Finished, Funker
 from tests.processes import processes_with
-from tests.waiting import until
-
-#: Seconds until a test fails. Nothing here takes nearly as long.
-PATIENCE = 90.0
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 
 class Machine:
@@ -77,7 +74,7 @@ class Machine:
         function: str = "add",
         value: Any = None,
         /,
-        deadline: float = PATIENCE,
+        deadline: float = WAIT_TIMEOUT_S,
         **arguments: Any,
     ) -> Any:
         with self.backend.transport() as transport:
@@ -99,7 +96,7 @@ class Machine:
         thread.start()
 
         def wait() -> Any:
-            thread.join(PATIENCE)
+            thread.join(WAIT_TIMEOUT_S)
             assert answers, "the call has no answer"
             return answers[0]
 
@@ -219,7 +216,7 @@ class Command:
 
     def told(self, *texts: str, times: int = 1) -> None:
         """Wait until the command has printed these texts."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + WAIT_TIMEOUT_S
         while any(self.stderr.count(text) < times for text in texts):
             assert time.monotonic() < give_up, f"never said: {texts}\n{self.stderr}"
             time.sleep(0.02)
@@ -232,7 +229,7 @@ class Command:
 
     def ended(self, process: subprocess.Popen[str]) -> int:
         """Return the exit code, and check that nothing remains."""
-        code = process.wait(PATIENCE)
+        code = process.wait(WAIT_TIMEOUT_S)
         assert self.is_clear(), (self.processes(), list((self.place / "tmp").iterdir()))
         return code
 

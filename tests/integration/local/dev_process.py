@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from tests.command_line import FUNKER
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 
 def request(url, body=None, *, token="", headers=None):
@@ -18,7 +18,7 @@ def request(url, body=None, *, token="", headers=None):
     all_headers = {"Host": parts.netloc, **(headers or {})}
     if token:
         all_headers["Authorization"] = f"Bearer {token}"
-    connection = http.client.HTTPConnection("127.0.0.1", parts.port, timeout=PATIENCE)
+    connection = http.client.HTTPConnection("127.0.0.1", parts.port, timeout=WAIT_TIMEOUT_S)
     with contextlib.closing(connection):
         connection.request("GET" if body is None else "POST", parts.path or "/", body, all_headers)
         response = connection.getresponse()
@@ -42,7 +42,7 @@ class DevProcess:
     def output(self):
         return self._log.read_text()
 
-    def wait_for(self, text, *, times=1, within=PATIENCE):
+    def wait_for(self, text, *, times=1, within=WAIT_TIMEOUT_S):
         def has_printed():
             has_ended = self.process.poll() is not None
             found = self.output.count(text) >= times
@@ -55,17 +55,17 @@ class DevProcess:
             raise AssertionError(f"{error}\n{self.output}") from None
 
     @contextlib.contextmanager
-    def printing(self, text, *, within=PATIENCE):
+    def printing(self, text, *, within=WAIT_TIMEOUT_S):
         """Wait until the block has made the command print the text once more."""
         times = self.output.count(text) + 1
         yield
         self.wait_for(text, times=times, within=within)
 
-    def _block_of(self, name, within=PATIENCE):
+    def _block_of(self, name, within=WAIT_TIMEOUT_S):
         self.wait_for(f"{name} is up.", within=within)
         return re.findall(rf"^{name} is up\..*\n((?:  .*\n)+)", self.output, re.M)[-1]
 
-    def url_of(self, name, *, within=PATIENCE):
+    def url_of(self, name, *, within=WAIT_TIMEOUT_S):
         return re.search(r"^  (http://\S+) ", self._block_of(name, within), re.M)[1]
 
     def token_of(self, name):
@@ -81,7 +81,7 @@ class DevProcess:
     def stop(self):
         if self.process.poll() is None:
             self.process.send_signal(signal.SIGINT)
-        return self.process.wait(PATIENCE)
+        return self.process.wait(WAIT_TIMEOUT_S)
 
 
 @contextlib.contextmanager

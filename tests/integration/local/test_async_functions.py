@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from funker.deploy.keys import create_key
-from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn
+from tests.integration.local.conftest import Machine, MachineOfItsOwn
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 ORDER = """
     import funker, time
@@ -85,7 +85,7 @@ def ask(machine: Machine) -> Callable[..., Answer]:
         machine.deploy(ORDER, name, public=public, isolation="process", slots=4)
 
     def ask(method: str, path: str, body: Any = None, **headers: str) -> Answer:
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)
         named = {name.replace("_", "-"): text for name, text in headers.items()}
         sent = None if body is None else json.dumps(body)
         connection.request(method, path, sent, {"Content-Type": "application/json", **named})
@@ -211,7 +211,7 @@ def test_a_url_is_told_until_it_listens(
     token = create_key(machine.backend, "web", call=["order"], serve=[]).token
     headers = {"X_Callback_Url": f"{url}/done?a=b", "X_Call_Id": "mine"}
     ask("POST", "/async-function/order", {"n": 7}, Authorization=f"Bearer {token}", **headers)
-    first, second = told.get(timeout=PATIENCE), told.get(timeout=PATIENCE)
+    first, second = told.get(timeout=WAIT_TIMEOUT_S), told.get(timeout=WAIT_TIMEOUT_S)
     assert first[0] == second[0] == "/done?a=b"
     assert json.loads(second.body) == ["POST", "/", 7]
     said = {name: second.headers[f"X-{name}"] for name in ("Call-Id", "Function-Name")}

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from funker.client.call_encoding import encode_value
 from funker.client.transport.base import invoke
 from funker.spec import ScalePolicy
-from tests.integration.local.conftest import PATIENCE, Machine
-from tests.waiting import until
+from tests.integration.local.conftest import Machine
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 SLOW_LOAD = """
     import os, time
@@ -31,7 +31,9 @@ def call_concurrently(machine: Machine, *, callers: int, seconds: float = 0.0) -
 
         def call(_: int) -> None:
             while True:
-                results.add(invoke(transport, "add", body, content_type, deadline=PATIENCE).body)
+                results.add(
+                    invoke(transport, "add", body, content_type, deadline=WAIT_TIMEOUT_S).body
+                )
                 if time.monotonic() >= ends_at:
                     return
 

@@ -24,7 +24,7 @@ from tests.command_line import FUNKER, Finished, Funker
 ROOT = Path(__file__).resolve().parents[3]
 ADD = ROOT / "examples" / "add"
 #: Seconds for one command.
-PATIENCE = 60.0
+STEP_TIMEOUT_S = 60.0
 
 ACTS = """
 import time
@@ -158,7 +158,7 @@ def test_a_function_s_life_is_typed_as_on_a_swarm(up: User) -> None:
     assert "funker call add x=... y=..." in done.stderr
     assert up.ok("call", "add", "x=1", "y=2") == "3\n"
 
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + STEP_TIMEOUT_S
     # Wait until all replicas run: the next is starting, on a slow machine soon more than one.
     while not re.search(r" (\d+)/\1 ", (done := up("ls")).stdout):
         assert time.monotonic() < give_up, done
@@ -309,7 +309,7 @@ def test_a_key_is_a_program_s_way_in(add: User) -> None:
         env={**add.env, "XDG_STATE_HOME": "/nowhere", "FUNKER_KEY_FILE": str(file)},
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=STEP_TIMEOUT_S,
         check=False,
     )
     assert done.stdout == "3\n", done.stderr
@@ -340,6 +340,6 @@ def test_a_removal_asks_on_a_terminal(add: User) -> None:
         while b"[y/N]" not in seen:
             seen += screen.read(1024)
         screen.write(b"y\n")
-        out, _ = asking.communicate(timeout=PATIENCE)
+        out, _ = asking.communicate(timeout=STEP_TIMEOUT_S)
     assert (asking.returncode, out) == (0, b"add\n")
     assert "add" not in add.ok("ls", "-q").split()

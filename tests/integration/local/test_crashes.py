@@ -17,8 +17,7 @@ from funker.client.transport.base import invoke
 from funker.protocol.call_ledger import OUTCOME_RETENTION_S
 from funker.protocol.errors import ReplicaLost, RouterUnavailable
 from funker.router.core.recovery import GUARANTEED_RETENTION_S
-from tests.integration.local.conftest import PATIENCE
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 ADD = "def handle(x, y): return x + y"
 #: Writes a character to a file for each run, then sleeps.
@@ -120,7 +119,7 @@ def test_an_answer_given_just_before_the_router_died_delays_no_call(up: Any) -> 
     router = VICTIMS["router"](up)
     content_type, body = encode_value({"x": 1, "y": 1})
     with up.backend.transport() as transport:
-        invoke(transport, "add", body, content_type, deadline=PATIENCE)
+        invoke(transport, "add", body, content_type, deadline=WAIT_TIMEOUT_S)
         os.kill(router, signal.SIGKILL)
     assert up.call(x=1, y=2, deadline=GUARANTEED_RETENTION_S) == 3
 

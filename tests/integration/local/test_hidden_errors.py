@@ -15,9 +15,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from funker.deploy.keys import create_key
-from tests.integration.local.conftest import PATIENCE, MachineOfItsOwn, kill
+from tests.integration.local.conftest import MachineOfItsOwn, kill
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 SECRET = "hunter2"
 INVALID = "funker_invalid"
@@ -101,7 +101,7 @@ class Site:
         headers = {name.replace("_", "-"): value for name, value in headers.items()}
         if token:
             headers["authorization"] = f"Bearer {token}"
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_TIMEOUT_S)
         try:
             connection.request(method, path, body, headers)
             response = connection.getresponse()
@@ -271,7 +271,7 @@ def test_an_anonymous_job_hides_its_error(site, webhook, token):
     call_id = assert_hidden(site.request(f"{job}/result?wait=60s", token=token))
     assert assert_hidden(site.request(job, token=token)) == call_id
     assert assert_hidden(site.request(job, "DELETE", token=token)) == call_id
-    assert assert_hidden(received.get(timeout=PATIENCE)) == call_id
+    assert assert_hidden(received.get(timeout=WAIT_TIMEOUT_S)) == call_id
     assert SECRET in site.machine.funker.ok("jobs", "ls").stdout
 
 
@@ -280,7 +280,7 @@ def test_a_job_with_a_token_keeps_its_error(site, webhook):
     job = site.submit("shop?way=raise", token=site.token, x_callback_url=url)
     assert SECRET in site.request(f"{job}/result?wait=60s", token=site.token)
     assert SECRET in site.request(job, token=site.token)
-    assert SECRET in received.get(timeout=PATIENCE)
+    assert SECRET in received.get(timeout=WAIT_TIMEOUT_S)
     assert site.request(job).startswith("404")
 
 

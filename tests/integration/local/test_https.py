@@ -15,9 +15,9 @@ import pytest
 
 from tests.browser import launch_chromium
 from tests.certificates import make_certificate
-from tests.integration.local.conftest import PATIENCE, Machine, MachineOfItsOwn, kill
+from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 #: Answers with the request's headers, or with a stream that never ends.
 SHOP = """
@@ -179,7 +179,7 @@ def speaks_websocket(https: Https) -> bool:
         "sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
     )
     with (
-        socket.create_connection(("127.0.0.1", https.port), timeout=PATIENCE) as plain,
+        socket.create_connection(("127.0.0.1", https.port), timeout=WAIT_TIMEOUT_S) as plain,
         trust.wrap_socket(plain, server_hostname="echo.localhost") as client,
         client.makefile("rb") as answer,
     ):

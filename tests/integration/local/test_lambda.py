@@ -13,9 +13,9 @@ import pytest
 
 import funker
 from funker.deploy.keys import create_key
-from tests.integration.local.conftest import PATIENCE, MachineOfItsOwn
+from tests.integration.local.conftest import MachineOfItsOwn
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 # Each handler returns the JSON in the header `X-Result`, or else its event and context.
 PYTHON = """
@@ -100,7 +100,7 @@ class Site:
 
     def request(self, function, line="GET /", headers=(), body=b""):
         method, path = line.split()
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_TIMEOUT_S)
         try:
             connection.putrequest(method, f"/function/{function}{path}")
             own = [("Authorization", f"Bearer {self.token}"), ("Content-Length", len(body))]

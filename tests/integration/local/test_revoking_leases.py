@@ -13,7 +13,7 @@ import pytest
 from funker.deploy.keys import create_key
 from tests.integration.gateway.conftest import WEB_SERVER
 from tests.ports import free_port
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 CLIENTS = 8
 
@@ -30,7 +30,7 @@ def test_no_request_succeeds_after_the_removal_of_its_key(machine, kind):
     is_removed = threading.Event()
 
     def first_status_after_removal():
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)
         with contextlib.closing(connection):
             while True:
                 is_after = is_removed.is_set()

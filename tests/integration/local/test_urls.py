@@ -17,9 +17,9 @@ import pytest
 from funker.backends.errors import ControllerFailed, NoController
 from funker.deploy.keys import create_key, remove_key
 from tests.command_line import Funker
-from tests.integration.local.conftest import PATIENCE, Machine, kill
+from tests.integration.local.conftest import Machine, kill
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 ADD = "def handle(x, y): return x + y"
 
@@ -179,7 +179,7 @@ def test_replicas_keep_running_while_up_waits_for_the_port_of_the_previous_gatew
             first = machine.replicas()[0]
             if not is_released:
                 with pytest.raises(ControllerFailed, match="functions have no URLs"):
-                    restart.result(PATIENCE)
+                    restart.result(WAIT_TIMEOUT_S)
         finally:
             os.kill(gateway, signal.SIGCONT)
     if is_released:
@@ -226,7 +226,7 @@ def test_requests_and_the_calls_that_functions_make_go_on_with_the_next_controll
         machine.backend.up({"FUNKER_REMOTE_DEPLOY": "1"})
         assert machine.status()["pid"] != before
         go_on.touch()
-        assert request.communicate(timeout=PATIENCE)[0] == b"3"
+        assert request.communicate(timeout=WAIT_TIMEOUT_S)[0] == b"3"
 
 
 @pytest.mark.release

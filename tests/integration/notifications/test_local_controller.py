@@ -30,7 +30,7 @@ from funker.reconciler.notifications import open_notifier
 from funker.spec import Triggers
 from tests.integration.local.conftest import Machine, MachineOfItsOwn, kill
 from tests.notification_servers import SECRET, Webhook, webhook
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 UP = ("up", "--backend", "local", "--http", "off")
 FAILING = "def handle(): raise OSError('no room @everyone')"
@@ -216,7 +216,7 @@ def test_the_reconciler_reports_a_failed_run_although_it_is_killed(
     machine.funker.ok("jobs", "run", "nightly")
     until(lambda: b"pending" in machine.backend.notification_state(), "the pending alert")
     kill(machine.controller()["reconciler"])
-    until(lambda: len(server.messages) == 2, "the message", within=FIRING_DELAY_S + PATIENCE)
+    until(lambda: len(server.messages) == 2, "the message", within=FIRING_DELAY_S + WAIT_TIMEOUT_S)
     assert server.messages[1].startswith("Problem: nightly: 1 failed job")
     assert [request.json["title"] for request in server.received] == [
         "Funker on staging: test message",

@@ -35,9 +35,8 @@ from tests.limits import NEVER_S
 from tests.ports import free_port
 from tests.releases import PREVIOUS, unpacked
 from tests.unit.cli.fake_backend import FakeBackend
+from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
-
-PATIENCE = 30.0
 
 
 class Router:
@@ -89,7 +88,7 @@ class Router:
             enable_curve(dealer, Keys(*(self._client[name].encode() for name in names)))
             dealer.setsockopt(zmq.RECONNECT_IVL, 10)
             dealer.connect(f"tcp://{self.address}")
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(SHORT_TIMEOUT_S):
                 await dealer.send_multipart(encode(Query(number=1, what="status")))
                 return json.loads(decode(await dealer.recv_multipart()).body)
         finally:
@@ -117,7 +116,7 @@ class Router:
     async def until(self, function, **expected):
         """Wait until the status of a function has these values, and return it."""
         found = None
-        for _ in range(int(PATIENCE / 0.05)):
+        for _ in range(int(SHORT_TIMEOUT_S / 0.05)):
             found = (await self.status())["functions"].get(function)
             if found and {key: found[key] for key in expected} == expected:
                 return found
@@ -126,7 +125,7 @@ class Router:
 
     def close(self):
         self._process.send_signal(signal.SIGTERM)
-        assert self._process.communicate(timeout=PATIENCE)[1] == b""
+        assert self._process.communicate(timeout=SHORT_TIMEOUT_S)[1] == b""
         self._context.term()
 
 
@@ -223,7 +222,7 @@ class Sayings(logging.Handler):
 
     async def hears(self, words):
         """Return the first line with these words."""
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(SHORT_TIMEOUT_S):
             while not (found := [line for line in self.lines if words in line]):
                 self._news.clear()
                 await self._news.wait()
@@ -285,7 +284,7 @@ async def test_a_watcher_follows_changes_across_a_failover(
         statuses = watcher.statuses()
 
         async def sees(**images):
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(SHORT_TIMEOUT_S):
                 async for status in statuses:
                     if {name: each.image for name, each in status.functions.items()} == images:
                         return status
@@ -370,7 +369,7 @@ async def test_calls_that_start_no_replica_are_looked_at_again_without_a_poll(
     policy = ScalePolicy(min=1, max=9)
     fleet.put(name="mul", wanted=1, running=0, scale=policy, isolation="none", cores=2)
     await router.until("mul", wanted=1)
-    async with router.caller() as call, asyncio.timeout(PATIENCE):
+    async with router.caller() as call, asyncio.timeout(SHORT_TIMEOUT_S):
         for _ in range(4):
             await call("mul")
         # A snapshot brings the router the reason, and only a queue makes one due.
@@ -497,7 +496,7 @@ def test_a_missing_engine_is_reported_and_the_loop_goes_on(start):
     with pytest.raises(subprocess.TimeoutExpired):
         process.wait(2)
     process.terminate()
-    rest = process.communicate(timeout=PATIENCE)[1]
+    rest = process.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert (process.returncode, rest) == (0, "funker-reconciler: stopping because of a signal\n")
 
 
@@ -507,12 +506,12 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
         listener.bind(str(path))
         try:
             listener.listen()
-            listener.settimeout(PATIENCE)
+            listener.settimeout(SHORT_TIMEOUT_S)
             process = start(DOCKER_HOST=f"unix://{path}")
             connection, _ = listener.accept()  # an engine that accepts, and never answers
             with connection:
                 process.terminate()
-                process.communicate(timeout=PATIENCE)  # the engine has 60 s to answer
+                process.communicate(timeout=SHORT_TIMEOUT_S)  # the engine has 60 s to answer
         finally:
             path.unlink()
     assert process.returncode == 0
@@ -529,7 +528,7 @@ def test_sigterm_ends_the_reconciler_even_if_the_engine_hangs(start):
 )
 def test_an_unusable_setting_is_reported_in_a_single_line(start, variables, words):
     process = start(**variables)
-    said = process.communicate(timeout=PATIENCE)[1]
+    said = process.communicate(timeout=SHORT_TIMEOUT_S)[1]
     assert process.returncode == 1
     assert said.startswith("funker-reconciler: ")
     assert words in said

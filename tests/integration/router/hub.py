@@ -28,9 +28,9 @@ from funker.protocol.messages import (
 )
 from tests.limits import without_limits
 from tests.ports import free_port
+from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
 
-PATIENCE = 30.0
 #: Seconds by which rounding may raise an age in the router's status.
 ROUNDING_S = 0.1
 WORK = """
@@ -97,7 +97,7 @@ class Hub:
 
     def stop(self, number=signal.SIGTERM):
         self.process.send_signal(number)
-        rest = self.process.communicate(timeout=PATIENCE)[1].decode()
+        rest = self.process.communicate(timeout=SHORT_TIMEOUT_S)[1].decode()
         assert not rest, rest
         return self.process.returncode
 
@@ -124,7 +124,7 @@ class Hub:
 
     def until(self, function, **expected):
         """Wait until the status of a function has these values, and return it."""
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + SHORT_TIMEOUT_S
         status = None
         while time.monotonic() < give_up:
             status = self.ask("status")["functions"].get(function)
@@ -164,7 +164,7 @@ class Guest:
                 self.send(message)
 
     def receive(self, *kinds):
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + SHORT_TIMEOUT_S
         while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
             message = decode(self.socket.recv_multipart())
             if not kinds or isinstance(message, kinds):
@@ -202,7 +202,7 @@ class Guest:
         """Wait for one of these events of the connection."""
         from zmq.utils.monitor import recv_monitor_message
 
-        while self.monitor.poll(int(PATIENCE * 1000)):
+        while self.monitor.poll(int(SHORT_TIMEOUT_S * 1000)):
             event = recv_monitor_message(self.monitor)["event"]
             if event in events:
                 return event

@@ -16,11 +16,9 @@ from funker.router.core.state.dispatch_log import NOT_DISPATCHED
 from funker.router.failover.dispatch_log_file import DispatchLogFile
 from funker.router.failover.dispatch_log_remote import RemoteLogFetcher
 from tests.ports import free_port
-from tests.waiting import until
+from tests.waiting import SHORT_TIMEOUT_S, until
 from tests.warm_python import Popen
 
-#: Seconds for an answer, far more than any test needs.
-PATIENCE = 30.0
 FIRST, SECOND = "1e" * 16, "2e" * 16
 ID, OTHER_ID = "1d" * 16, "0d" * 16
 REPLICA = b"R" + b"aa" * 16
@@ -45,7 +43,7 @@ def anchor(tmp_path: Path, port: int) -> Iterator[subprocess.Popen[bytes]]:
     with Popen(command, env={**os.environ, **settings}) as process:
         yield process
         process.terminate()
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(SHORT_TIMEOUT_S) == 0
 
 
 def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> None:
@@ -56,7 +54,7 @@ def test_a_router_finds_notes_from_another_node(tmp_path: Path, port: int) -> No
     asked_at = time.monotonic()
     given = until(lambda: second.find({FIRST: 1}, ID, asked_at))
     assert given.peer == REPLICA
-    assert abs(given.at - asked_at) < PATIENCE
+    assert abs(given.at - asked_at) < SHORT_TIMEOUT_S
     assert second.find({FIRST: 1}, OTHER_ID, asked_at) == NOT_DISPATCHED
 
     first.append(OTHER_ID, REPLICA, 1)
@@ -70,7 +68,7 @@ def test_an_anchor_sends_notes_only_to_the_router(tmp_path: Path, port: int) -> 
     (tmp_path / "wrong").write_text(make_keys()[0])
     wrong = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "wrong")))
     right = RemoteLogFetcher(f"127.0.0.1:{port}", router_keys(str(tmp_path / "router")))
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + SHORT_TIMEOUT_S
     while right.fetch(FIRST, 0.0) is None:
         assert wrong.fetch(FIRST, 0.0) is None
         assert time.monotonic() < give_up

@@ -38,8 +38,8 @@ from funker.protocol.messages import (
 )
 from funker.router.server import MIN_DEMAND_INTERVAL_S
 from tests.integration.conftest import answers_while
-from tests.integration.router.hub import PATIENCE, ROUNDING_S, WORK, Hub, key_file
-from tests.waiting import until
+from tests.integration.router.hub import ROUNDING_S, WORK, Hub, key_file
+from tests.waiting import SHORT_TIMEOUT_S, until
 from tests.warm_python import Popen
 
 QUIET = "def handle(**kwargs): return kwargs"
@@ -248,7 +248,7 @@ def test_a_router_that_dies_costs_its_callers_nothing_but_time(
     pool, hub, news, threads, monkeypatch, number
 ):
     monkeypatch.setenv(
-        "FUNKER_ROUTER_WAIT", str(PATIENCE)
+        "FUNKER_ROUTER_WAIT", str(SHORT_TIMEOUT_S)
     )  # a busy machine takes seconds to start a router
     replicas = pool(3)
     hub.until("work", free=3)
@@ -262,11 +262,11 @@ def test_a_router_that_dies_costs_its_callers_nothing_but_time(
     assert news.wait() == "ended 2"  # while no router runs
     late = [threads.submit(work(), n=n) for n in (10, 11)]
     hub.start()
-    assert [call.result(PATIENCE) for call in finishing] == [2]
-    assert [call.result(PATIENCE) for call in queued] == list(range(3, 10))
-    assert [call.result(PATIENCE) for call in late] == [10, 11]
+    assert [call.result(SHORT_TIMEOUT_S) for call in finishing] == [2]
+    assert [call.result(SHORT_TIMEOUT_S) for call in queued] == list(range(3, 10))
+    assert [call.result(SHORT_TIMEOUT_S) for call in late] == [10, 11]
     go(replicas, "later")
-    assert [call.result(PATIENCE) for call in running] == [0, 1]
+    assert [call.result(SHORT_TIMEOUT_S) for call in running] == [0, 1]
     assert ledger(replicas) == once(range(12))
 
 
@@ -274,13 +274,13 @@ def test_a_router_that_dies_costs_its_callers_nothing_but_time(
 def test_a_router_that_dies_again_and_again_loses_no_call(pool, hub, threads):
     replicas = pool(3)
     calls = [threads.submit(work(), n=n) for n in range(30)]
-    answered = as_completed(calls, PATIENCE)
+    answered = as_completed(calls, SHORT_TIMEOUT_S)
     for _ in range(3):
         for _ in range(5):
             next(answered)
         hub.stop(signal.SIGKILL)
         hub.start()
-    assert [call.result(PATIENCE) for call in calls] == list(range(30))
+    assert [call.result(SHORT_TIMEOUT_S) for call in calls] == list(range(30))
     assert ledger(replicas) == once(range(30))
 
 
@@ -296,7 +296,7 @@ def test_a_router_without_keys_says_how_to_make_them(environment, tmp_path):
         [sys.executable, "-m", "funker.router"],
         env={**environment, "FUNKER_ROUTER_KEY_FILE": str(tmp_path / "none")},
         capture_output=True,
-        timeout=PATIENCE,
+        timeout=SHORT_TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 1
@@ -526,7 +526,7 @@ def test_a_caller_that_exits_after_its_answer_frees_the_replica(pool, hub, calle
     hub.start(without=[LOST])
     (served,) = pool()
     for n in range(5):
-        assert caller(n=n).communicate(timeout=PATIENCE)[0] == f"{n}\n".encode()
+        assert caller(n=n).communicate(timeout=SHORT_TIMEOUT_S)[0] == f"{n}\n".encode()
         assert served.next_exit().status == 0
 
 
@@ -557,7 +557,7 @@ def test_a_stalled_reader_holds_up_no_other_caller_and_gets_its_answer(pool, hub
         assert work()(n=n) == n
         n += 1
     stalled.send_signal(signal.SIGCONT)
-    assert len(stalled.communicate(timeout=PATIENCE)[0]) == (8 << 20) + 1
+    assert len(stalled.communicate(timeout=SHORT_TIMEOUT_S)[0]) == (8 << 20) + 1
     assert ledger(replicas) == once(range(1, n))
 
 
@@ -573,11 +573,11 @@ def test_a_stalled_callers_queued_call_waits_for_the_caller(pool, hub, news, cal
     while time.monotonic() < end:
         hub.ask("status")
     go(replicas)
-    assert first.communicate(timeout=PATIENCE)[0] == b"1\n"
+    assert first.communicate(timeout=SHORT_TIMEOUT_S)[0] == b"1\n"
     assert work()(n=3) == 3
     assert ledger(replicas) == once([1, 3])
     stalled.send_signal(signal.SIGCONT)
-    assert stalled.communicate(timeout=PATIENCE)[0] == b"2\n"
+    assert stalled.communicate(timeout=SHORT_TIMEOUT_S)[0] == b"2\n"
     assert ledger(replicas) == once([1, 2, 3])
 
 

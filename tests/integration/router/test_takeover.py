@@ -20,10 +20,9 @@ from funker.router.core.takeover import UNREACHABLE_TIMEOUT_S
 from tests.integration.router.hub import key_file
 from tests.limits import NEVER_S
 from tests.ports import free_port
+from tests.waiting import SHORT_TIMEOUT_S
 from tests.warm_python import Popen
 
-#: Seconds for any event, far more than any test needs.
-PATIENCE = 30.0
 #: A router in a network with three addresses for the router's name. (On loopback, all connections
 #: come from the first address.)
 PROGRAM = """
@@ -97,7 +96,7 @@ class Router:
             for line in said:
                 self._said.put(line)
 
-    def says(self, text: str, within: float = PATIENCE) -> bool:
+    def says(self, text: str, within: float = SHORT_TIMEOUT_S) -> bool:
         """Return whether the next line has this text; False if no line comes in time."""
         with contextlib.suppress(queue.Empty):
             line = self._said.get(timeout=within)
@@ -139,7 +138,7 @@ def test_no_standby_takes_over_while_all_cores_are_busy(routers: Routers, second
             assert fresh.says(WAITS)
             assert not fresh.says("", within=1)
             fresh.process.terminate()
-            assert fresh.process.wait(PATIENCE) == 0
+            assert fresh.process.wait(SHORT_TIMEOUT_S) == 0
         assert not standby.says("", within=0.1)
         assert first.process.poll() is None
 

@@ -16,8 +16,7 @@ import pytest
 import funker
 from funker.protocol.messages import Ack, Pong, Result
 from tests.integration.conftest import _children
-from tests.processes import PATIENCE
-from tests.waiting import until
+from tests.waiting import SHORT_TIMEOUT_S, until
 
 BUNDLED = Path(sys.executable).with_name("node")  # scripts/test installs Node.js
 NODE = str(BUNDLED) if BUNDLED.exists() else shutil.which("node")
@@ -124,7 +123,7 @@ def test_a_call_writes_to_its_own_directory_alone(javascript, tmp_path):
         "process",
     )
     with pytest.raises(funker.FunctionError, match="EACCES"):
-        served.function(deadline=PATIENCE)()
+        served.function(deadline=SHORT_TIMEOUT_S)()
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])

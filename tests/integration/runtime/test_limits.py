@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import funker
-from tests.integration.conftest import PATIENCE
+from tests.waiting import SHORT_TIMEOUT_S
 
 HOSTILE = Path(__file__).resolve().parents[2] / "residue" / "hostile.py"
 
@@ -48,7 +48,7 @@ class Function:
         self._settled()
 
     def _settled(self) -> None:
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + SHORT_TIMEOUT_S
         while (processes := len(descendants(self._front))) != PROCESSES:
             assert time.monotonic() < give_up, f"{processes} processes"
             time.sleep(0.02)

@@ -15,11 +15,10 @@ import pytest
 
 import funker
 from funker.protocol.messages import Accept, Cancel, Error, Result
-from tests.integration.conftest import PATIENCE
 from tests.limits import NEVER_S, without_limits
 from tests.ports import free_port
 from tests.processes import is_gone, keep_terminating
-from tests.waiting import until
+from tests.waiting import SHORT_TIMEOUT_S, until
 
 HANDLER = """
 import atexit, os, subprocess, sys, threading, time
@@ -93,7 +92,7 @@ def at_once(served, *calls, **options):
 
 def logged(served, number):
     """Wait for this number of lines in the log: the answer doesn't wait for the log."""
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + SHORT_TIMEOUT_S
     while (text := served.stdout()).count("\n") < number:
         assert time.monotonic() < give_up, text
         time.sleep(0.01)
@@ -485,7 +484,7 @@ def test_a_server_that_answers_nobody_any_more_is_replaced(shared, tmp_path):
     pid = served("count").split()[0]
     with pytest.raises(funker.FunctionTimeout):
         served.function(timeout=0.3)("hang")
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + SHORT_TIMEOUT_S
     with ThreadPoolExecutor(8) as threads:  # so some calls wait during the replacement
 
         def call(_):

@@ -13,8 +13,8 @@ import sys
 import pytest
 
 from funker.protocol.messages import Accept, Ack, Cancel, Error, Result
-from tests.integration.conftest import PATIENCE
 from tests.limits import without_limits
+from tests.waiting import SHORT_TIMEOUT_S
 
 FINE = "def handle(**kwargs): return kwargs"
 SLOW = """
@@ -117,7 +117,7 @@ def test_messages_without_a_meaning_here_change_nothing(steady, peer, frames):
 def test_clients_without_zeromq_are_disconnected(steady, peer, data):
     caller = peer(steady)
     session = caller.state("idle").session
-    with socket.create_connection(("127.0.0.1", steady.port), timeout=PATIENCE) as sock:
+    with socket.create_connection(("127.0.0.1", steady.port), timeout=SHORT_TIMEOUT_S) as sock:
         try:
             sock.sendall(data)
             sock.shutdown(socket.SHUT_WR)

@@ -16,8 +16,8 @@ import pytest
 import funker
 from funker.protocol.messages import Accept, Ack, Busy, Bye, Call, Error, Pong, Result
 from tests.limits import without_limits
-from tests.processes import PATIENCE, keep_terminating
-from tests.waiting import until
+from tests.processes import keep_terminating
+from tests.waiting import SHORT_TIMEOUT_S, until
 
 HANDLER = """
     import os, random, time
@@ -81,7 +81,7 @@ class Tree:
         An answer comes before the cleanup. At rest each supervisor has a waiting worker and the
         next one, and all processes sleep.
         """
-        give_up = time.monotonic() + PATIENCE
+        give_up = time.monotonic() + SHORT_TIMEOUT_S
         while True:
             supervisors = self.supervisors
             workers = [worker for supervisor in supervisors for worker in _children(supervisor)]
@@ -357,7 +357,7 @@ def test_many_calls_leave_no_descriptors_and_processes(replica, threads):
     tree = Tree(served := replica())
     before = tree.descriptors_at_rest()
     assert len(list(threads.map(lambda n: served(n=n), range(100)))) == 100
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + SHORT_TIMEOUT_S
     # The front notices a disconnected caller a moment later.
     while any(now > then for now, then in zip(tree.descriptors_at_rest(), before, strict=True)):
         assert time.monotonic() < give_up, f"{tree.descriptors_at_rest()} instead of {before}"

@@ -10,7 +10,7 @@ import pytest
 from funker.backends.errors import EngineUnavailable
 from funker.cli.commands import call
 from funker.protocol import errors as rpc_errors
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,9 @@ def test_figures_are_of_answered_calls_only():
 def test_so_many_calls_run_at_once_and_no_more():
     together = threading.Barrier(3)
     samples: list[call.Sample] = []
-    call.run(lambda _: together.wait(PATIENCE), repeat=6, concurrency=3, on_sample=samples.append)
+    call.run(
+        lambda _: together.wait(WAIT_TIMEOUT_S), repeat=6, concurrency=3, on_sample=samples.append
+    )
     assert len(samples) == 6
     assert not any(sample.code for sample in samples)
 
@@ -71,7 +73,7 @@ def test_an_interrupted_run_cancels_what_is_open():
     ended = []
 
     def wait(cancel):
-        cancel.wait(PATIENCE)
+        cancel.wait(WAIT_TIMEOUT_S)
         ended.append(True)
         raise rpc_errors.Cancelled("by us")
 

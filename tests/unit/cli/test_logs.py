@@ -15,7 +15,7 @@ from funker.cli.commands import logs
 from funker.cli.exit_codes import UsageError
 from funker.spec import FunctionSpec
 from tests.unit.cli.fake_backend import ID, IMAGE, OTHER, printed, record
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 def test_a_log_line_looks_like_docker_s():
@@ -110,7 +110,7 @@ def test_a_call_that_is_open_is_told_as_such(typed, memory):
 
     def wait() -> None:
         started.set()
-        release.wait(PATIENCE)
+        release.wait(WAIT_TIMEOUT_S)
 
     memory.handlers["wait"] = wait
     memory.deploy(FunctionSpec(name="wait", image=IMAGE))
@@ -118,7 +118,7 @@ def test_a_call_that_is_open_is_told_as_such(typed, memory):
     caller = threading.Thread(target=memory.call, args=("wait",))
     caller.start()
     try:
-        assert started.wait(PATIENCE)
+        assert started.wait(WAIT_TIMEOUT_S)
         (id,) = memory.router.running("wait")
         assert typed("logs", "wait", "--call", id) == (
             0,
@@ -216,7 +216,7 @@ def test_following_a_project_does_not_wait_for_a_silent_function(typed, shop, me
 
     def read(name, **_):
         if name == "add":
-            assert has_echo_logged.wait(PATIENCE)
+            assert has_echo_logged.wait(WAIT_TIMEOUT_S)
             raise BackendError("the engine is gone")
         yield LogLine(text="first", stream="stdout")
         has_echo_logged.set()

@@ -8,11 +8,11 @@ import pytest
 
 from funker.cli.parallel import MAX_THREADS, parallel_map
 from funker.protocol.errors import FunctionNotFound
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 def test_many_wait_together_and_one_s_error_is_its_own():
-    together = threading.Barrier(MAX_THREADS, timeout=PATIENCE)
+    together = threading.Barrier(MAX_THREADS, timeout=WAIT_TIMEOUT_S)
 
     def do(name):
         together.wait()

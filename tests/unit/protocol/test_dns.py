@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from funker.protocol import dns
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 PTR, A = 12, 1
 
@@ -104,7 +104,7 @@ def test_an_answer_with_flipped_bits_or_cut_short_gives_a_name_or_none(
 def served(respond: Callable[[bytes], bytes | None]) -> Iterator[int]:
     """Start a DNS server for one question on this machine. Returns the port."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.settimeout(PATIENCE)
+        sock.settimeout(WAIT_TIMEOUT_S)
         sock.bind(("127.0.0.1", 0))
 
         def serve() -> None:

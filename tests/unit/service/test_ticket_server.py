@@ -27,11 +27,11 @@ from tests.waiting import until
 NAME = "funker.test"
 ROUTER = "ipc://router"
 MAX_BODY = 50_000
-PATIENCE = 60
+STEP_TIMEOUT_S = 60
 
 
 def new_call(**fields):
-    return request(NAME, json.dumps(fields).encode(), idempotent=True, deadline=PATIENCE)
+    return request(NAME, json.dumps(fields).encode(), idempotent=True, deadline=STEP_TIMEOUT_S)
 
 
 class Service:
@@ -67,7 +67,7 @@ class Service:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
     def run(self, coroutine):
-        return self.start(coroutine).result(PATIENCE)
+        return self.start(coroutine).result(STEP_TIMEOUT_S)
 
     def release(self):
         self._loop.call_soon_threadsafe(self._released.set)
@@ -114,8 +114,8 @@ def no_time_limits(monkeypatch):
     monkeypatch.setattr(ticket_policy, "WARM_UP_REQUESTS", 0)
     monkeypatch.setattr(ticket_policy, "GRANT_TTL_S", NEVER_S)
     monkeypatch.setattr(tickets, "GRANT_TTL_S", NEVER_S)
-    monkeypatch.setattr(ticketed, "CONNECT_TIMEOUT_S", PATIENCE)
-    monkeypatch.setattr(ticketed, "REPLY_TIMEOUT_S", PATIENCE)
+    monkeypatch.setattr(ticketed, "CONNECT_TIMEOUT_S", STEP_TIMEOUT_S)
+    monkeypatch.setattr(ticketed, "REPLY_TIMEOUT_S", STEP_TIMEOUT_S)
 
 
 @pytest.fixture
@@ -169,7 +169,7 @@ def test_a_connection_outlives_its_ticket(service, dials, monkeypatch):
 
 def test_a_call_with_a_ticket_earns_none(service):
     ticket = service.ticket()
-    with pinned_tls.connect(ticket.endpoint, timeout_s=PATIENCE) as connection:
+    with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
         (reply,) = exchange(connection, new_call().replace(credential=ticket.credential))
     assert isinstance(reply, Result)
     assert reply.ticket == ""
@@ -190,7 +190,7 @@ def test_a_call_with_a_ticket_earns_none(service):
 def test_other_calls_are_left_to_the_router_even_on_an_admitted_connection(service, fields):
     ticket = service.ticket()
     call = new_call().replace(credential=ticket.credential)
-    with pinned_tls.connect(ticket.endpoint, timeout_s=PATIENCE) as connection:
+    with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
         assert isinstance(exchange(connection, call)[0], Result)
         assert exchange(connection, call.replace(**fields)) == [Busy(id=call.id)]
 
@@ -199,7 +199,7 @@ def test_a_connection_carries_only_calls_and_one_at_a_time(service):
     ticket = service.ticket()
     call = new_call(hold=True).replace(credential=ticket.credential)
     for messages in ([call, call], [Ping(number=1)]):
-        with pinned_tls.connect(ticket.endpoint, timeout_s=PATIENCE) as connection:
+        with pinned_tls.connect(ticket.endpoint, timeout_s=STEP_TIMEOUT_S) as connection:
             assert exchange(connection, *messages) == []
 
 
@@ -297,7 +297,7 @@ def test_a_shutdown_finishes_running_calls_and_accepts_no_others(service):
         assert service.path(idle_client) == "router"
         service.release()
         assert running.result() == "ticket"
-    closing.result(PATIENCE)
+    closing.result(STEP_TIMEOUT_S)
 
 
 def test_after_ctrl_c_the_next_call_gets_its_own_reply(service):

@@ -11,7 +11,7 @@ from http.client import HTTPResponse
 
 from tests.journeys.day.user import User, unexpected
 from tests.journeys.hosting import CATALOGUE
-from tests.journeys.website import PATIENCE, Website
+from tests.journeys.website import STEP_TIMEOUT_S, Website
 
 PHOTOS = random.Random(2).randbytes(1 << 20) * 100
 PHOTOS_SUM = hashlib.sha256(PHOTOS).hexdigest()
@@ -34,7 +34,7 @@ class Chat(User):
             for number, pause in enumerate((0, 2, silence, 1)):
                 self.pause(pause)
                 chat.send(f"message {number}")
-                assert chat.recv(PATIENCE) == f"message {number}"
+                assert chat.recv(STEP_TIMEOUT_S) == f"message {number}"
 
 
 class Notebook(User):
@@ -47,7 +47,7 @@ class Notebook(User):
         with self.promise(runs=None), self.at(self._site).chat() as kernel:
             for _ in range(3):
                 kernel.send("cell")
-                assert kernel.recv(PATIENCE) == "cell"
+                assert kernel.recv(STEP_TIMEOUT_S) == "cell"
                 answer = self.visit(self._site, "GET", "/catalogue.bin")
                 assert answer.body == CATALOGUE, "the download has other bytes"
                 self.pause(5)

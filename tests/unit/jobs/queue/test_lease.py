@@ -13,7 +13,7 @@ from funker.jobs.queue.lease import Lease
 from funker.jobs.queue.store import NewJob, Store
 from funker.jobs.queue.store_thread import StoreThread
 from tests.postgres import Postgres
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 class Process:
@@ -61,7 +61,7 @@ async def test_a_busy_store_does_not_delay_renewals(process: Process, location: 
     await process.store_thread.run(lambda store: store.begin(ids, 1.0, {}))
     busy = process.occupy()
     other, ends = Store(location), set()
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(WAIT_TIMEOUT_S):
         while len(ends) < 5:
             await asyncio.sleep(0.02)
             ends.add(lease_end(other))
@@ -78,10 +78,10 @@ async def test_a_process_whose_transaction_hangs_gives_up_its_lease_until_it_rec
     monkeypatch.setattr(lease_module, "LOCAL_LEASE_TTL_S", 0.5)
     term = await process.lease.wait_until_held()
     busy = process.occupy()
-    await asyncio.wait_for(process.expired.wait(), PATIENCE)
+    await asyncio.wait_for(process.expired.wait(), WAIT_TIMEOUT_S)
     assert not process.lease.is_current(term)
 
     process.may_commit.set()
     await busy
-    assert await asyncio.wait_for(process.lease.wait_until_held(), PATIENCE) > term
+    assert await asyncio.wait_for(process.lease.wait_until_held(), WAIT_TIMEOUT_S) > term
     assert not process.lease.is_current(term), "other processes may have taken over in the gap"

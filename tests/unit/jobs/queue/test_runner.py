@@ -17,7 +17,7 @@ from funker.jobs.queue.store_thread import StoreThread
 from funker.protocol.errors import NEVER_DISPATCHED
 from funker.protocol.messages import Call, Error, Result
 from funker.telemetry.job_backlog import CAPACITY_FIELD, decode_backlogs
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 class Router:
@@ -58,7 +58,7 @@ async def test_a_job_cancelled_during_its_failure_is_not_retried(store: Store) -
     runner = Runner(store_thread, Router(fail))  # type: ignore[arg-type]
     with runner.watch_completion(id) as end:
         running = asyncio.create_task(runner.run())
-        await asyncio.wait_for(end, PATIENCE)
+        await asyncio.wait_for(end, WAIT_TIMEOUT_S)
     running.cancel()
     (job,) = await store_thread.run(Store.ls)
     assert (job.state, job.attempt) == (State.CANCELLED, 1)
@@ -85,7 +85,7 @@ async def test_the_current_router_is_recorded_for_jobs_taken_over_from_another_p
     running = asyncio.create_task(runner.run())
     for _ in range(2):
         with runner.watch_completion(ids[-1]) as end:
-            await asyncio.wait_for(end, PATIENCE)
+            await asyncio.wait_for(end, WAIT_TIMEOUT_S)
         # As if the previous process and its router had disappeared.
         ids += await store_thread.run(take)
     running.cancel()
@@ -113,7 +113,7 @@ async def test_a_busy_runner_does_not_poll_for_jobs(
     now = time.time()
     await run(lambda store: store.add([NewJob("add"), NewJob("add", due_at=now + 1)], now))
     running = asyncio.create_task(runner.run())
-    await asyncio.wait_for(runs.wait(), PATIENCE)
+    await asyncio.wait_for(runs.wait(), WAIT_TIMEOUT_S)
     monkeypatch.setattr(store_thread, "run", counted)
     await asyncio.sleep(now + 1.5 - time.time())
     running.cancel()
@@ -128,7 +128,7 @@ async def ended(store, router, ids):
         ends = [stack.enter_context(runner.watch_completion(id)) for id in ids]
         running = asyncio.create_task(runner.run())
         try:
-            await asyncio.wait_for(asyncio.gather(*ends), PATIENCE)
+            await asyncio.wait_for(asyncio.gather(*ends), WAIT_TIMEOUT_S)
         finally:
             running.cancel()
     return await store_thread.run(lambda store: [*map(store.get, ids)])

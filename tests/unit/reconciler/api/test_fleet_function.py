@@ -37,7 +37,7 @@ from funker.spec.environments import PROJECT_LABEL, EnvironmentLabel
 from funker.spec.labels import UNPUSHED_LABEL
 from funker.spec.versions import DeployInfo, Version
 from tests.deployed import deployed
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 DIGEST = f"sha256:{'ab' * 32}"
 
@@ -98,7 +98,7 @@ class Backend:
         if self.trouble is not None:
             raise self.trouble
         self.trying.set()
-        assert self.may_write.wait(PATIENCE)
+        assert self.may_write.wait(WAIT_TIMEOUT_S)
         with permit():
             self.made.append(spec)
         return Deployment(
@@ -153,7 +153,7 @@ class Fleet:
 
     def until_deployed(self) -> None:
         if begun := self.service.context.deploys.latest.get("sub"):
-            assert not wait([begun.replicas], timeout=PATIENCE).not_done
+            assert not wait([begun.replicas], timeout=WAIT_TIMEOUT_S).not_done
 
 
 @pytest.fixture
@@ -384,7 +384,7 @@ def test_a_function_is_listed_while_its_image_is_built(
 ) -> None:
     monkeypatch.setattr(background_deploys, "IMAGE_WAIT_S", 0.01)
     pulled = threading.Event()
-    monkeypatch.setattr(fleet.backend, "require_ready", lambda: pulled.wait(PATIENCE))
+    monkeypatch.setattr(fleet.backend, "require_ready", lambda: pulled.wait(WAIT_TIMEOUT_S))
     fleet.deploy(env={"A": "b"})
     (_, told) = fleet.ask("ls")
     assert (told["name"], told["image"], told["env"]) == ("sub", "sub:1", {"A": "b"})
@@ -404,10 +404,10 @@ def test_a_function_removed_during_its_deploy_stays_removed(fleet: Fleet) -> Non
     fleet.backend.may_write.clear()
     fleet.deploy(env={"A": "b"})
     begun = fleet.service.context.deploys.latest["sub"]
-    assert fleet.backend.trying.wait(PATIENCE)
+    assert fleet.backend.trying.wait(WAIT_TIMEOUT_S)
     fleet.ask("rm", name="sub")
     fleet.backend.may_write.set()
-    assert isinstance(begun.replicas.exception(PATIENCE), Overtaken)
+    assert isinstance(begun.replicas.exception(WAIT_TIMEOUT_S), Overtaken)
     assert fleet.backend.made == []
     fleet.deploy(env={"A": "c"})
     fleet.until_deployed()
@@ -433,17 +433,17 @@ def test_a_caller_waiting_for_a_deploy_hears_that_another_replaced_it(
 
     def ready() -> None:
         asked.set()
-        pulled.wait(PATIENCE)
+        pulled.wait(WAIT_TIMEOUT_S)
 
     monkeypatch.setattr(fleet.backend, "require_ready", ready)
     with ThreadPoolExecutor(1) as pool:
         config = {"name": "sub", "image": "sub:1"}
         first = pool.submit(fleet.ask, "deploy", config=config, wait=True)
-        assert asked.wait(PATIENCE)
+        assert asked.wait(WAIT_TIMEOUT_S)
         fleet.deploy(env={"A": "b"})
         pulled.set()
         with pytest.raises(Overtaken, match="redeployed"):
-            first.result(PATIENCE)
+            first.result(WAIT_TIMEOUT_S)
 
 
 def test_a_failed_deploy_is_reported(fleet: Fleet) -> None:

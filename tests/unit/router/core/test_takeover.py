@@ -20,7 +20,7 @@ from funker.router.core.takeover import (
     Standby,
     should_step_down,
 )
-from tests.effort import tries
+from tests.effort import case_count
 
 ANSWERS, LISTENS, CLOSED, SILENT = ControlPort
 
@@ -105,7 +105,7 @@ def busy_looks(chance: random.Random) -> Iterator[tuple[float, ControlPort]]:
 
 
 @given(seed=st.integers(0, 2**32))
-@settings(max_examples=tries(1000))
+@settings(max_examples=case_count(1000))
 def test_no_living_router_is_replaced_in_five_minutes_on_busy_machines(seed: int) -> None:
     standby = Standby()
     for now, port in busy_looks(random.Random(seed)):

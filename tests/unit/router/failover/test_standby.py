@@ -14,7 +14,7 @@ import pytest
 from funker.protocol.router_discovery import first_listening
 from funker.router.failover.standby import Forwarder
 from tests.ports import free_port
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 HERE, THERE = "127.0.0.1", "127.0.0.2"
 
@@ -36,7 +36,7 @@ def port() -> Iterator[int]:
 def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
     with Forwarder(HERE, port) as forwarder:
         forwarder.forward_to(THERE)
-        with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
+        with socket.create_connection((HERE, port), timeout=WAIT_TIMEOUT_S) as client:
             client.sendall(b"ping\n")
             assert client.makefile("rb").read() == b"ping\n"
     assert first_listening([HERE], port) == "", "the port is free for the router itself"
@@ -45,7 +45,7 @@ def test_clients_of_a_standby_reach_the_serving_router(port: int) -> None:
 def test_while_none_serves_connections_are_held_and_then_let_go_to_choose(port: int) -> None:
     with Forwarder(HERE, port) as forwarder:
         forwarder.forward_to("")
-        with socket.create_connection((HERE, port), timeout=PATIENCE) as client:
+        with socket.create_connection((HERE, port), timeout=WAIT_TIMEOUT_S) as client:
             until(lambda: forwarder.held, "the connection")
             forwarder.forward_to(THERE)
             assert client.recv(1) == b""
@@ -58,7 +58,7 @@ def test_a_standby_holds_connections_while_the_serving_router_is_unreachable(por
         with socket.create_connection((HERE, port), timeout=0.5) as client:
             with pytest.raises(TimeoutError):
                 client.recv(1)
-            client.settimeout(PATIENCE)
+            client.settimeout(WAIT_TIMEOUT_S)
             forwarder.forward_to(THERE)
             assert client.recv(1) == b""
 

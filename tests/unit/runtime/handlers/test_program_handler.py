@@ -10,7 +10,7 @@ import pytest
 
 from funker_runtime.handlers.program_handler import NotStarted, Program
 from funker_runtime.settings import Settings
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 def test_a_program_that_can_t_start_leaves_no_body_open(tmp_path: Path) -> None:
@@ -23,7 +23,7 @@ def test_a_program_that_can_t_start_leaves_no_body_open(tmp_path: Path) -> None:
     with ours:
         with pytest.raises(NotStarted):
             program.handle({"content_type": "text/plain", "source": theirs.detach()}, b"")
-        ours.settimeout(PATIENCE)
+        ours.settimeout(WAIT_TIMEOUT_S)
         assert ours.recv(1) == b"", "the other end is closed"
 
 
@@ -38,6 +38,6 @@ def test_a_program_that_has_ended_is_not_stopped_when_its_body_breaks_off(
         program = Program(["head", "-c", "1"], Settings(max_body=100))
         assert program.handle(call, b"")[1] == b"a"
         (writer,) = (thread for thread in threading.enumerate() if "_write_body" in thread.name)
-    writer.join(PATIENCE)
+    writer.join(WAIT_TIMEOUT_S)
     assert not writer.is_alive()
     assert capsys.readouterr().err == ""

@@ -18,7 +18,7 @@ import pytest
 from funker import packaged
 from funker.backends.swarm.control_plane import compose
 from tests.ports import free_port
-from tests.waiting import PATIENCE
+from tests.waiting import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
@@ -66,10 +66,10 @@ def test_the_registry_s_forwarder_answers_only_its_own_node(
 
 
 def connected(port: int) -> socket.socket:
-    give_up = time.monotonic() + PATIENCE
+    give_up = time.monotonic() + WAIT_TIMEOUT_S
     while True:
         try:
-            return socket.create_connection(("127.0.0.1", port), timeout=PATIENCE)
+            return socket.create_connection(("127.0.0.1", port), timeout=WAIT_TIMEOUT_S)
         except ConnectionRefusedError:
             assert time.monotonic() < give_up
             time.sleep(0.02)  # no event tells when the forwarder listens

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 import pytest
 
 from funker_runtime.handlers.web.port_forwarder import CONNECTED, KEY_BYTES, PortForwarder
-from tests.waiting import PATIENCE, until
+from tests.waiting import WAIT_TIMEOUT_S, until
 
 KEY = b"k" * KEY_BYTES
 
@@ -34,7 +34,7 @@ class Ends:
         forwarder.server = self.listener.getsockname()
 
     def connect(self, *pieces: bytes) -> socket.socket:
-        gateway = socket.create_connection(("127.0.0.1", self._forwarder.port), PATIENCE)
+        gateway = socket.create_connection(("127.0.0.1", self._forwarder.port), WAIT_TIMEOUT_S)
         gateway.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for piece in pieces:
             gateway.sendall(piece)
@@ -45,7 +45,7 @@ class Ends:
         gateway = self.connect(KEY[:5], KEY[5:])
         assert gateway.recv(1) == CONNECTED
         server = self._sockets.enter_context(self.listener.accept()[0])
-        server.settimeout(PATIENCE)
+        server.settimeout(WAIT_TIMEOUT_S)
         return gateway, server
 
 
