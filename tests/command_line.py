@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from subprocess import PIPE, TimeoutExpired
-from typing import Any
 
 from tests.warm_python import FUNKER, Popen
 
@@ -28,7 +27,7 @@ class Finished:
     stdout_bytes: bytes
 
     @property
-    def json(self) -> Any:
+    def json(self):
         """The standard output, decoded from JSON."""
         return json.loads(self.stdout)
 
@@ -84,7 +83,7 @@ class Funker:
         pipes = {"stdin": PIPE, "stdout": PIPE, "stderr": PIPE}
         return Popen(command, through=self._through, env=environ, cwd=cwd, **pipes)
 
-    def ok(self, *words: str | Path, **options: Any) -> Finished:
+    def ok(self, *words: str | Path, **options) -> Finished:
         """Run a command, and fail the test unless it exits with 0."""
         finished = self(*words, **options)
         assert finished.code == 0, f"funker {' '.join(map(str, words))}: {finished}"

@@ -22,22 +22,22 @@ def commands() -> dict[str, Any]:
     return dict(_walk("", _cached_root_command()))
 
 
-def _walk(words: str, command: Any) -> Iterator[tuple[str, Any]]:
+def _walk(words: str, command) -> Iterator[tuple[str, Any]]:
     yield words, command
     for name, subcommand in getattr(command, "commands", {}).items():
         yield from _walk(f"{words} {name}".strip(), subcommand)
 
 
-def options_of(command: Any) -> list[Any]:
+def options_of(command) -> list[Any]:
     options = [parameter for parameter in command.params if parameter.param_type_name == "option"]
     return [option for option in options if option.name not in ACTIONS]
 
 
-def arguments_of(command: Any) -> list[Any]:
+def arguments_of(command) -> list[Any]:
     return [parameter for parameter in command.params if parameter.param_type_name == "argument"]
 
 
-def flag_of(option: Any) -> str:
+def flag_of(option) -> str:
     """Return the option's first long flag, or else its short one."""
     return min(option.opts, key=lambda flag: not flag.startswith("--"))
 

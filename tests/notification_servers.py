@@ -29,7 +29,7 @@ class Received(NamedTuple):
     body: bytes
 
     @property
-    def json(self) -> Any:
+    def json(self):
         return json.loads(self.body)
 
 
@@ -75,7 +75,7 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             self.do_POST()
 
-    def log_message(self, *_: Any) -> None:
+    def log_message(self, *_) -> None:
         pass
 
 

@@ -92,11 +92,11 @@ class Popen(subprocess.Popen):
     `through` is a program, with its options, that starts the process with fewer privileges.
     """
 
-    def __init__(self, args: Any, *, through: tuple[str, ...] = (), **options: Any) -> None:
+    def __init__(self, args, *, through: tuple[str, ...] = (), **options) -> None:
         self._through = through
         super().__init__(args, **options)
 
-    def _execute_child(self, args: Any, *others: Any) -> None:
+    def _execute_child(self, args, *others) -> None:
         """Start the process. `Popen` has no public way to replace this step alone."""
         _, _, _, pass_fds, cwd, env, _, _, _, *pipes = others[:15]
         if not _is_ours([*map(str, args)], env or os.environ):

@@ -51,7 +51,7 @@ class Peer:
         """Return the next message within `seconds`."""
         raise NotImplementedError
 
-    def receive(self, *kinds: type[Message], within: float = STEP_TIMEOUT_S) -> Any:
+    def receive(self, *kinds: type[Message], within: float = STEP_TIMEOUT_S):
         """Return the next message, of one of `kinds` if given."""
         give_up = time.monotonic() + within
         while (message := self.next(max(0.0, give_up - time.monotonic()))) is not None:
@@ -119,7 +119,7 @@ class Caller(Peer):
             time.sleep(0.005)
         return pong
 
-    def call(self, do: str | None = None, /, **given: Any) -> Call:
+    def call(self, do: str | None = None, /, **given) -> Call:
         """Wait for an idle replica, and send a call. Keywords with `_` set header fields."""
         fields = {name[1:]: given.pop(name) for name in list(given) if name.startswith("_")}
         session = self.state("idle").session
@@ -198,7 +198,7 @@ class Router(Peer):
         assert isinstance(ready, Ready)
         return ready
 
-    def call(self, ready: Ready, do: str, /, **given: Any) -> Call:
+    def call(self, ready: Ready, do: str, /, **given) -> Call:
         """Send a call to the replica after its READY. Keywords with `_` set header fields."""
         fields = {name[1:]: given.pop(name) for name in list(given) if name.startswith("_")}
         body = body_of({"do": do, **given})
@@ -210,7 +210,7 @@ class Router(Peer):
         self.socket.close(linger=0)
 
 
-def made(function: str, session: str, **fields: Any) -> Call:
+def made(function: str, session: str, **fields) -> Call:
     """Return a CALL with a new id."""
     defaults = {"id": secrets.token_hex(16), "content_type": JSON}
     return Call(**{**defaults, "function": function, "session": session, **fields})

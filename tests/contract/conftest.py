@@ -60,7 +60,7 @@ class Platform:
         self._given.append(f"{stem}-{RUN}-{next(self._numbers):02}")
         return self._given[-1]
 
-    def deploy(self, name: str, **spec: Any) -> Deployment:
+    def deploy(self, name: str, **spec) -> Deployment:
         """Deploy the function in `acts` with these fields of its spec."""
         base = os.environ.get("FUNKER_BASE")
         prepared = self.backend.prepare(read_source(ACTS, name=name), base=base)
@@ -77,7 +77,7 @@ class Platform:
     def function(self, name: str) -> Function:
         return Function(name, self)
 
-    def deployed(self, stem: str = "acts", **spec: Any) -> Function:
+    def deployed(self, stem: str = "acts", **spec) -> Function:
         """Deploy the function in `acts` under a new name."""
         name = self.name(stem)
         self.deploy(name, **spec)
@@ -97,14 +97,14 @@ class Function:
         self.name = name
         self.platform = platform
 
-    def __call__(self, value: Any = None, /, **given: Any) -> Any:
+    def __call__(self, value=None, /, **given):
         """Call the function. Options such as `deadline` go to `invoke`, the rest to the handler."""
         names = ("timeout", "deadline", "idempotent", "cancel")
         options = {k: given.pop(k) for k in names if k in given}
         content_type, body = encode_value(given if value is None else value)
         return self.send(body, content_type, **options)
 
-    def send(self, body: bytes, content_type: str, **options: Any) -> Any:
+    def send(self, body: bytes, content_type: str, **options):
         """Call the function with exactly this body."""
         options.setdefault("deadline", STEP_TIMEOUT_S)
         result = invoke(self.platform.transport, self.name, body, content_type, **options)

@@ -11,14 +11,14 @@ from funker.deploy.deployer import Deployer
 from tests.waiting import until
 
 
-def reported(platform: Any, name: str) -> dict[str, Any]:
+def reported(platform, name: str) -> dict[str, Any]:
     """Return what the gateway hears about the function's address."""
     found: dict[str, Any] = platform.controller.query("status")["functions"].get(name, {})
     return found.get("http") or {}
 
 
 @pytest.mark.release(on="swarm")
-def test_the_first_function_at_an_address_keeps_it(platform: Any) -> None:
+def test_the_first_function_at_an_address_keeps_it(platform) -> None:
     host = f"{platform.name('host')}.example.com"
     first = platform.deployed(http_host=host, http_path="/cart")
     backend = platform.backend

@@ -31,31 +31,31 @@ pytestmark = pytest.mark.release  # tests/conformance covers the runtime in ever
         "a" * 100_000,
     ],
 )
-def test_a_json_value_goes_there_and_comes_back_as_it_was(function: Any, value: Any) -> None:
+def test_a_json_value_goes_there_and_comes_back_as_it_was(function, value) -> None:
     assert function(act="answer", value=value) == value
 
 
 @pytest.mark.parametrize("body", [b"\x00\xff", os.urandom(100_000), b"{}"])
-def test_bytes_go_there_and_come_back_as_they_were(function: Any, body: bytes) -> None:
+def test_bytes_go_there_and_come_back_as_they_were(function, body: bytes) -> None:
     assert function(body) == body
 
 
-def test_a_call_without_a_body_has_no_arguments(function: Any) -> None:
+def test_a_call_without_a_body_has_no_arguments(function) -> None:
     assert function.send(b"", JSON) == {}
 
 
-def test_a_body_at_the_limit_goes_there_and_back(function: Any) -> None:
+def test_a_body_at_the_limit_goes_there_and_back(function) -> None:
     body = os.urandom(MAX_BODY)
 
     assert function(body) == body
 
 
-def test_an_answer_at_the_limit_comes_back(function: Any) -> None:
+def test_an_answer_at_the_limit_comes_back(function) -> None:
     assert len(function(act="bytes", count=MAX_BODY)) == MAX_BODY
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_what_a_call_leaves_behind_no_other_call_finds(platform: Any, isolation: str) -> None:
+def test_what_a_call_leaves_behind_no_other_call_finds(platform, isolation: str) -> None:
     function = platform.deployed(isolation=isolation)
     for word in ("one", "two"):
         assert function(act="remember", word=word) == [[word], word]
@@ -63,7 +63,7 @@ def test_what_a_call_leaves_behind_no_other_call_finds(platform: Any, isolation:
 
 
 def test_callers_at_the_same_time_get_each_their_own_outcome(
-    function: Any, background: Callable[..., Future[Any]]
+    function, background: Callable[..., Future[Any]]
 ) -> None:
     expected = {"abort": errors.FunctionCrashed, "object": errors.FunctionError, "echo": None}
     calls = [

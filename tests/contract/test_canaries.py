@@ -31,7 +31,7 @@ from tests.waiting import until
     ],
 )
 def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
-    platform: Any, background: Callable[..., Future[Any]], is_good: bool, isolation: str
+    platform, background: Callable[..., Future[Any]], is_good: bool, isolation: str
 ) -> None:
     function = platform.deployed(isolation=isolation, env={"FILE": "/proc/version"}, replicas=2)
     backend, name = platform.backend, function.name
@@ -77,7 +77,7 @@ def test_a_new_version_gets_its_share_and_then_all_calls_or_none(
 
 
 @pytest.mark.release(on="swarm")
-def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(platform: Any) -> None:
+def test_a_version_that_is_tried_doesnt_take_the_place_of_a_removed_function(platform) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name, isolation="process")
     backend.deploy(as_canary(backend.deployed()[name].changed(timeout=9), 0.5))

@@ -22,7 +22,7 @@ Background = Callable[..., Future[Any]]
 
 
 @contextmanager
-def load(function: Any, background: Background, callers: int = 3) -> Iterator[list[Any]]:
+def load(function, background: Background, callers: int = 3) -> Iterator[list[Any]]:
     """Call the function all the time during the block. Yields the versions that answered."""
     answers: list[Any] = []
     stop = threading.Event()
@@ -46,7 +46,7 @@ def until_more(answers: list[Any], count: int) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_a_deploy_says_what_it_has_done(platform: Any) -> None:
+def test_a_deploy_says_what_it_has_done(platform) -> None:
     name = platform.name()
     made = platform.deploy(name)
     assert (made.name, made.outcome, made.replicas) == (name, "created", 1)
@@ -57,7 +57,7 @@ def test_a_deploy_says_what_it_has_done(platform: Any) -> None:
     assert (changed.outcome, changed.restarted) == ("updated", True)
 
 
-def test_a_function_is_listed_shown_and_found(platform: Any, function: Any) -> None:
+def test_a_function_is_listed_shown_and_found(platform, function) -> None:
     (listed,) = [each for each in platform.backend.functions() if each.name == function.name]
     assert (listed.wanted, listed.stack) == (3, "")
     assert listed.image.startswith((function.name, f"funker/{function.name}"))
@@ -71,7 +71,7 @@ def test_a_function_is_listed_shown_and_found(platform: Any, function: Any) -> N
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
-def test_replicas_write_to_one_log(platform: Any) -> None:
+def test_replicas_write_to_one_log(platform) -> None:
     function = platform.deployed()
     for word in ("first", "second", "third"):
         function(mark=word)
@@ -88,7 +88,7 @@ def test_replicas_write_to_one_log(platform: Any) -> None:
     assert all(line.replica.startswith(f"{function.name}.") for line in lines)
 
 
-def test_the_controller_remembers_calls_with_their_output(platform: Any, function: Any) -> None:
+def test_the_controller_remembers_calls_with_their_output(platform, function) -> None:
     with pytest.raises(errors.FunctionError) as caught:
         function(act="raise", mark="told")
 
@@ -99,16 +99,14 @@ def test_the_controller_remembers_calls_with_their_output(platform: Any, functio
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
-def test_calls_wait_their_turn_for_the_one_replica(platform: Any, background: Background) -> None:
+def test_calls_wait_their_turn_for_the_one_replica(platform, background: Background) -> None:
     function = platform.deployed()
     calls = [background(function, number=number) for number in range(5)]
     assert [call.result(timeout=60)["number"] for call in calls] == list(range(5))
 
 
 @pytest.mark.release(on="swarm")
-def test_scaling_up_and_down_under_load_loses_no_call(
-    platform: Any, background: Background
-) -> None:
+def test_scaling_up_and_down_under_load_loses_no_call(platform, background: Background) -> None:
     function = platform.deployed(replicas=2)
     with load(function, background) as answers:
         for replicas in (3, 1):
@@ -119,7 +117,7 @@ def test_scaling_up_and_down_under_load_loses_no_call(
 
 @pytest.mark.release(on="swarm")
 def test_policies_are_kept_and_a_number_pins_until_it_is_let_go_or_deployed_anew(
-    platform: Any,
+    platform,
 ) -> None:
     limits = {"ulimits": {"fsize": 1 << 30}}
     function = platform.deployed(**limits)
@@ -150,12 +148,12 @@ def test_policies_are_kept_and_a_number_pins_until_it_is_let_go_or_deployed_anew
     assert _scaling(platform, name)[:2] == (scale, False)
 
 
-def _scaling(platform: Any, name: str) -> tuple[Any, bool, int]:
+def _scaling(platform, name: str) -> tuple[Any, bool, int]:
     found = platform.backend.find(name)
     return found.spec.scale, found.pinned, found.wanted
 
 
-def test_to_nothing_and_back(platform: Any, background: Background) -> None:
+def test_to_nothing_and_back(platform, background: Background) -> None:
     function = platform.deployed()
     platform.backend.scale(function.name, 0)
     function.until(running=0, free=0)
@@ -166,7 +164,7 @@ def test_to_nothing_and_back(platform: Any, background: Background) -> None:
 
 
 def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwards(
-    platform: Any, background: Background
+    platform, background: Background
 ) -> None:
     function = platform.deployed(replicas=2, env={"VERSION": "1"})
     with load(function, background, callers=2) as answers:
@@ -179,7 +177,7 @@ def test_a_deploy_under_load_loses_no_call_and_none_gets_the_old_version_afterwa
 
 @pytest.mark.release(on="swarm")
 def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serves(
-    platform: Any, background: Background
+    platform, background: Background
 ) -> None:
     function = platform.deployed(replicas=2, env={"VERSION": "1"})
     with load(function, background) as answers:
@@ -198,7 +196,7 @@ def test_a_broken_deploy_under_load_loses_no_call_and_the_old_version_still_serv
 
 
 def test_a_call_that_runs_while_its_function_is_deployed_anew_is_finished(
-    platform: Any, background: Background
+    platform, background: Background
 ) -> None:
     function = platform.deployed(env={"VERSION": "1"})
     call = background(function, act="sleep", seconds=5)
@@ -209,7 +207,7 @@ def test_a_call_that_runs_while_its_function_is_deployed_anew_is_finished(
 
 
 def test_a_call_that_runs_while_its_function_is_removed_is_finished(
-    platform: Any, background: Background
+    platform, background: Background
 ) -> None:
     function = platform.deployed()
     call = background(function, act="sleep", seconds=5)
@@ -223,7 +221,7 @@ def test_a_call_that_runs_while_its_function_is_removed_is_finished(
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
-def test_a_removed_function_s_name_is_free_again(platform: Any) -> None:
+def test_a_removed_function_s_name_is_free_again(platform) -> None:
     function = platform.deployed(env={"VERSION": "1"})
     platform.backend.remove(function.name)
     assert platform.deploy(function.name, env={"VERSION": "2"}).outcome == "created"
@@ -231,7 +229,7 @@ def test_a_removed_function_s_name_is_free_again(platform: Any) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_settings_of_a_deploy_reach_the_handler(platform: Any) -> None:
+def test_settings_of_a_deploy_reach_the_handler(platform) -> None:
     function = platform.deployed(handler="handler:other")
     assert function(1) == {"other": 1}
     settings = {"COLOUR": "blue", "EMPTY": "", "WORDS": "two words = ü"}
@@ -252,14 +250,14 @@ def test_settings_of_a_deploy_reach_the_handler(platform: Any) -> None:
         ),
     ],
 )
-def test_a_function_calls_another(platform: Any, function: Any, isolation: str) -> None:
+def test_a_function_calls_another(platform, function, isolation: str) -> None:
     caller = platform.deployed(isolation=isolation)
     arguments = {"act": "answer", "value": 7}
     assert caller(act="call", name=function.name, arguments=arguments) == 7
 
 
 @pytest.mark.release(on="swarm")
-def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform: Any) -> None:
+def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform) -> None:
     name = platform.name()
     function = platform.function(name)
     with pytest.raises(DeployFailed, match="a_library_that_is_missing") as failed:
@@ -277,7 +275,7 @@ def test_an_import_error_is_told_to_callers_until_a_deploy_mends_it(platform: An
 
 
 @pytest.mark.release  # tests/conformance covers the runtime in every run
-def test_a_function_that_is_killed_whenever_it_loads_is_told_to_callers(platform: Any) -> None:
+def test_a_function_that_is_killed_whenever_it_loads_is_told_to_callers(platform) -> None:
     name = platform.name()
     with pytest.raises(DeployFailed, match="killed by SIGKILL") as failed:
         platform.deploy(name, handler="hungry:handle")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
 
 import pytest
 
@@ -12,7 +11,7 @@ from funker.backends.errors import BackendError, MissingResource, NameTaken
 from funker.spec.versions import DeployInfo, rollback_target
 
 
-def test_a_secret_is_created_read_and_removed(platform: Any) -> None:
+def test_a_secret_is_created_read_and_removed(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
     backend.set_secret(name, b"one")
     with pytest.raises(NameTaken):
@@ -27,7 +26,7 @@ def test_a_secret_is_created_read_and_removed(platform: Any) -> None:
     assert name not in backend.secrets()
 
 
-def test_a_secret_is_its_last_author_s(platform: Any) -> None:
+def test_a_secret_is_its_last_author_s(platform) -> None:
     backend, name = platform.backend, f"pay-{secrets.token_hex(4)}"
     for number, of_deployers in enumerate((False, True, False, True)):
         backend.set_secret(name, b"one", replace=number > 0, deployer_owned=of_deployers)
@@ -39,7 +38,7 @@ def test_a_secret_is_its_last_author_s(platform: Any) -> None:
     backend.remove_secret(name)
 
 
-def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform: Any) -> None:
+def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform) -> None:
     """For example, two colleagues deploy a project, whose functions share a secret."""
     of = f"shop_{secrets.token_hex(4)}"
     with ThreadPoolExecutor(8) as threads:
@@ -50,7 +49,7 @@ def test_simultaneous_deploys_of_the_same_content_share_a_secret(platform: Any) 
 
 
 @pytest.mark.release(on="swarm")
-def test_each_content_has_its_own_secret_until_no_version_uses_it(platform: Any) -> None:
+def test_each_content_has_its_own_secret_until_no_version_uses_it(platform) -> None:
     backend, of = platform.backend, f"shop_{secrets.token_hex(4)}"
 
     def deploy(content: bytes) -> str:
@@ -92,7 +91,7 @@ def test_each_content_has_its_own_secret_until_no_version_uses_it(platform: Any)
     assert backend.store_content("secret", of, b"two", create=False) == (f"{of}.1", True)
 
 
-def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform: Any) -> None:
+def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform) -> None:
     backend, function = platform.backend, platform.deployed()
     new = backend.deployed()[function.name].changed(name=platform.name())
     assert backend.preview(new)[0] is None
@@ -100,7 +99,7 @@ def test_a_new_function_s_missing_secret_is_found_before_its_deploy(platform: An
         backend.preview(new.changed(secrets=["nowhere"]))
 
 
-def test_the_mark_of_an_unfinished_deploy_is_stored_replaced_and_cleared(platform: Any) -> None:
+def test_the_mark_of_an_unfinished_deploy_is_stored_replaced_and_cleared(platform) -> None:
     backend, name = platform.backend, platform.name()
     for note in ("first", "second"):
         backend.mark_pending_deploy(name, note)

@@ -73,7 +73,7 @@ SOURCES: dict[str, tuple[str, str, dict[str, Any]]] = {
 class App:
     """A function that is deployed in several versions."""
 
-    def __init__(self, platform: Any, directory: Path, kind: str, **settings: Any) -> None:
+    def __init__(self, platform, directory: Path, kind: str, **settings) -> None:
         file, code, own = SOURCES[kind]
         # On a swarm, the process also has to outlive its container's first health check.
         lifetime_s = 2 if platform.backend.name == "local" else 5
@@ -106,11 +106,11 @@ class App:
 
 
 @pytest.fixture
-def app(platform: Any, tmp_path: Path) -> Iterator[Callable[..., App]]:
+def app(platform, tmp_path: Path) -> Iterator[Callable[..., App]]:
     """Makes an `App`, and removes its function afterwards."""
     with contextlib.ExitStack() as cleanup:
 
-        def make(kind: str, **settings: Any) -> App:
+        def make(kind: str, **settings) -> App:
             made = App(platform, tmp_path, kind, **settings)
             cleanup.callback(platform.backend.remove, made.name)
             return made
@@ -238,7 +238,7 @@ def test_a_version_whose_whole_replica_dies_is_rolled_back(app: Callable[..., Ap
 
 @pytest.mark.release
 def test_a_version_that_stops_loading_is_rolled_back(
-    platform: Any, app: Callable[..., App], tmp_path_factory: pytest.TempPathFactory
+    platform, app: Callable[..., App], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     if platform.backend.name != "local":
         pytest.skip("replicas don't see this machine's files")

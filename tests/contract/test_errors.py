@@ -17,7 +17,7 @@ from tests.waiting import WAIT_TIMEOUT_S, result_of
 pytestmark = pytest.mark.release  # tests/conformance covers the runtime in every run
 
 
-def test_an_exception_is_told_with_traceback_output_and_replica(function: Any) -> None:
+def test_an_exception_is_told_with_traceback_output_and_replica(function) -> None:
     with function.failing(errors.FunctionError) as caught:
         function(act="raise", mark="looking")
 
@@ -32,7 +32,7 @@ def test_an_exception_is_told_with_traceback_output_and_replica(function: Any) -
     assert not error.retry_safe
 
 
-def test_several_exceptions_are_all_in_the_traceback(function: Any) -> None:
+def test_several_exceptions_are_all_in_the_traceback(function) -> None:
     with function.failing(errors.FunctionError) as caught:
         function(act="group")
 
@@ -41,7 +41,7 @@ def test_several_exceptions_are_all_in_the_traceback(function: Any) -> None:
     assert "KeyError: 'two'" in caught.value.traceback
 
 
-def test_a_process_that_dies_is_a_crash_with_its_last_output(function: Any) -> None:
+def test_a_process_that_dies_is_a_crash_with_its_last_output(function) -> None:
     with function.failing(errors.FunctionCrashed) as caught:
         function(act="abort")
 
@@ -51,7 +51,7 @@ def test_a_process_that_dies_is_a_crash_with_its_last_output(function: Any) -> N
     assert not caught.value.retry_safe
 
 
-def test_an_answer_that_cannot_be_sent_is_the_functions_error(function: Any) -> None:
+def test_an_answer_that_cannot_be_sent_is_the_functions_error(function) -> None:
     with function.failing(errors.FunctionError) as caught:
         function(act="object")
 
@@ -60,19 +60,19 @@ def test_an_answer_that_cannot_be_sent_is_the_functions_error(function: Any) -> 
 
 
 @pytest.mark.parametrize("body", [b"{", b"\xff", b'"half', b"[" * 100_000])
-def test_a_body_that_is_no_json_is_the_functions_error(function: Any, body: bytes) -> None:
+def test_a_body_that_is_no_json_is_the_functions_error(function, body: bytes) -> None:
     with function.failing(errors.FunctionError) as caught:
         function.send(body, JSON)
 
     assert "JSON" in caught.value.message
 
 
-def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limited: Any) -> None:
+def test_arguments_that_the_handler_does_not_take_are_the_functions_error(limited) -> None:
     with pytest.raises(errors.FunctionError, match="unexpected keyword argument 'nobody'"):
         limited(nobody=1)
 
 
-def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platform: Any) -> None:
+def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platform) -> None:
     function = platform.deployed(replicas=0)
 
     with pytest.raises(errors.DeadlineExceeded) as caught:
@@ -81,14 +81,12 @@ def test_a_call_that_never_ran_ends_at_its_deadline_and_may_be_made_again(platfo
     assert caught.value.retry_safe
 
 
-def test_the_function_s_own_time_out_holds_for_every_call(limited: Any) -> None:
+def test_the_function_s_own_time_out_holds_for_every_call(limited) -> None:
     with pytest.raises(errors.FunctionTimeout, match="1 s"):
         limited(act="loop", timeout=50)
 
 
-def test_a_call_that_runs_is_cancelled(
-    function: Any, background: Callable[..., Future[Any]]
-) -> None:
+def test_a_call_that_runs_is_cancelled(function, background: Callable[..., Future[Any]]) -> None:
     cancel = threading.Event()
     with function.failing(errors.Cancelled):
         function.until(busy=0)
@@ -101,7 +99,7 @@ def test_a_call_that_runs_is_cancelled(
 
 
 def test_a_call_that_waits_is_cancelled_and_never_runs(
-    platform: Any, background: Callable[..., Future[Any]]
+    platform, background: Callable[..., Future[Any]]
 ) -> None:
     function = platform.deployed()
     cancel = threading.Event()
@@ -117,7 +115,7 @@ def test_a_call_that_waits_is_cancelled_and_never_runs(
     assert "never" not in [line.text for line in platform.backend.logs(function.name)]
 
 
-def test_a_body_over_the_limit_is_not_even_sent(function: Any) -> None:
+def test_a_body_over_the_limit_is_not_even_sent(function) -> None:
     with function.failing(errors.PayloadTooLarge) as caught:
         function(bytes(MAX_BODY + 1))
 
@@ -125,7 +123,7 @@ def test_a_body_over_the_limit_is_not_even_sent(function: Any) -> None:
     assert not caught.value.replica
 
 
-def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function: Any) -> None:
+def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function) -> None:
     outcome = function.platform.transport.run(
         Call(
             id=secrets.token_hex(16),
@@ -141,14 +139,14 @@ def test_a_body_over_the_limit_that_is_sent_all_the_same_is_refused(function: An
     function.serves()
 
 
-def test_an_answer_over_the_limit_is_an_error_instead(function: Any) -> None:
+def test_an_answer_over_the_limit_is_an_error_instead(function) -> None:
     with function.failing(errors.PayloadTooLarge) as caught:
         function(act="bytes", count=MAX_BODY + 1)
 
     assert not caught.value.retry_safe
 
 
-def test_a_function_may_have_a_limit_of_its_own(limited: Any) -> None:
+def test_a_function_may_have_a_limit_of_its_own(limited) -> None:
     assert limited(bytes(1000)) == bytes(1000)
     with pytest.raises(errors.PayloadTooLarge, match="1024"):
         limited(bytes(2000))
@@ -156,7 +154,7 @@ def test_a_function_may_have_a_limit_of_its_own(limited: Any) -> None:
         limited(act="bytes", count=2000)
 
 
-def test_output_beyond_measure_is_kept_by_its_end(function: Any) -> None:
+def test_output_beyond_measure_is_kept_by_its_end(function) -> None:
     with function.failing(errors.FunctionError) as caught:
         function(act="raise", mark="é" * 100_000 + "the end")
 
@@ -164,7 +162,7 @@ def test_output_beyond_measure_is_kept_by_its_end(function: Any) -> None:
     assert len(caught.value.output_tail.encode()) < 100_000
 
 
-def test_an_unknown_function_is_not_found_and_the_nearest_is_suggested(function: Any) -> None:
+def test_an_unknown_function_is_not_found_and_the_nearest_is_suggested(function) -> None:
     platform = function.platform
     unknown = function.name.replace("acts", "act")
 

@@ -29,7 +29,7 @@ SETTINGS: dict[str, Any] = {
 }
 
 
-def test_the_deployed_spec_can_be_read_back(platform: Any) -> None:
+def test_the_deployed_spec_can_be_read_back(platform) -> None:
     name = platform.name()
     platform.deploy(name, **SETTINGS)
     spec = platform.backend.deployed()[name]
@@ -44,7 +44,7 @@ def test_the_deployed_spec_can_be_read_back(platform: Any) -> None:
 
 
 @pytest.mark.release(on="swarm")
-def test_deploying_over_another_change_is_an_error(platform: Any) -> None:
+def test_deploying_over_another_change_is_an_error(platform) -> None:
     name = platform.name()
     platform.deploy(name)
     seen = ExpectedState(platform.backend.deployed()[name])
@@ -62,7 +62,7 @@ def test_deploying_over_another_change_is_an_error(platform: Any) -> None:
     assert platform.backend.deployed()[name].timeout == 7
 
 
-def test_a_removal_during_a_deploy_is_an_error(platform: Any) -> None:
+def test_a_removal_during_a_deploy_is_an_error(platform) -> None:
     """The function is removed while its replicas start, like a canary that fails at once."""
     name = platform.name()
     platform.deploy(name)
@@ -79,7 +79,7 @@ def test_a_removal_during_a_deploy_is_an_error(platform: Any) -> None:
     assert spec.name not in platform.backend.deployed()
 
 
-def test_no_pending_change_brings_back_a_removed_function(platform: Any) -> None:
+def test_no_pending_change_brings_back_a_removed_function(platform) -> None:
     name, backend = platform.name(), platform.backend
     platform.deploy(name)
     seen, version = backend.deployed()[name], backend.versions(name)[0]
@@ -101,7 +101,7 @@ def test_no_pending_change_brings_back_a_removed_function(platform: Any) -> None
 
 
 @pytest.mark.release(on="swarm")
-def test_versions_are_stored_until_the_function_is_removed(platform: Any) -> None:
+def test_versions_are_stored_until_the_function_is_removed(platform) -> None:
     name = platform.name()
     platform.deploy(name)
     spec = platform.backend.deployed()[name]
@@ -119,7 +119,7 @@ class Killed(BaseException):
     """Ends a command at once, as SIGKILL does."""
 
 
-def killed_by_a_step(platform: Any, name: str) -> AbstractContextManager[None]:
+def killed_by_a_step(platform, name: str) -> AbstractContextManager[None]:
     """Kill the command once the command has changed the function."""
     before = platform.backend.deployed()[name]
 
@@ -130,12 +130,12 @@ def killed_by_a_step(platform: Any, name: str) -> AbstractContextManager[None]:
     return progress_handler(kill)
 
 
-def until_version(function: Any, version: str) -> None:
+def until_version(function, version: str) -> None:
     """Return when the function answers with this version."""
     until(lambda: function(act="variables", names=["VERSION"])["VERSION"] == version)
 
 
-def test_a_version_is_known_if_its_deploy_was_killed(platform: Any) -> None:
+def test_a_version_is_known_if_its_deploy_was_killed(platform) -> None:
     function, backend = platform.deployed(env={"VERSION": "1"}), platform.backend
     spec = backend.deployed()[function.name]
     second = spec.changed(env={"VERSION": "2"})
@@ -159,7 +159,7 @@ def test_a_version_is_known_if_its_deploy_was_killed(platform: Any) -> None:
     assert rollback_target(function.name, versions).number == 1
 
 
-def test_no_rollback_chooses_a_version_that_never_worked(platform: Any) -> None:
+def test_no_rollback_chooses_a_version_that_never_worked(platform) -> None:
     name, backend = platform.name(), platform.backend
     with pytest.raises(DeployFailed):
         platform.deploy(name, handler="broken:handle")
@@ -177,7 +177,7 @@ def test_no_rollback_chooses_a_version_that_never_worked(platform: Any) -> None:
     ],
 )
 def test_after_a_rollback_no_call_starts_in_the_version_given_up(
-    platform: Any, background: Callable[..., Future[Any]], isolation: str
+    platform, background: Callable[..., Future[Any]], isolation: str
 ) -> None:
     function = platform.deployed(env={"VERSION": "1"}, replicas=2, isolation=isolation)
     platform.deploy(function.name, env={"VERSION": "2"}, replicas=2, isolation=isolation)

@@ -74,7 +74,7 @@ class Ground(ABC):
 
     # Functions and callers
 
-    def deploy(self, name: str, **spec: Any) -> None:
+    def deploy(self, name: str, **spec) -> None:
         """Deploy `program` under this name.
 
         A new `generation` makes a new version. `ledger` is another directory for the function's
@@ -116,7 +116,7 @@ class Ground(ABC):
     def callers_output(self) -> str | None:
         """Return the callers' output, or None while the callers run."""
 
-    def order(self, names: Iterable[tuple[str, bool]], **more: Any) -> dict[str, Any]:
+    def order(self, names: Iterable[tuple[str, bool]], **more) -> dict[str, Any]:
         """Return an order for `call`.
 
         `names` has the name of each function, and whether its calls are idempotent.

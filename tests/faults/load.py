@@ -136,12 +136,12 @@ class Callers:
     def _note_made(self, key: str, function: str, text: str, *, idempotent: bool) -> None:
         self._note(what="made", key=key, function=function, idempotent=idempotent, text=text)
 
-    def _note_error(self, key: str, error: dict[str, Any], **more: Any) -> None:
+    def _note_error(self, key: str, error: dict[str, Any], **more) -> None:
         fields = ("code", "message", "replica", "retry_safe")
         told = {name: error[name] for name in fields if name in error}
         self._note(what="ended", key=key, **told, **more)
 
-    def _note(self, **event: Any) -> None:
+    def _note(self, **event) -> None:
         event.setdefault("at", time.time())
         os.write(self._calls, json.dumps(event).encode() + b"\n")
 
@@ -199,10 +199,10 @@ class Submitters(Callers):
         while len(self._promised) > AHEAD:
             self._await(self._promised.popleft())
 
-    def _ask(self, question: dict[str, Any]) -> Any:
+    def _ask(self, question: dict[str, Any]):
         return self._patiently(lambda: send_jobs_request(question))
 
-    def _patiently(self, ask: Callable[[], Any]) -> Any:
+    def _patiently(self, ask: Callable[[], Any]):
         """Ask until the jobs process and its database answer.
 
         Asking again creates no second job or event.
@@ -243,10 +243,10 @@ def record_ticket_use(ledger: int) -> None:
     ticket_policy.WARM_UP_REQUESTS = 0
     run = Ticketed.run
 
-    def recording_run(self: Ticketed, call: Any, routed: Callable[[Any], Any]) -> Any:
+    def recording_run(self: Ticketed, call, routed: Callable[[Any], Any]):
         event = {"what": "requested", "used_ticket": True}
 
-        def route(call: Any) -> Any:
+        def route(call):
             event["used_ticket"] = False
             return routed(call)
 

@@ -290,7 +290,7 @@ def _change(engine: DockerClient, name: str, **fields: str) -> None:
                 raise
 
 
-def _node(engine: DockerClient, name: str) -> Any:
+def _node(engine: DockerClient, name: str):
     """Return a node. Waits for an election, and for the engine to become a manager."""
     give_up = time.monotonic() + WAIT_TIMEOUT_S
     while True:

@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pytest
 import zmq
@@ -95,12 +95,12 @@ class Served:
         self._supervisor = threading.Thread(target=self._supervise)
         self._supervisor.start()
 
-    def __call__(self, value: Any = None, /, **kwargs: Any) -> Any:
+    def __call__(self, value=None, /, **kwargs):
         """Call the function with a long deadline, and with keywords or a single value."""
         function = self.function()
         return function(**kwargs) if value is None else function(value)
 
-    def function(self, **options: Any) -> funker.Function:
+    def function(self, **options) -> funker.Function:
         options = {"address": self.address, "deadline": SHORT_TIMEOUT_S, **options}
         return funker.function(self.name, **options)
 
@@ -176,7 +176,7 @@ class Peer:
     def send(self, message: Message) -> None:
         self.socket.send_multipart(encode(message))
 
-    def receive(self, *kinds: type[Message]) -> Any:
+    def receive(self, *kinds: type[Message]):
         """Return the next message, of one of `kinds` if given."""
         give_up = time.monotonic() + SHORT_TIMEOUT_S
         while self.socket.poll(max(0, int((give_up - time.monotonic()) * 1000))):
@@ -205,7 +205,7 @@ class Peer:
             self.socket.poll(5)
         raise TimeoutError(f"the replica is {state}, not {' or '.join(states)}")
 
-    def call(self, body: bytes | None = b"{}", **fields: Any) -> Call:
+    def call(self, body: bytes | None = b"{}", **fields) -> Call:
         """Wait until the replica is idle, then send a CALL and return it."""
         session = self.state("idle").session
         fields = {"id": secrets.token_hex(16), "session": session, **fields}

@@ -66,7 +66,7 @@ class Site:
     #: The gateway's host, if it isn't Caddy's.
     gateway_host: str = ""
 
-    def call(self, function: str, token: str) -> Any:
+    def call(self, function: str, token: str):
         url = f"http://{self.gateway_host or self.host}:{self.http}/function/{function}"
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
         with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:

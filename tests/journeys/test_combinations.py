@@ -113,35 +113,35 @@ def _rows(home: Home) -> None:
         )
 
 
-def by_python(_: Home, name: str, given: dict[str, Any]) -> Any:
+def by_python(_: Home, name: str, given: dict[str, Any]):
     return funker.function(name, deadline=WAIT_TIMEOUT_S)(**given)
 
 
-def by_command(home: Home, name: str, given: dict[str, Any]) -> Any:
+def by_command(home: Home, name: str, given: dict[str, Any]):
     done = home.funker("call", name, *(f"{key}={value}" for key, value in given.items()))
     if done.code:
         raise funker.FunctionError(done.stderr)
     return done.stdout
 
 
-def by_http(home: Home, name: str, given: dict[str, Any]) -> Any:
+def by_http(home: Home, name: str, given: dict[str, Any]):
     status, answer = home.ask(f"/function/{name}", json.dumps(given), "application/json")
     if status != 200:
         raise funker.FunctionError(answer)
     return answer
 
 
-def by_job(_: Home, name: str, given: dict[str, Any]) -> Any:
+def by_job(_: Home, name: str, given: dict[str, Any]):
     return funker.submit(name, **given).result(WAIT_TIMEOUT_S)
 
 
-def by_event(_: Home, name: str, given: dict[str, Any]) -> Any:
+def by_event(_: Home, name: str, given: dict[str, Any]):
     """Publish an event. Each function subscribes to events with its own name as their type."""
     told = funker.call("funker.jobs", do="publish", events=[an_event(name, given)])
     return funker.Job(told[0]["jobs"][name]).result(WAIT_TIMEOUT_S)
 
 
-def an_event(kind: str, data: Any) -> dict[str, Any]:
+def an_event(kind: str, data) -> dict[str, Any]:
     return {
         "specversion": "1.0",
         "id": f"{threading.get_native_id()}-{next(NUMBERS)}",

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -90,7 +89,7 @@ environments:
 WAYS = ("call", "await", "job", "http", "http later")
 
 
-def call(home: Home, name: str, way: str, **given: str) -> Any:
+def call(home: Home, name: str, way: str, **given: str):
     words = [f"{key}={value}" for key, value in given.items()]
     done = home.funker("call", name, f"way={way}", *words, "-o", "json")
     return json.loads(done.stdout) if done.code == 0 else done.stderr

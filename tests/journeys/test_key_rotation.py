@@ -41,13 +41,13 @@ def token_of(home: Home, name: str, *options: str) -> str:
     return home.funker.ok("keys", "create", name, *options, "--json").json["token"]
 
 
-def ask_as(home: Home, token: str, **fields: Any) -> tuple[int, Any]:
+def ask_as(home: Home, token: str, **fields) -> tuple[int, Any]:
     body = json.dumps(fields)
     status, text = home.ask("/function/funker.jobs", body, "application/json", token=token)
     return status, json.loads(text)
 
 
-def waiting_order(home: Home, token: str, **options: Any) -> str:
+def waiting_order(home: Home, token: str, **options) -> str:
     job = ask_as(home, token, do="submit", function="order", **options)[1]["id"]
     until_job(home, job, awaits="approved")
     return job

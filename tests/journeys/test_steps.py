@@ -131,7 +131,7 @@ def deploy(home: Home, name: str, *options: str, isolation: str = "process") -> 
     )
 
 
-def ask(home: Home, **fields: Any) -> Any:
+def ask(home: Home, **fields):
     content_type, body = encode_value(fields)
     with home.backend.transport() as transport:
         return decode_result(
@@ -139,12 +139,12 @@ def ask(home: Home, **fields: Any) -> Any:
         )
 
 
-def submit(home: Home, function: str, do: str = "", **options: Any) -> str:
+def submit(home: Home, function: str, do: str = "", **options) -> str:
     value = {"do": do} if do else {}
     return ask(home, do="submit", function=function, value=value, **options)["id"]
 
 
-def until_job(home: Home, job: str, **expected: Any) -> dict[str, Any]:
+def until_job(home: Home, job: str, **expected) -> dict[str, Any]:
     give_up = time.monotonic() + WAIT_TIMEOUT_S
     while not expected.items() <= (status := ask(home, do="status", id=job)).items():
         assert time.monotonic() < give_up, status
@@ -152,7 +152,7 @@ def until_job(home: Home, job: str, **expected: Any) -> dict[str, Any]:
     return status
 
 
-def result(home: Home, job: str) -> Any:
+def result(home: Home, job: str):
     found = ask(home, do="result", id=job, wait=60)
     assert found["state"] == "done", found
     return decode_job_result(found)
@@ -338,7 +338,7 @@ def handle(job, name):
 def test_a_grant_allows_signals_to_the_jobs_of_one_function_and_nothing_else(
     shop: LocalHome,
 ) -> None:
-    def send(job: str, name: str) -> Any:
+    def send(job: str, name: str):
         return shop.funker("call", "webhook", f"job={job}", f"name={name}")
 
     deploy(shop, "order-2")

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 from websockets.sync.client import ClientConnection, connect
 
@@ -75,7 +75,7 @@ class Website:
     def socket(self) -> socket.socket:
         return socket.create_connection(self.address, STEP_TIMEOUT_S)
 
-    def chat(self, **options: Any) -> ClientConnection:
+    def chat(self, **options) -> ClientConnection:
         """Open a WebSocket."""
         options = {"proxy": None, "open_timeout": STEP_TIMEOUT_S, **options}
         return connect(f"ws://{self.host}/chat", sock=self.socket(), **options)

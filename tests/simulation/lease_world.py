@@ -375,7 +375,7 @@ class SimulatedGateway(SimulatedCaller):
         until: float = math.inf,
         pause_s: float = 0.035,
         function: str = "add",
-        **fields: Any,
+        **fields,
     ) -> None:
         """Let clients make one call after another, with pauses of `pause_s` on average.
 
@@ -400,7 +400,7 @@ class SimulatedGateway(SimulatedCaller):
     def settled(self) -> bool:
         return not (self.alive and self._clients) and super().settled
 
-    def request(self, function: str, then: Callable[[], None], **fields: Any) -> None:
+    def request(self, function: str, then: Callable[[], None], **fields) -> None:
         world = self.world
         id = world.new_id()
         call = self.calls[id] = Call(

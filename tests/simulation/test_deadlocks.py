@@ -107,7 +107,7 @@ class World(Time):
         plan: Plan,
         then: Callable[[Result | Error], None],
         parent: str | None = None,
-        **fields: Any,
+        **fields,
     ) -> None:
         said: dict[str, Any] = {
             "id": f"{next(self._numbers):032x}",

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -189,7 +187,7 @@ class Witness:
 @given(STORM, st.booleans())
 @settings(max_examples=400)
 def test_whatever_it_sees_it_ends_once_in_time_and_never_gives_a_call_to_two(
-    storm: Any, idempotent: bool
+    storm, idempotent: bool
 ) -> None:
     witness = Witness(idempotent=idempotent)
     for seconds, event in storm:
@@ -201,7 +199,7 @@ def test_whatever_it_sees_it_ends_once_in_time_and_never_gives_a_call_to_two(
 
 
 @given(STORM, st.booleans())
-def test_it_asks_only_for_connections_that_make_sense(storm: Any, idempotent: bool) -> None:
+def test_it_asks_only_for_connections_that_make_sense(storm, idempotent: bool) -> None:
     witness = Witness(idempotent=idempotent)
     looking_up = False
     wanted: set[str] = set()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -182,7 +180,7 @@ class Witness:
 
 @given(STEPS)
 @settings(max_examples=300)
-def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps: Any) -> None:
+def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps) -> None:
     witness = Witness()
     for seconds, event in steps:
         witness.wait(seconds)
@@ -196,7 +194,7 @@ def test_whatever_it_sees_it_starts_once_and_gives_each_call_one_outcome(steps: 
 @given(STEPS, st.booleans())
 @settings(max_examples=200)
 def test_after_sigterm_it_exits_in_time_whatever_it_has_seen_and_if_the_worker_never_dies(
-    steps: Any, killable: bool
+    steps, killable: bool
 ) -> None:
     witness = Witness()
     for seconds, event in [*steps, (0.0, Terminate())]:

@@ -66,7 +66,7 @@ class Controller:
             self.functions[name] = dataclasses.replace(ASLEEP, spec=spec)
         self._planner.keys = [function_key(name, name, ()) for name in self.functions]
 
-    def change(self, name: str, /, **fields: Any) -> None:
+    def change(self, name: str, /, **fields) -> None:
         self.functions[name] = deployed(self.functions[name], **fields)
 
     def join(self, name: str) -> None:
@@ -156,12 +156,12 @@ def lines_run(work: Callable[[], None]) -> int:
     """Count the lines of Python that run, except for comparing the backend's list with the last."""
     lines = 0
 
-    def count(frame: FrameType, event: str, _: object) -> Any:
+    def count(frame: FrameType, event: str, _: object):
         nonlocal lines
         lines += event == "line"
         return count
 
-    def trace(frame: FrameType, *_: object) -> Any:
+    def trace(frame: FrameType, *_: object):
         innermost = itertools.islice(traceback.walk_stack(frame), 3)
         is_comparing = any(each.f_code is listing._changed.__code__ for each, _ in innermost)
         return None if is_comparing else count
@@ -227,7 +227,7 @@ EVENTS = st.one_of(
 )
 
 
-def apply(controller: Controller, kind: str, argument: Any) -> None:
+def apply(controller: Controller, kind: str, argument) -> None:
     function = controller.functions.get(argument)
     match kind:
         case "run":

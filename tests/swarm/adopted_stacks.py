@@ -74,7 +74,7 @@ def app(
     *,
     deploy: Mapping[str, Any] | None = None,
     environment: Mapping[str, str] | None = None,
-    **fields: Any,
+    **fields,
 ) -> Service:
     """Return a service that runs `app.py`."""
     return {
@@ -92,7 +92,7 @@ def server(
     *command: str,
     labels: Mapping[str, str] | None = None,
     endpoint_mode: str = "dnsrr",
-    **fields: Any,
+    **fields,
 ) -> Service:
     """Return a service that runs one of Debian's servers."""
     deploy = {"labels": dict(labels or {}), "endpoint_mode": endpoint_mode, **on_node(2)}
@@ -381,7 +381,7 @@ class Deployed:
     def update(self, *options: str) -> None:
         self.swarm.docker("service", "update", "--detach", *options, self.name)
 
-    def request(self, path: str = "/", **options: Any) -> Response:
+    def request(self, path: str = "/", **options) -> Response:
         headers = {**self.headers, **options.pop("headers", {})}
         return request(self.proxy, host_of(self.name), path, headers=headers, **options)
 
@@ -460,7 +460,7 @@ def concurrent(scenario: Callable[..., None]) -> Callable[..., None]:
     """
 
     @functools.wraps(scenario)
-    def test(request: Any, outcomes: Mapping[str, Future[None]], **_: Any) -> None:
+    def test(request, outcomes: Mapping[str, Future[None]], **_) -> None:
         outcomes[request.node.nodeid].result()
 
     names = ("request", "outcomes", *inspect.signature(scenario).parameters)

@@ -134,7 +134,7 @@ class Caller:
 
     container: Container
 
-    def run(self, code: str, *arguments: object) -> Any:
+    def run(self, code: str, *arguments: object):
         """Run a program in the container, and return the JSON that the program prints.
 
         `arguments` are in `sys.argv`, as JSON.

@@ -539,7 +539,7 @@ def _relays(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(process, "_open_anchored", lambda *_, **__: None)
     start = RelayContainer.__init__
 
-    def remembered(self: RelayContainer, *given: Any, **more: Any) -> None:
+    def remembered(self: RelayContainer, *given, **more) -> None:
         start(self, *given, **more)
         made.append(self.id)
 

@@ -7,7 +7,6 @@ import json
 import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 import pytest
 from docker import DockerClient
@@ -67,7 +66,7 @@ def lines() -> list[str]:
 
 @pytest.fixture
 def build_here(engine: DockerClient, lines: list[str]) -> Build:
-    def run(source: Path, **options: Any) -> Image:
+    def run(source: Path, **options) -> Image:
         with progress_handler(lines.append):
             return build(source, docker=engine, **{"base": BASE, **options})
 
@@ -109,7 +108,7 @@ def other_base(engine: DockerClient, names: Names) -> Iterator[str]:
         engine.api.remove_image(str(child.id), force=True)
 
 
-def run(engine: DockerClient, image: Image, *command: str, **options: Any) -> str:
+def run(engine: DockerClient, image: Image, *command: str, **options) -> str:
     """Run a command in a container with a replica's usual limits, and return the output."""
     output: bytes = engine.containers.run(
         image.id,
@@ -130,7 +129,7 @@ def layers(engine: DockerClient, image: Image) -> list[str]:
 
 
 def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_only(
-    engine: DockerClient, function: Any, build_here: Build
+    engine: DockerClient, function, build_here: Build
 ) -> None:
     image = build_here(function({"handler.py": HANDLER}))
 
@@ -153,7 +152,7 @@ def test_an_image_holds_a_compiled_function_and_runs_it_unprivileged_and_read_on
 
 
 def test_an_image_tells_how_it_came_to_be(
-    engine: DockerClient, function: Any, build_here: Build, name: str
+    engine: DockerClient, function, build_here: Build, name: str
 ) -> None:
     image = build_here(function({"app.py": HANDLER}), handler="app:handle", tag=f"test/{name}:1")
 
@@ -175,7 +174,7 @@ def test_an_image_tells_how_it_came_to_be(
 
 
 def test_an_unchanged_function_is_not_rebuilt_and_a_changed_one_installs_nothing_again(
-    engine: DockerClient, function: Any, build_here: Build, lines: list[str]
+    engine: DockerClient, function, build_here: Build, lines: list[str]
 ) -> None:
     directory = function({"handler.py": HANDLER, "requirements.txt": "six==1.17.0\n"})
     first = build_here(directory)
@@ -198,7 +197,7 @@ def test_an_unchanged_function_is_not_rebuilt_and_a_changed_one_installs_nothing
 
 
 def test_packages_and_requirements_are_there_when_the_handler_runs(
-    engine: DockerClient, function: Any, build_here: Build
+    engine: DockerClient, function, build_here: Build
 ) -> None:
     image = build_here(
         function(
@@ -218,7 +217,7 @@ def test_packages_and_requirements_are_there_when_the_handler_runs(
 
 @pytest.mark.release
 def test_a_patched_base_rebuilds_the_function(
-    engine: DockerClient, function: Any, build_here: Build, other_base: str
+    engine: DockerClient, function, build_here: Build, other_base: str
 ) -> None:
     directory = function({"handler.py": HANDLER})
     before = build_here(directory)
@@ -230,7 +229,7 @@ def test_a_patched_base_rebuilds_the_function(
 
 
 def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
-    engine: DockerClient, function: Any, build_here: Build, name: str
+    engine: DockerClient, function, build_here: Build, name: str
 ) -> None:
     directory = function({"handler.py": HANDLER, "packages.txt": "nosuch-package\n"})
     containers = {container.id for container in engine.containers.list(all=True)}
@@ -251,13 +250,13 @@ def test_a_failed_step_shows_its_command_and_output_and_leaves_nothing(
 
 
 def test_a_broken_file_that_the_handler_may_never_import_is_no_reason_to_fail(
-    function: Any, build_here: Build
+    function, build_here: Build
 ) -> None:
     build_here(function({"handler.py": HANDLER, "template.py": "{{ name }} = ("}))
 
 
 def test_a_dockerfile_of_ones_own_becomes_a_function_too(
-    engine: DockerClient, function: Any, build_here: Build, lines: list[str]
+    engine: DockerClient, function, build_here: Build, lines: list[str]
 ) -> None:
     dockerfile = (
         "ARG FUNKER_BASE\n"
@@ -296,7 +295,7 @@ def test_a_dockerfile_of_ones_own_becomes_a_function_too(
     ],
 )
 def test_a_dockerfile_that_makes_no_function_is_told_why(
-    function: Any, build_here: Build, name: str, dockerfile: str, problem: str, hint: str
+    function, build_here: Build, name: str, dockerfile: str, problem: str, hint: str
 ) -> None:
     with pytest.raises(BuildError) as caught:
         build_here(
@@ -334,9 +333,7 @@ def test_functions_and_web_apps_refuse_an_ignored_flag(function, funker, options
     assert f"{directory}/Dockerfile:2: `COPY --exclude` needs BuildKit" in built.stderr
 
 
-def test_a_base_that_cannot_be_had_is_told_with_the_remedy(
-    function: Any, build_here: Build
-) -> None:
+def test_a_base_that_cannot_be_had_is_told_with_the_remedy(function, build_here: Build) -> None:
     with pytest.raises(BaseImageError, match=r"can't be pulled: .*refused") as caught:
         build_here(function({"handler.py": HANDLER}), base="127.0.0.1:9/nothing:1")
 

@@ -80,13 +80,13 @@ class Lives:
 
 
 @pytest.fixture(scope="module")
-def caller(start_caller: Callable[..., Any], where: str) -> Any:
+def caller(start_caller: Callable[..., Any], where: str):
     """A container on the network `funker`, which the function's deploy has created."""
     return start_caller("funker")
 
 
 @pytest.fixture(scope="module")
-def where(funker: Any, module_names: Names, tmp_path_factory: pytest.TempPathFactory) -> str:
+def where(funker, module_names: Names, tmp_path_factory: pytest.TempPathFactory) -> str:
     """A function that answers with its container."""
     name = module_names("where")
     directory = tmp_path_factory.mktemp("functions") / name
@@ -97,7 +97,7 @@ def where(funker: Any, module_names: Names, tmp_path_factory: pytest.TempPathFac
 
 
 def test_each_answer_comes_from_a_container_of_its_own(
-    where: str, caller: Any, events: Callable[..., Iterator[dict[str, Any]]]
+    where: str, caller, events: Callable[..., Iterator[dict[str, Any]]]
 ) -> None:
     label = f"com.docker.swarm.service.name={where}"
     lives = Lives(events(type="container", label=label, event=["create", "start", "die"]))
@@ -119,7 +119,7 @@ def test_each_answer_comes_from_a_container_of_its_own(
 
 @pytest.mark.release
 def test_a_program_serves_under_docker_run_with_restart_always(
-    funker: Any, examples: Path, engine: DockerClient, names: Names
+    funker, examples: Path, engine: DockerClient, names: Names
 ) -> None:
     network, add, caller = names("plain"), names("add"), names("caller")
     image = funker.ok("build", examples / "program", "--name", add).stdout.strip()
@@ -138,7 +138,7 @@ def test_a_program_serves_under_docker_run_with_restart_always(
 
 
 def test_a_function_has_only_the_privileges_that_were_opened_by_name(
-    funker: Any, engine: DockerClient, name: str, write_function: Callable[..., Path]
+    funker, engine: DockerClient, name: str, write_function: Callable[..., Path]
 ) -> None:
     directory = write_function(PRIVILEGES, name=name)
     mount = "type=tmpfs,target=/scratch,tmpfs-size=1m,tmpfs-mode=1777"
@@ -177,7 +177,7 @@ def test_a_service_that_is_no_function_calls_one_by_its_service_name(
     where: str,
     engine: DockerClient,
     name: str,
-    funker: Any,
+    funker,
     examples: Path,
     events: Callable[..., Iterator[dict[str, Any]]],
 ) -> None:
@@ -199,7 +199,7 @@ def test_a_service_that_is_no_function_calls_one_by_its_service_name(
 
 def in_a_new_container(
     engine: DockerClient, name: str, image: str, network: str, code: str, *arguments: object
-) -> Any:
+):
     """Run a program in a new container, and return the JSON that the program prints."""
     output = engine.containers.run(
         image,

@@ -115,7 +115,7 @@ pytestmark = pytest.mark.usefixtures("control_plane")
 
 
 @pytest.fixture(scope="module")
-def acts(control_plane: None, funker: Any, module_names: Names) -> str:
+def acts(control_plane: None, funker, module_names: Names) -> str:
     """A function with the key. The argument `act` says what the function does."""
     name = module_names("acts")
     funker.ok("deploy", PROGRAMS / "faults", name, "--replicas", "4")
@@ -123,9 +123,7 @@ def acts(control_plane: None, funker: Any, module_names: Names) -> str:
 
 
 @pytest.fixture(scope="module")
-def caller(
-    control_plane: None, funker: Any, start_caller: Callable[..., Any]
-) -> Callable[..., Any]:
+def caller(control_plane: None, funker, start_caller: Callable[..., Any]) -> Callable[..., Any]:
     """Make calls with the key, from a container on the network: caller(name, [arguments])."""
     key = funker.ok("keys", "shared").stdout
     container = start_caller("funker").container
@@ -167,7 +165,7 @@ def until_seen(text: str, name: str, engine: DockerClient) -> None:
     raise TimeoutError(f"nobody prints {text!r}")
 
 
-def until_counted(funker: Any, name: str, **counts: int) -> None:
+def until_counted(funker, name: str, **counts: int) -> None:
     """Wait until the counts of `funker ls` for a function match: busy=4."""
     give_up = time.monotonic() + WAIT_TIMEOUT_S
     while True:
@@ -178,7 +176,7 @@ def until_counted(funker: Any, name: str, **counts: int) -> None:
 
 
 @pytest.mark.release
-def test_many_callers_on_few_replicas_get_each_their_own_answer(acts: str, caller: Any) -> None:
+def test_many_callers_on_few_replicas_get_each_their_own_answer(acts: str, caller) -> None:
     calls = [{"act": "echo", "number": number} for number in range(20)]
 
     answers = caller(acts, calls)
@@ -187,7 +185,7 @@ def test_many_callers_on_few_replicas_get_each_their_own_answer(acts: str, calle
     assert len({answer["where"] for answer in answers}) == 20, "a container served two calls"
 
 
-def test_the_routers_end_costs_no_call(acts: str, caller: Any, engine: DockerClient) -> None:
+def test_the_routers_end_costs_no_call(acts: str, caller, engine: DockerClient) -> None:
     """The router is killed while calls wait, run and end. Each call runs once and is answered."""
     calls = [
         {"act": "sleep", "seconds": 0.5 + 0.3 * number, "mark": f"outlives-{number}"}
@@ -205,9 +203,7 @@ def test_the_routers_end_costs_no_call(acts: str, caller: Any, engine: DockerCli
         assert output.count(f"{call['mark']} in ") == 1, "it ran twice"
 
 
-def test_the_reconcilers_end_is_noticed_by_nobody(
-    acts: str, caller: Any, engine: DockerClient
-) -> None:
+def test_the_reconcilers_end_is_noticed_by_nobody(acts: str, caller, engine: DockerClient) -> None:
     part(engine, "reconciler").kill()
 
     answers = caller(acts, [{"act": "echo", "number": number} for number in range(4)])
@@ -218,7 +214,7 @@ def test_the_reconcilers_end_is_noticed_by_nobody(
 
 @pytest.mark.release
 def test_what_became_of_a_call_is_known_when_its_container_is_gone(
-    acts: str, funker: Any, engine: DockerClient
+    acts: str, funker, engine: DockerClient
 ) -> None:
     failed = funker("call", acts, "act=abort", "mark=the-last-words", "-v")
     assert failed.code == 1
@@ -232,7 +228,7 @@ def test_what_became_of_a_call_is_known_when_its_container_is_gone(
 
 
 def test_live_state_is_shown_while_calls_wait_and_they_go_with_their_caller(
-    acts: str, funker: Any, start_caller: Callable[..., Any], engine: DockerClient
+    acts: str, funker, start_caller: Callable[..., Any], engine: DockerClient
 ) -> None:
     """If a caller dies, its running calls are stopped, and its waiting calls never start."""
     key = funker.ok("keys", "shared").stdout
@@ -251,7 +247,7 @@ def test_live_state_is_shown_while_calls_wait_and_they_go_with_their_caller(
 
 
 def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
-    funker: Any, examples: Path, names: Names, caller: Any, docker_command: Callable[..., None]
+    funker, examples: Path, names: Names, caller, docker_command: Callable[..., None]
 ) -> None:
     image = f"test/{names('add')}:1"
     funker.ok("build", examples / "add", "--name", names("add"), "-t", image)
@@ -271,7 +267,7 @@ def test_a_function_of_a_stack_file_is_found_called_scaled_and_shown(
 
 @pytest.mark.release
 def test_a_stack_s_version_that_can_t_be_loaded_is_taken_back(
-    funker: Any,
+    funker,
     examples: Path,
     engine: DockerClient,
     names: Names,
@@ -301,7 +297,7 @@ def test_a_stack_s_version_that_can_t_be_loaded_is_taken_back(
 
 @pytest.mark.release
 def test_in_each_of_two_stacks_a_short_name_means_its_own_function(
-    funker: Any,
+    funker,
     engine: DockerClient,
     names: Names,
     docker_command: Callable[..., None],
@@ -322,12 +318,12 @@ def test_in_each_of_two_stacks_a_short_name_means_its_own_function(
 
 @pytest.mark.parametrize("with_key", [True, False], ids=["with the key", "without it"])
 def test_a_function_made_by_service_create_is_called_at_once(
-    funker: Any,
+    funker,
     examples: Path,
     engine: DockerClient,
     names: Names,
     name: str,
-    caller: Any,
+    caller,
     docker_command: Callable[..., None],
     with_key: bool,
 ) -> None:
@@ -347,7 +343,7 @@ def test_a_function_made_by_service_create_is_called_at_once(
 
 @pytest.mark.release
 def test_a_slot_that_nobody_restarts_is_filled_again(
-    funker: Any, examples: Path, engine: DockerClient, names: Names, name: str, caller: Any
+    funker, examples: Path, engine: DockerClient, names: Names, name: str, caller
 ) -> None:
     """docker-py's default policy restarts nothing, so the reconciler has to fill the slot."""
     image = funker.ok("build", examples / "add", "--name", names("add")).stdout.strip()
@@ -385,7 +381,7 @@ def handle(file: BinaryIO):
 
 @pytest.mark.release
 def test_a_large_body_and_its_answer_cross_in_parts(
-    funker: Any, write_function: Any, name: str, tmp_path: Path
+    funker, write_function, name: str, tmp_path: Path
 ) -> None:
     funker.ok("deploy", write_function(PARTS, name=name), "--replicas", "1")
     pieces = [os.urandom(4_000_000) for _ in range(6)]
@@ -436,8 +432,8 @@ print(json.dumps([sorted(set(answers)), errors]))
 @pytest.mark.release
 @pytest.mark.parametrize(("isolation", "replicas"), [("none", 1), ("process", 5)])
 def test_no_call_waits_for_a_new_version_to_load(
-    funker: Any,
-    write_function: Any,
+    funker,
+    write_function,
     name: str,
     start_caller: Callable[..., Any],
     isolation: str,

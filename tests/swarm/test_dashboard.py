@@ -58,7 +58,7 @@ class Gateway(NamedTuple):
         """Return the status of the page at a host name."""
         return self._send(path, {"Host": host})[0]
 
-    def ask(self, function: str, token: str = "", **question: Any) -> tuple[int, Any]:
+    def ask(self, function: str, token: str = "", **question) -> tuple[int, Any]:
         """Return the status and the answer of one of Funker's own functions."""
         headers = {"Content-Type": "application/json"}
         if token:

@@ -12,7 +12,6 @@ from contextlib import closing
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
 import docker
 import pytest
@@ -80,14 +79,14 @@ class Site:
         (source / "data").write_bytes(data)
         return source
 
-    def template(self, service: str) -> Any:
+    def template(self, service: str):
         return self.api.inspect_service(service)["Spec"]["TaskTemplate"]
 
     def container(self, service: str) -> str:
         filters = {"label": f"com.docker.swarm.service.name={service}"}
         return str(until(lambda: self.api.containers(filters=filters))[0]["Id"])
 
-    def log_config(self, service: str) -> Any:
+    def log_config(self, service: str):
         return self.api.inspect_container(self.container(service))["HostConfig"]["LogConfig"]
 
     def run_in(self, service: str, *command: str) -> str:

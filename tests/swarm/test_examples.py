@@ -43,17 +43,17 @@ Pixel = tuple[int, int, int]
 class Example:
     """A deployed example."""
 
-    def __init__(self, name: str, funker: Any) -> None:
+    def __init__(self, name: str, funker) -> None:
         self.name = name
         self._funker = funker
 
-    def __call__(self, *words: str | Path, **options: Any) -> Any:
+    def __call__(self, *words: str | Path, **options):
         """Run `funker call NAME WORDS`, which has to succeed."""
         return self._funker.ok("call", self.name, *words, **options)
 
 
 @pytest.fixture(scope="module")
-def deploy(funker: Any, examples: Path, module_names: Names) -> Callable[..., Example]:
+def deploy(funker, examples: Path, module_names: Names) -> Callable[..., Example]:
     def run(example: str, *flags: str) -> Example:
         name = module_names(example)
         funker.ok("deploy", examples / example, name, *flags)
@@ -159,7 +159,7 @@ def test_program_serves_with_its_own_dockerfile(deploy: Callable[..., Example]) 
 
 
 def test_exec_wc_is_a_program_whose_log_tells_its_call(
-    funker: Any, deploy: Callable[..., Example]
+    funker, deploy: Callable[..., Example]
 ) -> None:
     count = deploy("exec-wc")
 

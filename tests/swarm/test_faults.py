@@ -65,7 +65,7 @@ class Function:
         self.key = key
         self._engine = engine
 
-    def __call__(self, *, idempotent: bool = False, **given: Any) -> Any:
+    def __call__(self, *, idempotent: bool = False, **given):
         """Call the function with these arguments."""
         content_type, body = encode_value(given)
         options: dict[str, Any] = {"deadline": STEP_TIMEOUT_S, "idempotent": idempotent}
@@ -98,7 +98,7 @@ class Function:
     ],
 )
 def function(
-    request: pytest.FixtureRequest, funker: Any, engine: DockerClient, module_names: Names
+    request: pytest.FixtureRequest, funker, engine: DockerClient, module_names: Names
 ) -> Iterator[Function]:
     key = ""
     if request.param == "routed":  # pytest runs all tests with direct calls before

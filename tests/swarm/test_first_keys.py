@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from docker import DockerClient
 
 from funker.protocol.key_files import make_keys, parse
 
 
-def test_up_takes_over_the_keys_of_the_first_release(engine: DockerClient, funker: Any) -> None:
+def test_up_takes_over_the_keys_of_the_first_release(engine: DockerClient, funker) -> None:
     router, client = make_keys()
     for name, text in (("funker-router-key", router), ("funker-client-key", client)):
         engine.secrets.create(name=name, data=text.encode(), labels={"funker.keys": "a235001a"})

@@ -98,7 +98,7 @@ def create(engine: DockerClient, image: str, network: str, name: str) -> Callabl
         condition: str = "any",
         replicas: int = 2,
         labels: dict[str, str] | None = None,
-        **more: Any,
+        **more,
     ) -> Service:
         service = engine.services.create(
             image,
@@ -119,7 +119,7 @@ def create(engine: DockerClient, image: str, network: str, name: str) -> Callabl
     return make
 
 
-def _until(true: Callable[[], Any]) -> Any:
+def _until(true: Callable[[], Any]):
     """Wait for a true value. Polls, because the swarm has no events for tasks."""
     give_up = time.monotonic() + SHORT_TIMEOUT_S
     while not (value := true()):

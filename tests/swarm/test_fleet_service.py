@@ -67,7 +67,7 @@ def ask(
     docker_command("service", "update", "--quiet", "--env-add", variable, "funker_reconciler")
     (inside,) = engine.containers.list(filters={"label": "funker.control=reconciler"})
 
-    def ask(do: str, **fields: Any) -> Any:
+    def ask(do: str, **fields):
         given = json.dumps({"do": do, **fields})
         code, output = inside.exec_run(["python3", "-c", ASK, given])
         return json.loads(output) if code == 0 else output.decode()
@@ -235,7 +235,7 @@ def test_what_another_machine_has_pushed_of_the_same_source_isnt_built_again(
         assert not engine.images.list(first.image_name)
 
 
-def _steps(example: str) -> Any:
+def _steps(example: str):
     text = (ROOT / "examples/ci" / example).read_text()
     return YAML(typ="safe", pure=True).load(text)
 

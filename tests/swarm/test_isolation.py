@@ -35,7 +35,7 @@ Call = Callable[..., list[Any]]
 
 @pytest.fixture(scope="module")
 def deployed(
-    funker: Any,
+    funker,
     start_caller: Callable[..., Any],
     module_names: Callable[..., str],
     tmp_path_factory: pytest.TempPathFactory,

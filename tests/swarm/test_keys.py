@@ -32,7 +32,7 @@ pytestmark = pytest.mark.usefixtures("control_plane")
 
 
 @pytest.fixture
-def add(funker: Any, examples: Path, name: str) -> str:
+def add(funker, examples: Path, name: str) -> str:
     funker.ok("deploy", examples / "add", name, "--replicas", "1")
     return name
 
@@ -57,7 +57,7 @@ def secrets_of(engine: DockerClient, name: str) -> list[Any]:
 
 
 def test_a_functions_key_is_a_secret_that_stays_until_it_is_removed(
-    funker: Any, engine: DockerClient, examples: Path, add: str
+    funker, engine: DockerClient, examples: Path, add: str
 ) -> None:
     (secret,) = secrets_of(engine, add)
     spec = engine.services.get(add).attrs["Spec"]
@@ -77,7 +77,7 @@ def test_a_functions_key_is_a_secret_that_stays_until_it_is_removed(
 
 @pytest.mark.release
 def test_rotating_a_functions_key_loses_no_call(
-    funker: Any, engine: DockerClient, add: str, call: Callable[[str, str], str]
+    funker, engine: DockerClient, add: str, call: Callable[[str, str], str]
 ) -> None:
     shared = funker.ok("keys", "shared").stdout
     (old,) = secrets_of(engine, add)
@@ -105,7 +105,7 @@ def test_rotating_a_functions_key_loses_no_call(
 
 
 def test_a_created_key_opens_what_it_says_until_it_is_removed(
-    funker: Any, names: Names, add: str, call: Callable[[str, str], str]
+    funker, names: Names, add: str, call: Callable[[str, str], str]
 ) -> None:
     key, other = names("key"), names("key")
     mine = funker.ok("keys", "create", key, "--call", add).stdout
@@ -122,7 +122,7 @@ def test_a_created_key_opens_what_it_says_until_it_is_removed(
 
 @pytest.mark.release
 def test_the_shared_key_opens_functions_with_keys_of_their_own(
-    funker: Any, add: str, call: Callable[[str, str], str]
+    funker, add: str, call: Callable[[str, str], str]
 ) -> None:
     shared = funker.ok("keys", "shared").stdout
     assert "DIRECT_CALLS" not in parse(shared)
@@ -131,7 +131,7 @@ def test_the_shared_key_opens_functions_with_keys_of_their_own(
 
 @pytest.mark.release
 def test_a_function_calls_what_its_deploy_says(
-    funker: Any, names: Names, add: str, tmp_path: Path
+    funker, names: Names, add: str, tmp_path: Path
 ) -> None:
     shop = names("shop")
     (tmp_path / "handler.py").write_text(SHOP)

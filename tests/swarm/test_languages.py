@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,7 +16,7 @@ ACTS = Path(__file__).parents[1] / "integration" / "local" / "languages"
 @pytest.mark.parametrize("isolation", ["container", "process"])
 @pytest.mark.parametrize("language", sorted(place.name for place in ACTS.iterdir()))
 def test_a_function_has_its_library_and_calls_others(
-    funker: Any, name: str, tmp_path: Path, language: str, isolation: str
+    funker, name: str, tmp_path: Path, language: str, isolation: str
 ) -> None:
     (tmp_path / "double.py").write_text("def handle(x): return 2 * x\n")
     funker.ok("deploy", tmp_path / "double.py", "double")
@@ -28,7 +27,7 @@ def test_a_function_has_its_library_and_calls_others(
 
 
 def test_a_handler_that_can_t_be_read_is_told_before_it_runs(
-    funker: Any, name: str, tmp_path: Path
+    funker, name: str, tmp_path: Path
 ) -> None:
     for file in ("handler.mjs", "handler.ts"):
         (tmp_path / file).write_text("export function handle( {")

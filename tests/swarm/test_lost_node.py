@@ -7,7 +7,7 @@ import urllib.error
 import urllib.request
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import docker
 import pytest
@@ -26,7 +26,7 @@ SERVES = "import socket; print(socket.socket().connect_ex(('127.0.0.1', 5572)))"
 
 
 def test_the_second_router_takes_over_from_a_lost_node(
-    two_nodes: Any, funker: Funker, tmp_path: Path
+    two_nodes, funker: Funker, tmp_path: Path
 ) -> None:
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     registry = two_nodes.registry
@@ -54,9 +54,7 @@ def test_the_second_router_takes_over_from_a_lost_node(
 
 
 @pytest.mark.release
-def test_a_lost_node_is_named_and_its_jobs_wait(
-    two_nodes: Any, funker: Funker, tmp_path: Path
-) -> None:
+def test_a_lost_node_is_named_and_its_jobs_wait(two_nodes, funker: Funker, tmp_path: Path) -> None:
     """Only `up --new-jobs` starts the jobs process on another node than its jobs."""
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     on_node2 = {**two_nodes.env, "FUNKER_JOBS_PLACEMENT": "node.hostname==node2"}
@@ -88,7 +86,7 @@ def test_a_lost_node_is_named_and_its_jobs_wait(
     assert funker.ok("jobs", "ls", "-o", "name", env=two_nodes.env).stdout == ""
 
 
-def _until_it_is_missed(cluster: Any, name: str) -> None:
+def _until_it_is_missed(cluster, name: str) -> None:
     """Wait for the swarm's event for a node that is down."""
     client = docker.DockerClient(base_url=cluster.hosts[0])
     try:
@@ -103,14 +101,14 @@ def _until_it_is_missed(cluster: Any, name: str) -> None:
         client.close()
 
 
-def _router(cluster: Any, number: int) -> str:
+def _router(cluster, number: int) -> str:
     """Return the ID of the router's container on this node."""
     with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
         (router,) = client.containers.list(filters={"label": "funker.control=router"})
         return router.id
 
 
-def _serves(cluster: Any, number: int) -> bool:
+def _serves(cluster, number: int) -> bool:
     """Return whether the router on this node is the active router."""
     with closing(docker.DockerClient(base_url=cluster.hosts[number - 1])) as client:
         router = client.containers.get(_router(cluster, number))

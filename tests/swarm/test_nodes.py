@@ -38,7 +38,7 @@ with socket.create_connection((sys.argv[1], 5000), timeout=5) as connection:
 
 
 @pytest.fixture
-def manager(cluster: Any) -> Iterator[docker.DockerClient]:
+def manager(cluster) -> Iterator[docker.DockerClient]:
     """A client of the first node. All services are removed after the test."""
     client = docker.DockerClient(base_url=cluster.hosts[0])
     yield client
@@ -48,14 +48,14 @@ def manager(cluster: Any) -> Iterator[docker.DockerClient]:
 
 
 @pytest.fixture
-def swarm(cluster: Any, manager: docker.DockerClient) -> Iterator[Swarm]:
+def swarm(cluster, manager: docker.DockerClient) -> Iterator[Swarm]:
     connection = Engine(Endpoint(cluster.hosts[0]))
     yield Swarm(connection)
     connection.close()
 
 
 @pytest.fixture
-def image(cluster: Any, manager: docker.DockerClient, tmp_path: Path) -> builder.Image:
+def image(cluster, manager: docker.DockerClient, tmp_path: Path) -> builder.Image:
     """A function's image, which only the first node has."""
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     base = cluster.env["FUNKER_BASE"]
@@ -69,7 +69,7 @@ def spec(image: builder.Image) -> FunctionSpec:
 
 @pytest.fixture
 def pushed(
-    cluster: Any, image: builder.Image, manager: docker.DockerClient, spec: FunctionSpec
+    cluster, image: builder.Image, manager: docker.DockerClient, spec: FunctionSpec
 ) -> FunctionSpec:
     """The function, with its image in the registry."""
     reference = registry.push(image, cluster.registry, docker=manager)
@@ -117,7 +117,7 @@ def test_a_deploy_warns_if_a_function_can_leave_its_volume(
 
 
 def test_an_image_is_deployed_for_all_nodes_only_once_it_is_pushed(
-    swarm: Swarm, image: builder.Image, manager: docker.DockerClient, cluster: Any
+    swarm: Swarm, image: builder.Image, manager: docker.DockerClient, cluster
 ) -> None:
     name = f"{cluster.registry}/theirs"
     manager.api.tag(image.id, name, "1")
@@ -155,7 +155,7 @@ def test_a_deploy_warns_of_nodes_that_can_t_pull_the_image(
     image: builder.Image,
     spec: FunctionSpec,
     manager: docker.DockerClient,
-    cluster: Any,
+    cluster,
 ) -> None:
     """Only the first node reaches the registry. The swarm tries nodes until a replica starts."""
     started = manager.containers.run(
@@ -175,7 +175,7 @@ def test_a_deploy_warns_of_nodes_that_can_t_pull_the_image(
 
 
 def test_every_node_reaches_the_swarm_s_own_registry(
-    cluster: Any, manager: docker.DockerClient, funker: Any, tmp_path: Path
+    cluster, manager: docker.DockerClient, funker, tmp_path: Path
 ) -> None:
     (tmp_path / "handler.py").write_text("def handle(x):\n    return x + 1\n")
     variables = {**cluster.env, "FUNKER_REGISTRY_IMAGE": registry_image(manager, cluster)}
@@ -209,7 +209,7 @@ def test_every_node_reaches_the_swarm_s_own_registry(
     assert "removed the network funker-registry\n" in gone
 
 
-def test_an_error_on_a_worker_names_the_managers(cluster: Any) -> None:
+def test_an_error_on_a_worker_names_the_managers(cluster) -> None:
     worker = Engine(Endpoint(cluster.hosts[1]))
     try:
         with pytest.raises(NotAManager, match="worker"):
@@ -222,7 +222,7 @@ def test_an_error_on_a_worker_names_the_managers(cluster: Any) -> None:
 
 
 def test_an_error_about_a_used_subnet_suggests_a_free_one(
-    manager: docker.DockerClient, swarm: Swarm, cluster: Any, spec: FunctionSpec
+    manager: docker.DockerClient, swarm: Swarm, cluster, spec: FunctionSpec
 ) -> None:
     _remove_network(manager)
     other = manager.networks.create("other", driver="overlay", ipam=_subnet("10.213.7.0/24"))
@@ -240,7 +240,7 @@ def test_an_error_about_a_used_subnet_suggests_a_free_one(
 
 @pytest.mark.parametrize("first", ["stack", "deploy"])
 def test_the_stack_or_a_deploy_creates_the_network(
-    first: str, manager: docker.DockerClient, swarm: Swarm, cluster: Any, spec: FunctionSpec
+    first: str, manager: docker.DockerClient, swarm: Swarm, cluster, spec: FunctionSpec
 ) -> None:
     _remove_network(manager)
     swarm.init_keys()
@@ -270,7 +270,7 @@ def test_the_stack_or_a_deploy_creates_the_network(
 
 
 def test_the_controller_runs_on_the_node_with_its_image(
-    cluster: Any, manager: docker.DockerClient, funker: Any
+    cluster, manager: docker.DockerClient, funker
 ) -> None:
     unchanged = "The controller is up already; nothing was changed.\n"
     try:
@@ -300,7 +300,7 @@ def test_the_controller_runs_on_the_node_with_its_image(
         funker.ok("down", "-y", env=cluster.env)
 
 
-def registry_image(manager: docker.DockerClient, cluster: Any) -> str:
+def registry_image(manager: docker.DockerClient, cluster) -> str:
     """Build an image with Debian's registry, the same program as Docker's. Returns its ID."""
     settings = 'version: 0.1\\nstorage: {filesystem: {}}\\nhttp: {addr: ":5000"}\\n'
     text = (

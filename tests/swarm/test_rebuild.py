@@ -35,10 +35,10 @@ def _other_version(note: str) -> dict[str, bytes]:
 
 
 def test_rebuild_renews_the_runtime_and_changes_nothing_else(
-    funker: Any,
+    funker,
     engine: DockerClient,
     name: str,
-    write_function: Any,
+    write_function,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with monkeypatch.context() as patched:
@@ -69,10 +69,10 @@ def test_rebuild_renews_the_runtime_and_changes_nothing_else(
 
 
 def test_a_function_without_replicas_is_outdated_until_it_is_rebuilt(
-    funker: Any,
+    funker,
     engine: DockerClient,
     name: str,
-    write_function: Any,
+    write_function,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with monkeypatch.context() as patched:

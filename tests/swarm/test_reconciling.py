@@ -218,7 +218,7 @@ def _write_at_the_same_time(reconciler: Reconciler, engine: DockerClient, name: 
 
 
 def _take_the_socket_away(
-    reconciler: Reconciler, engine: DockerClient, name: str, docker_command: Docker, socket: Any
+    reconciler: Reconciler, engine: DockerClient, name: str, docker_command: Docker, socket
 ) -> None:
     """The reconciler loses the engine, while other clients still change the service."""
     socket.stop()

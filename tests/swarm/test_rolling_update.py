@@ -74,7 +74,7 @@ def state(manager: docker.DockerClient) -> dict[str, Any]:
     }
 
 
-def _spec(service: Any) -> dict[str, Any]:
+def _spec(service) -> dict[str, Any]:
     spec: dict[str, Any] = service.attrs["Spec"]
     del spec["TaskTemplate"]["ForceUpdate"]
     return spec
@@ -129,7 +129,7 @@ def test_a_failed_pull_changes_nothing(
     ],
 )
 def test_impossible_settings_change_nothing(
-    run: Funker, manager: docker.DockerClient, words: list[str], variables: Any, message: str
+    run: Funker, manager: docker.DockerClient, words: list[str], variables, message: str
 ) -> None:
     before, tasks = state(manager), task_ids(manager, *PARTS)
     failed = run("up", *words, env=variables)

@@ -33,14 +33,12 @@ def write(source: Path, *, version: int, first: str = "") -> None:
     (source / "handler.py").write_text(HANDLER.format(version=version, first=first))
 
 
-def call(funker: Any, name: str) -> dict[str, Any]:
+def call(funker, name: str) -> dict[str, Any]:
     told: dict[str, Any] = json.loads(funker.ok("call", name).stdout)
     return told
 
 
-def test_a_function_s_process_stays_in_the_container(
-    funker: Any, names: Names, tmp_path: Path
-) -> None:
+def test_a_function_s_process_stays_in_the_container(funker, names: Names, tmp_path: Path) -> None:
     name = names("stays")
     write(tmp_path / name, version=1)
     funker.ok("deploy", "--isolation", "none", "--replicas", "1", tmp_path / name)
@@ -50,7 +48,7 @@ def test_a_function_s_process_stays_in_the_container(
 
 
 def test_without_room_for_two_versions_the_old_version_stops_first(
-    funker: Any, engine: DockerClient, names: Names, tmp_path: Path
+    funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     if not any(
         "GenericResources" in node.attrs["Description"]["Resources"] for node in engine.nodes.list()
@@ -75,7 +73,7 @@ def test_without_room_for_two_versions_the_old_version_stops_first(
 
 
 def test_an_idle_container_stays_until_its_successor_has_loaded(
-    funker: Any, engine: DockerClient, names: Names, tmp_path: Path
+    funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     name = names("loads")
     write(tmp_path / name, version=1)

@@ -125,7 +125,7 @@ class Shop:
 
 @pytest.fixture(scope="module")
 def shop(
-    funker: Any,
+    funker,
     examples: Path,
     engine: DockerClient,
     docker_command: Callable[..., None],
@@ -145,13 +145,13 @@ def shop(
 
 
 @pytest.fixture(scope="module")
-def caller(shop: Shop, start_caller: Callable[..., Any]) -> Any:
+def caller(shop: Shop, start_caller: Callable[..., Any]):
     return start_caller(shop.network)
 
 
 @pytest.fixture(scope="module")
 def build(
-    funker: Any, module_names: Names, tmp_path_factory: pytest.TempPathFactory
+    funker, module_names: Names, tmp_path_factory: pytest.TempPathFactory
 ) -> Callable[[str], str]:
     """Build an image from a handler's code, and return the image's name."""
 
@@ -171,7 +171,7 @@ def rival_image(build: Callable[[str], str]) -> str:
 
 @pytest.fixture
 def rival(
-    shop: Shop, caller: Any, rival_image: str, docker_command: Callable[..., None], names: Names
+    shop: Shop, caller, rival_image: str, docker_command: Callable[..., None], names: Names
 ) -> Iterator[str]:
     """The name of a second stack, while its function runs on the shop's network."""
     name = names("rival")
@@ -229,9 +229,7 @@ def test_a_function_s_error_reaches_the_web_app_s_visitor(shop: Shop) -> None:
     )
 
 
-def test_the_command_line_lists_calls_and_inspects_a_stacks_functions(
-    shop: Shop, funker: Any
-) -> None:
+def test_the_command_line_lists_calls_and_inspects_a_stacks_functions(shop: Shop, funker) -> None:
     listed = {item["name"]: item for item in funker.ok("ls", "-o", "json").json}
     assert {f"{shop.name}_price", f"{shop.name}_receipt"} <= listed.keys()
     assert f"{shop.name}_web" not in listed
@@ -250,14 +248,14 @@ def test_the_command_line_lists_calls_and_inspects_a_stacks_functions(
     assert [one["lines"] for one in advice] == [f"image: {shop.images['price']}@sha256:..."]
 
 
-def test_the_command_line_doesn_t_change_a_stack_s_function(shop: Shop, funker: Any) -> None:
+def test_the_command_line_doesn_t_change_a_stack_s_function(shop: Shop, funker) -> None:
     refused = funker("rm", "-y", f"{shop.name}_price")
 
     assert refused.code == 2
     assert f"docker stack rm {shop.name}" in refused.stderr
 
 
-def test_callers_use_the_full_name_or_the_short_one(shop: Shop, caller: Any) -> None:
+def test_callers_use_the_full_name_or_the_short_one(shop: Shop, caller) -> None:
     for name in ("price", f"{shop.name}_price"):
         assert caller.run(CALL, name, {"item": "cake", "count": 2}) == 900
 
@@ -278,7 +276,7 @@ def test_stacks_with_the_same_function_names_call_their_own_functions(
 
 @pytest.mark.release
 def test_a_short_name_of_two_stacks_is_ambiguous_for_other_callers(
-    shop: Shop, rival: str, caller: Any, funker: Any
+    shop: Shop, rival: str, caller, funker
 ) -> None:
     prices = {f"{shop.name}_price": 320, f"{rival}_price": RIVAL_PRICE}
 
@@ -294,7 +292,7 @@ def test_a_short_name_of_two_stacks_is_ambiguous_for_other_callers(
         assert caller.run(CALL, name, {"item": "tea"}) == price
 
 
-def test_inspect_lists_the_missing_settings_of_a_bare_stack_file(rival: str, funker: Any) -> None:
+def test_inspect_lists_the_missing_settings_of_a_bare_stack_file(rival: str, funker) -> None:
     (shown,) = funker.ok("inspect", f"{rival}_price").json
 
     lines = "\n".join(advice["lines"] for advice in shown["advice"])

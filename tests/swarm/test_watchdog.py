@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import Any
 
 import pytest
 from docker import DockerClient
@@ -49,7 +48,7 @@ def watchdog_image(engine: DockerClient, name: str) -> str:
 
 @pytest.mark.release
 def test_it_serves_with_the_runtime_beside_its_own_python(
-    funker: Any, engine: DockerClient, names: Names, tmp_path: Path
+    funker, engine: DockerClient, names: Names, tmp_path: Path
 ) -> None:
     name = names("greet")
     theirs = watchdog_image(engine, name)

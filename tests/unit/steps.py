@@ -5,14 +5,13 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from types import FrameType
-from typing import Any
 
 
 def lines_run(work: Callable[[], None]) -> int:
     """Return how many lines of Python run."""
     count = 0
 
-    def trace(_frame: FrameType, event: str, _argument: object) -> Any:
+    def trace(_frame: FrameType, event: str, _argument: object):
         nonlocal count
         count += event == "line"
         return trace

@@ -54,7 +54,7 @@ def test_coroutines_and_map_use_the_callables_too() -> None:
     ],
 )
 def test_values_are_converted_as_by_a_real_function(
-    handler: Any, kwargs: dict[str, Any], answer: Any
+    handler, kwargs: dict[str, Any], answer
 ) -> None:
     with functions(f=handler):
         assert funker.call("f", **kwargs) == answer
@@ -67,7 +67,7 @@ async def test_an_async_callable_works_within_a_running_loop() -> None:
 
 
 @pytest.mark.parametrize("value", [b"\x01", [1], "text"])
-def test_bytes_and_other_json_than_objects_are_the_only_argument(value: Any) -> None:
+def test_bytes_and_other_json_than_objects_are_the_only_argument(value) -> None:
     with functions(echo=lambda body: body):
         assert funker.function("echo")(value) == value
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
 
 from funker.backends.models import DeployedFunction
 from funker.spec import FunctionSpec
@@ -19,13 +18,13 @@ class History:
         self.versions: list[Version] = []
         self.deploy("good")
 
-    def deploy(self, code: str, about: DeployInfo = ANN, back_to: int = 0, **fields: Any) -> float:
+    def deploy(self, code: str, about: DeployInfo = ANN, back_to: int = 0, **fields) -> float:
         """Add a version, and return its Unix time."""
         spec = FunctionSpec(name="add", image=f"sha256:{code}", **fields)
         self.spec = with_version_labels(spec, self.versions, about, back_to=back_to)
         self.versions.insert(0, running_version(self.spec, 0.0))
         return self.versions[0].at
 
-    def seen(self, **state: Any) -> DeployedFunction:
+    def seen(self, **state) -> DeployedFunction:
         function = DeployedFunction(spec=self.spec, labels=self.spec.labels, wanted=1, running=1)
         return replace(function, **state)

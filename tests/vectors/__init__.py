@@ -12,7 +12,7 @@ VECTORS: list[dict[str, Any]] = json.loads(
 )
 
 
-def frame(written: Any) -> bytes:
+def frame(written) -> bytes:
     """A frame's bytes, from how a vector writes it."""
     match written:
         case str():

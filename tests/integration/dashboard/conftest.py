@@ -7,7 +7,6 @@ import re
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import Browser, Page
@@ -56,7 +55,7 @@ def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
     """Opens an address in a new profile."""
     contexts = []
 
-    def open_page(address: str, **about: Any) -> Page:
+    def open_page(address: str, **about) -> Page:
         context = chromium.new_context(**about)
         contexts.append(context)
         page = context.new_page()
@@ -75,7 +74,7 @@ def visit(chromium: Browser, console: Console) -> Iterator[Visit]:
 def enter(visit: Visit) -> Callable[..., Page]:
     """Opens the page of a shop, and signs in with a token."""
 
-    def sign_in(shop: Shop, token: str, route: str = "", **about: Any) -> Page:
+    def sign_in(shop: Shop, token: str, route: str = "", **about) -> Page:
         page = visit(f"{shop.url}/#/{route}", **about)
         page.get_by_label("Or enter a token").fill(token)
         page.get_by_role("button", name="Sign in").click()

@@ -106,7 +106,7 @@ class Answer(NamedTuple):
     headers: http.client.HTTPMessage
     body: bytes
 
-    def json(self) -> Any:
+    def json(self):
         return json.loads(self.body)
 
 
@@ -139,7 +139,7 @@ class Gateway:
     def __call__(
         self,
         path: str,
-        body: Any = None,
+        body=None,
         method: str = "",
         connection: http.client.HTTPConnection | None = None,
         **headers: str,
@@ -193,7 +193,7 @@ def start(hub: Hub, environment: dict[str, str]) -> Iterator[Callable[..., Gatew
     """Start a gateway: start(FUNKER_…="…", **{"parser.READ_TIMEOUT_S": 1})."""
     started: list[Gateway] = []
 
-    def begin(**settings: Any) -> Gateway:
+    def begin(**settings) -> Gateway:
         variables = {name: settings.pop(name) for name in [*settings] if name.isupper()}
         # With several processes, a test couldn't tell which one knows what.
         own = {"FUNKER_GATEWAY_PROCESSES": "1", "FUNKER_KEY_FILE": str(hub.client_file)}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from hashlib import sha256
-from typing import Any
 
 import pytest
 from playwright.sync_api import Page
@@ -35,7 +34,7 @@ FETCH = """async ([path, headers, timeout]) => {
 }"""
 
 
-def fetch(page: Page, path: str, **headers: str) -> Any:
+def fetch(page: Page, path: str, **headers: str):
     """Have the page send a request, and return the status and the text."""
     return page.evaluate(FETCH, [path, headers, TIMEOUT_MS])
 

@@ -8,7 +8,7 @@ import resource
 import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 import pytest
 
@@ -124,7 +124,7 @@ def run(
 ) -> CommandLine:
     """Runs commands in a directory that has the source `src`."""
 
-    def accept(*_: Any, **__: Any) -> NoReturn:
+    def accept(*_, **__) -> NoReturn:
         raise Accepted("accepted")
 
     for name in [name for name in os.environ if name.startswith("FUNKER_")]:

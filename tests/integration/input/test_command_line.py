@@ -63,7 +63,7 @@ class Sweep:
         options = [option for option in options_of(self._command) if not option.is_flag]
         return [*arguments_of(self._command), *options]
 
-    def run(self, parameter: Any, value: str, case: str, **stdin: Path) -> None:
+    def run(self, parameter, value: str, case: str, **stdin: Path) -> None:
         is_option = parameter.param_type_name == "option"
         label = flag_of(parameter) if is_option else parameter.metavar
         if (self._name, label, case) == ENDLESS:
@@ -77,7 +77,7 @@ class Sweep:
         if problem:
             self.problems.append(f"{label} {value[:12]!r} ({case}): {problem}")
 
-    def _words(self, parameter: Any = None, value: str = "") -> list[str]:
+    def _words(self, parameter=None, value: str = "") -> list[str]:
         options = [*MORE_OPTIONS.get(self._name, ())]
         arguments = arguments_of(self._command)
         # Optional arguments are left out, unless the changed one follows them.
@@ -99,7 +99,7 @@ class Sweep:
             values = ["ls"]
         return [*self._name.split(), *options, *values]
 
-    def _valid(self, argument: Any) -> str:
+    def _valid(self, argument) -> str:
         return "1" if argument.metavar == "V1" else self._arguments.get(argument.metavar, "add")
 
 
@@ -111,7 +111,7 @@ def _names_its_cause(outcome: Outcome, flag: str, value: str) -> bool:
     return flag in outcome.error or (file.endswith(".input") and file in outcome.error)
 
 
-def _templates(parameter: Any) -> Iterator[str]:
+def _templates(parameter) -> Iterator[str]:
     """Yield the places in a parameter's value where users write their own text."""
     yield "{}"
     metavar = parameter.metavar or ""
@@ -122,7 +122,7 @@ def _templates(parameter: Any) -> Iterator[str]:
     yield from (template for template in _file_templates(parameter) if template != "{}")
 
 
-def _file_templates(parameter: Any) -> Iterator[str]:
+def _file_templates(parameter) -> Iterator[str]:
     """Yield the ways in which a parameter names a file."""
     documentation = f"{parameter.metavar} {parameter.help}"
     if "X=@FILE" in documentation:

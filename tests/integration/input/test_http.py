@@ -118,7 +118,7 @@ def required_fields(model: type[BaseModel]) -> dict[str, Any]:
     }
 
 
-def bodies_of(model: type[BaseModel], **fields: Any) -> Iterator[tuple[str, bytes]]:
+def bodies_of(model: type[BaseModel], **fields) -> Iterator[tuple[str, bytes]]:
     for name, field in model.model_fields.items():
         for case, value in VALUES.items():
             valid = required_fields(model) | fields

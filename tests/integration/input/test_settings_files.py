@@ -56,10 +56,10 @@ def fields_of(node: Mapping[str, Any], path: Field = ()) -> Iterator[Field]:
 FIELDS = [path for path in dict.fromkeys(fields_of(SCHEMA["$defs"]["Project"])) if path]
 
 
-def document(content: Any, path: Field, value: str) -> str:
+def document(content, path: Field, value: str) -> str:
     """Return `content` as YAML, with `value` at `path`."""
 
-    def replaced(node: Any, path: Field, parent: str | int = "") -> Any:
+    def replaced(node, path: Field, parent: str | int = ""):
         if not path:
             return "VALUE"
         if path[0] == 0:

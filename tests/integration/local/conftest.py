@@ -60,10 +60,10 @@ class Machine:
             (place / file.replace("_", ".")).write_text(text)
         return place
 
-    def deploy(self, code: str, name: str = "add", **spec: Any) -> Deployment:
+    def deploy(self, code: str, name: str = "add", **spec) -> Deployment:
         return self.deploy_source(self.write(code, name), name, **spec)
 
-    def deploy_source(self, place: Path, name: str = "add", **spec: Any) -> Deployment:
+    def deploy_source(self, place: Path, name: str = "add", **spec) -> Deployment:
         prepared = self.backend.prepare(read_source(place, name=name))
         return self.backend.deploy(
             FunctionSpec(name=name, image=prepared.image, image_name=prepared.image_name, **spec)
@@ -72,17 +72,17 @@ class Machine:
     def call(
         self,
         function: str = "add",
-        value: Any = None,
+        value=None,
         /,
         deadline: float = WAIT_TIMEOUT_S,
-        **arguments: Any,
-    ) -> Any:
+        **arguments,
+    ):
         with self.backend.transport() as transport:
             content_type, body = encode_value(arguments if value is None else value)
             answer = invoke(transport, function, body, content_type, deadline=deadline)
         return decode_value(answer.content_type, answer.body or b"")
 
-    def call_later(self, function: str = "add", /, **arguments: Any) -> Callable[[], Any]:
+    def call_later(self, function: str = "add", /, **arguments) -> Callable[[], Any]:
         """Make a call in a thread. Returns a function that waits for the answer."""
         answers: list[Any] = []
 
@@ -95,7 +95,7 @@ class Machine:
         thread = threading.Thread(target=call)
         thread.start()
 
-        def wait() -> Any:
+        def wait():
             thread.join(WAIT_TIMEOUT_S)
             assert answers, "the call has no answer"
             return answers[0]

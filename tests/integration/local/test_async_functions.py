@@ -35,7 +35,7 @@ class Answer(NamedTuple):
     headers: http.client.HTTPMessage
     body: bytes
 
-    def json(self) -> Any:
+    def json(self):
         return json.loads(self.body)
 
 
@@ -84,7 +84,7 @@ def ask(machine: Machine) -> Callable[..., Answer]:
     for name, public in (("order", True), ("secret", False)):
         machine.deploy(ORDER, name, public=public, isolation="process", slots=4)
 
-    def ask(method: str, path: str, body: Any = None, **headers: str) -> Answer:
+    def ask(method: str, path: str, body=None, **headers: str) -> Answer:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)
         named = {name.replace("_", "-"): text for name, text in headers.items()}
         sent = None if body is None else json.dumps(body)

@@ -14,7 +14,6 @@ import textwrap
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -73,7 +72,7 @@ class User:
         assert "Traceback" not in done.stderr or "handler.py" in done.stderr
         return done
 
-    def ok(self, *words: str | Path, **options: Any) -> str:
+    def ok(self, *words: str | Path, **options) -> str:
         """Run a command that must succeed, and return its output."""
         done = self(*words, **options)
         assert done.code == 0, done
@@ -271,7 +270,7 @@ def test_what_can_t_be_done_is_refused_and_changes_nothing(
     assert _lasting(add) == before
 
 
-def _lasting(add: User) -> Any:
+def _lasting(add: User):
     """Return the function's state without live figures."""
     (shown,) = json.loads(add.ok("inspect", "add", "-o", "json"))
     del shown["live"]

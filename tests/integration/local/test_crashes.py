@@ -32,23 +32,23 @@ def handle(file, seconds):
 """
 
 
-def _agent(machine: Any) -> int:
+def _agent(machine) -> int:
     return int(machine.status()["pid"])
 
 
 def _child(name: str) -> Callable[[Any], int]:
-    def find(machine: Any) -> int:
+    def find(machine) -> int:
         until(lambda: machine.status()["children"][name], f"the {name}")
         return int(machine.status()["children"][name])
 
     return find
 
 
-def _front(machine: Any) -> int:
+def _front(machine) -> int:
     return int(machine.replicas()[0]["pid"])
 
 
-def _worker(machine: Any) -> int:
+def _worker(machine) -> int:
     found: list[str] = []
 
     def look() -> bool:  # a replica that has just answered has no worker any more
@@ -63,7 +63,7 @@ def _worker(machine: Any) -> int:
     return int(found[0])
 
 
-def _kill(machine: Any, find: Callable[[Any], int]) -> None:
+def _kill(machine, find: Callable[[Any], int]) -> None:
     until(lambda: machine.replicas()[0]["state"] == "ready", "a replica that is ready")
     pid = parent = 0
 
@@ -103,7 +103,7 @@ VICTIMS = {
         pytest.param("front", marks=pytest.mark.release),
     ],
 )
-def test_the_next_call_is_answered_after_killing(up: Any, victim: str) -> None:
+def test_the_next_call_is_answered_after_killing(up, victim: str) -> None:
     up.deploy(ADD)
     for number in range(3):
         _kill(up, VICTIMS[victim])
@@ -113,7 +113,7 @@ def test_the_next_call_is_answered_after_killing(up: Any, victim: str) -> None:
 
 
 @pytest.mark.release
-def test_an_answer_given_just_before_the_router_died_delays_no_call(up: Any) -> None:
+def test_an_answer_given_just_before_the_router_died_delays_no_call(up) -> None:
     """The only replica can't know that the caller has received the answer."""
     up.deploy(ADD)
     router = VICTIMS["router"](up)
@@ -124,7 +124,7 @@ def test_an_answer_given_just_before_the_router_died_delays_no_call(up: Any) -> 
     assert up.call(x=1, y=2, deadline=GUARANTEED_RETENTION_S) == 3
 
 
-def test_up_restarts_a_killed_controller(up: Any) -> None:
+def test_up_restarts_a_killed_controller(up) -> None:
     up.deploy(ADD)
     for number in range(3):
         _kill(up, _agent)
@@ -132,7 +132,7 @@ def test_up_restarts_a_killed_controller(up: Any) -> None:
         assert up.call(x=number, y=1) == number + 1
 
 
-def test_after_killing_all_processes_the_next_call_is_answered(up: Any) -> None:
+def test_after_killing_all_processes_the_next_call_is_answered(up) -> None:
     up.deploy(ADD)
     up.call(x=1, y=1)
     up.kill_all()
@@ -141,7 +141,7 @@ def test_after_killing_all_processes_the_next_call_is_answered(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_after_killing_all_processes_down_cleans_up(up: Any) -> None:
+def test_after_killing_all_processes_down_cleans_up(up) -> None:
     up.deploy(ADD)
     up.kill_all()
     assert up.state.run.exists()
@@ -151,7 +151,7 @@ def test_after_killing_all_processes_down_cleans_up(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
+def test_without_the_agent_idle_replicas_and_the_router_exit(up) -> None:
     up.deploy(ADD, replicas=3)
     _kill(up, _agent)
     # Only a replica with a call waits `OUTCOME_RETENTION_S` for the next router.
@@ -159,7 +159,7 @@ def test_without_the_agent_idle_replicas_and_the_router_exit(up: Any) -> None:
 
 
 @pytest.mark.parametrize("again", ["at once", pytest.param("later", marks=pytest.mark.release)])
-def test_a_call_survives_the_controller_and_runs_once(up: Any, again: str) -> None:
+def test_a_call_survives_the_controller_and_runs_once(up, again: str) -> None:
     up.deploy(COUNTED, replicas=2)
     runs = up.sources / "runs"
     answer = up.call_later(file=str(runs), seconds=2)
@@ -175,7 +175,7 @@ def test_a_call_survives_the_controller_and_runs_once(up: Any, again: str) -> No
     assert runs.read_text() == "x"
 
 
-def test_a_call_survives_the_router(up: Any) -> None:
+def test_a_call_survives_the_router(up) -> None:
     up.deploy(COUNTED)
     runs = up.sources / "runs"
     answer = up.call_later(file=str(runs), seconds=1)
@@ -186,7 +186,7 @@ def test_a_call_survives_the_router(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_processes_of_a_handler_end_with_a_killed_replica(up: Any) -> None:
+def test_processes_of_a_handler_end_with_a_killed_replica(up) -> None:
     up.deploy(
         """
         import subprocess
@@ -210,7 +210,7 @@ def test_processes_of_a_handler_end_with_a_killed_replica(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_down_stops_the_processes_of_a_killed_controller(up: Any) -> None:
+def test_down_stops_the_processes_of_a_killed_controller(up) -> None:
     up.deploy(COUNTED)
     runs = up.sources / "runs"
     answer = up.call_later(file=str(runs), seconds=1, deadline=3)
@@ -250,7 +250,7 @@ ENTRYPOINT ["/usr/bin/tini", "--", "python3", "portable.py"]
 """
 
 
-def _deploy_portable(machine: Any) -> None:
+def _deploy_portable(machine) -> None:
     place = machine.sources / "portable"
     place.mkdir()
     (place / "portable.py").write_text(PORTABLE)
@@ -259,7 +259,7 @@ def _deploy_portable(machine: Any) -> None:
 
 
 @pytest.mark.release
-def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_parents(up: Any) -> None:
+def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_parents(up) -> None:
     _deploy_portable(up)
     assert up.call(file="") == "done"
     told = up.sources / "pids"
@@ -275,7 +275,7 @@ def test_nothing_remains_even_if_the_kernel_doesnt_end_children_with_their_paren
 
 
 @pytest.mark.release
-def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(up: Any) -> None:
+def test_the_next_agent_stops_a_worker_whose_replica_and_agent_were_killed(up) -> None:
     _deploy_portable(up)
     told = up.sources / "pids"
     answer = up.call_later(file=str(told), deadline=20)

@@ -23,7 +23,7 @@ def handle(own, other=None, begin=""):
 """
 
 
-def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine: Any) -> None:
+def test_two_functions_with_a_single_replica_each_don_t_block_each_other(machine) -> None:
     machine.up()
     for name in ("order", "price"):
         machine.deploy(ASKING, name, isolation="process", slots=1)

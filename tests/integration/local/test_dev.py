@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -14,7 +13,7 @@ def _handler(answer: object) -> str:
 
 
 @pytest.fixture
-def source(command: Any) -> Path:
+def source(command) -> Path:
     place: Path = command.write(_handler(1), "word")
     (place / ".dockerignore").write_text("notes.txt\n")
     return place

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-from typing import Any
 
 import pytest
 
@@ -15,7 +14,7 @@ from tests.waiting import until
 ADD = "def handle(x, y):\n    print('adding', flush=True)\n    return x + y\n"
 
 
-def ask(machine: Machine, do: str, **fields: Any) -> Any:
+def ask(machine: Machine, do: str, **fields):
     return machine.call("funker.fleet", do=do, **fields)
 
 

@@ -33,17 +33,17 @@ def handle(seconds):
 
 
 @pytest.fixture
-def up(shared_up: Any) -> Any:
+def up(shared_up):
     """One controller for all of these tests."""
     return shared_up
 
 
-def typed(machine: Any, *words: str) -> Finished:
+def typed(machine, *words: str) -> Finished:
     """Run a `funker` command on this backend. The command must succeed."""
     return machine.funker.ok("--backend", "local", *words)
 
 
-def test_a_function_is_deployed_called_scaled_and_removed(up: Any) -> None:
+def test_a_function_is_deployed_called_scaled_and_removed(up) -> None:
     deployed = up.deploy(ADD, replicas=2)
     assert (deployed.outcome, deployed.replicas, deployed.warnings) == ("created", 2, ())
     assert [up.call(x=number, y=2) for number in range(6)] == [2, 3, 4, 5, 6, 7]
@@ -63,7 +63,7 @@ def test_a_function_is_deployed_called_scaled_and_removed(up: Any) -> None:
     assert list(up.state.logs.glob("add*")) == []
 
 
-def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(up: Any) -> None:
+def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(up) -> None:
     up.deploy(
         """
         import os, pathlib, tempfile
@@ -84,7 +84,7 @@ def test_each_call_has_a_process_and_a_scratch_directory_of_its_own(up: Any) -> 
     until(lambda: not Path(first[1]).exists(), "the end of the first one's scratch directory")
 
 
-def test_no_call_writes_to_the_source_that_all_share(up: Any) -> None:
+def test_no_call_writes_to_the_source_that_all_share(up) -> None:
     """This holds for root as well, although root may ignore the modes of files."""
     up.deploy("""
 import os
@@ -102,7 +102,7 @@ def handle():
 
 
 def test_a_function_gets_its_own_environment_and_none_of_the_users(
-    up: Any, monkeypatch: pytest.MonkeyPatch
+    up, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     up.deploy(
         """
@@ -121,7 +121,7 @@ def test_a_function_gets_its_own_environment_and_none_of_the_users(
     assert environ["HOME"] == environ["TMPDIR"] != os.environ["HOME"]
 
 
-def test_a_function_sees_no_library_of_the_command_line(up: Any) -> None:
+def test_a_function_sees_no_library_of_the_command_line(up) -> None:
     up.deploy(
         """
         import importlib.util
@@ -134,7 +134,7 @@ def test_a_function_sees_no_library_of_the_command_line(up: Any) -> None:
     assert up.call() == ["zmq", "funker.client"]
 
 
-def test_functions_call_each_other(up: Any) -> None:
+def test_functions_call_each_other(up) -> None:
     up.deploy(ADD)
     up.deploy(
         """
@@ -148,7 +148,7 @@ def test_functions_call_each_other(up: Any) -> None:
     assert up.call("double", x=4) == 8
 
 
-def test_the_source_may_change_while_its_function_runs(up: Any) -> None:
+def test_the_source_may_change_while_its_function_runs(up) -> None:
     up.deploy(ADD)
     place = up.write("def handle(x, y): return x * y")
     assert [up.call(x=3, y=4) for _ in range(3)] == [7, 7, 7]
@@ -157,7 +157,7 @@ def test_the_source_may_change_while_its_function_runs(up: Any) -> None:
     assert up.deploy_source(place).outcome == "unchanged"
 
 
-def test_changes_that_dont_affect_replicas_restart_none(up: Any) -> None:
+def test_changes_that_dont_affect_replicas_restart_none(up) -> None:
     up.deploy(ADD)
     (before,) = up.replicas()
     deployed = up.deploy(ADD, replicas=2, labels={"team": "blue"})
@@ -165,7 +165,7 @@ def test_changes_that_dont_affect_replicas_restart_none(up: Any) -> None:
     assert before["pid"] in [replica["pid"] for replica in up.replicas()]
 
 
-def test_no_call_fails_while_a_function_is_updated(up: Any) -> None:
+def test_no_call_fails_while_a_function_is_updated(up) -> None:
     version = "def handle(): return {}"
     up.deploy(version.format(1), replicas=2)
     answers: list[int] = []
@@ -189,7 +189,7 @@ def test_no_call_fails_while_a_function_is_updated(up: Any) -> None:
     assert set(answers[seen + 1 :]) == {2}
 
 
-def test_a_broken_update_is_reverted(up: Any) -> None:
+def test_a_broken_update_is_reverted(up) -> None:
     up.deploy(ADD)
     with pytest.raises(DeployFailed, match="ZeroDivisionError") as failed:
         up.deploy("1 / 0")
@@ -199,7 +199,7 @@ def test_a_broken_update_is_reverted(up: Any) -> None:
     assert up.backend.find("add").warnings == ()
 
 
-def test_the_old_version_answers_during_a_broken_update(up: Any) -> None:
+def test_the_old_version_answers_during_a_broken_update(up) -> None:
     up.deploy(ADD)
     place = up.write("import time; time.sleep(2); 1 / 0")
     errors: list[Exception] = []
@@ -221,7 +221,7 @@ def test_the_old_version_answers_during_a_broken_update(up: Any) -> None:
     assert answers > 3
 
 
-def test_callers_of_a_new_function_that_cant_load_get_the_error(up: Any) -> None:
+def test_callers_of_a_new_function_that_cant_load_get_the_error(up) -> None:
     with pytest.raises(DeployFailed, match="ModuleNotFoundError"):
         up.deploy("import nowhere")
     with pytest.raises(InitFailed, match="nowhere"):
@@ -231,7 +231,7 @@ def test_callers_of_a_new_function_that_cant_load_get_the_error(up: Any) -> None
     assert up.call(x=1, y=2) == 3
 
 
-def test_errors_of_a_function_have_the_usual_types(up: Any) -> None:
+def test_errors_of_a_function_have_the_usual_types(up) -> None:
     up.deploy(
         """
         import os
@@ -248,7 +248,7 @@ def test_errors_of_a_function_have_the_usual_types(up: Any) -> None:
     assert crashed.value.output_tail == "so far\n"
 
 
-def test_removing_a_function_waits_for_its_call(up: Any) -> None:
+def test_removing_a_function_waits_for_its_call(up) -> None:
     up.deploy(SLOW)
     answer = up.call_later(seconds=1)
     until(lambda: _running(up), "the call to run")
@@ -256,7 +256,7 @@ def test_removing_a_function_waits_for_its_call(up: Any) -> None:
     assert answer() == "done"
 
 
-def test_functions_outlive_their_controller(up: Any) -> None:
+def test_functions_outlive_their_controller(up) -> None:
     up.deploy(ADD)
     assert up.down()[-1] == "1 function stays: `funker up --backend local` starts them again"
     assert up.is_clear()
@@ -268,7 +268,7 @@ def test_functions_outlive_their_controller(up: Any) -> None:
     until(lambda: len(up.replicas()) == 2, "as many replicas as were asked for meanwhile")
 
 
-def test_calls_that_wait_run_after_down_and_up(up: Any) -> None:
+def test_calls_that_wait_run_after_down_and_up(up) -> None:
     up.deploy(ADD)
     up.backend.scale("add", 0)
     with subprocess.Popen(
@@ -284,7 +284,7 @@ def test_calls_that_wait_run_after_down_and_up(up: Any) -> None:
         assert program.communicate(timeout=60) == ("3\n", None)
 
 
-def test_going_down_waits_for_calls(up: Any) -> None:
+def test_going_down_waits_for_calls(up) -> None:
     up.deploy(SLOW)
     answer = up.call_later(seconds=1)
     until(lambda: _running(up), "the call to run")
@@ -292,7 +292,7 @@ def test_going_down_waits_for_calls(up: Any) -> None:
     assert answer() == "done"
 
 
-def test_without_a_controller_nothing_is_deployed(machine: Any) -> None:
+def test_without_a_controller_nothing_is_deployed(machine) -> None:
     with pytest.raises(NoController, match="no local controller"):
         machine.deploy(ADD)
     assert machine.backend.functions() == []
@@ -313,7 +313,7 @@ def test_without_a_controller_nothing_is_deployed(machine: Any) -> None:
         ("cap_add", ["NET_RAW"]),
     ],
 )
-def test_settings_that_need_an_engine_are_errors(machine: Any, option: str, value: object) -> None:
+def test_settings_that_need_an_engine_are_errors(machine, option: str, value: object) -> None:
     setting: Any = {field_of(option): value}
     spec = FunctionSpec(name="add", image="sha256:" + "0" * 64, **setting)
     with pytest.raises(Unsupported, match=f"^{option.replace('_', '-')}: ") as refused:
@@ -321,32 +321,32 @@ def test_settings_that_need_an_engine_are_errors(machine: Any, option: str, valu
     assert refused.value.hint
 
 
-def test_a_missing_snapshot_is_an_error(up: Any) -> None:
+def test_a_missing_snapshot_is_an_error(up) -> None:
     with pytest.raises(ImageMissing) as missing:
         up.backend.deploy(FunctionSpec(name="add", image="sha256:" + "0" * 64))
     assert missing.value.hint == "Deploy it again."
 
 
-def test_neither_the_backend_nor_its_processes_need_docker(up: Any) -> None:
+def test_neither_the_backend_nor_its_processes_need_docker(up) -> None:
     code = "import sys, {}; sys.exit(any(name in sys.modules for name in ('docker', 'requests')))"
     for module in ("backend", "agent", "fleet"):
         command = [sys.executable, "-c", code.format(f"funker.backends.local.{module}")]
         assert os.spawnv(os.P_WAIT, sys.executable, command) == 0
 
 
-def _running(machine: Any) -> bool:
+def _running(machine) -> bool:
     with machine.backend.controller() as controller:
         return bool(controller.query("status")["functions"]["add"]["busy"])
 
 
-def test_a_burst_of_calls_is_answered(up: Any) -> None:
+def test_a_burst_of_calls_is_answered(up) -> None:
     up.deploy(ADD, replicas=4)
     waits = [up.call_later(x=number, y=1) for number in range(20)]
     assert [wait() for wait in waits] == list(range(1, 21))
 
 
 @pytest.mark.release
-def test_ls_tells_when_calls_take_nearly_all_starts(machine: Any) -> None:
+def test_ls_tells_when_calls_take_nearly_all_starts(machine) -> None:
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cores)})  # one core starts few replicas
     try:
@@ -365,23 +365,23 @@ def test_ls_tells_when_calls_take_nearly_all_starts(machine: Any) -> None:
 
 
 @pytest.mark.parametrize("example", ["add", "program"])
-def test_the_examples_of_adding_run(up: Any, example: str) -> None:
+def test_the_examples_of_adding_run(up, example: str) -> None:
     up.deploy_source(EXAMPLES / example, example)
     assert up.call(example, x=1, y=2) == 3
 
 
-def test_the_examples_of_counting_run(up: Any) -> None:
+def test_the_examples_of_counting_run(up) -> None:
     up.deploy_source(EXAMPLES / "wordcount", "wordcount", replicas=3)
     up.deploy_source(EXAMPLES / "fanout", "fanout", env={"PARTS": "3"})
     assert up.call("fanout", b"a b\na c\nd a\n")["counts"]["a"] == 3
 
 
-def test_the_example_of_a_program_runs(up: Any) -> None:
+def test_the_example_of_a_program_runs(up) -> None:
     up.deploy_source(EXAMPLES / "exec-wc", "count")
     assert up.call("count", b"a b\na c\nd a\n") == {"lines": 3, "words": 6, "bytes": 12}
 
 
-def test_the_command_of_a_dockerfile_is_run(up: Any) -> None:
+def test_the_command_of_a_dockerfile_is_run(up) -> None:
     source = up.sources / "upper"
     source.mkdir()
     (source / "Dockerfile").write_text("FROM funker-python\nCOPY . .\nCMD tr a-z A-Z < words\n")
@@ -391,13 +391,13 @@ def test_the_command_of_a_dockerfile_is_run(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_the_example_with_a_requirement_runs(up: Any) -> None:
+def test_the_example_with_a_requirement_runs(up) -> None:
     up.deploy_source(EXAMPLES / "thumbnail", "thumbnail")
     png = up.call("thumbnail", (EXAMPLES / "thumbnail" / "picture.jpg").read_bytes())
     assert png[:8] == b"\x89PNG\r\n\x1a\n"
 
 
-def test_any_program_of_the_user_calls_functions_without_settings(up: Any) -> None:
+def test_any_program_of_the_user_calls_functions_without_settings(up) -> None:
     up.deploy(ADD)
     done = subprocess.run(
         [sys.executable, "-c", "import funker; print(funker.call('add', x=1, y=2))"],

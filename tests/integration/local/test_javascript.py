@@ -6,7 +6,6 @@ import os
 import shutil
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,7 +23,7 @@ pytestmark = pytest.mark.skipif(NODE is None, reason="there is no node: scripts/
 
 
 @pytest.fixture
-def with_node(machine: Any) -> Any:
+def with_node(machine):
     """The machine with a Node.js on its PATH."""
     path = os.pathsep.join([str(Path(str(NODE)).parent), machine.environ["PATH"]])
     machine.environ["PATH"] = path
@@ -33,7 +32,7 @@ def with_node(machine: Any) -> Any:
     return machine
 
 
-def _write(machine: Any, name: str, **files: str) -> Path:
+def _write(machine, name: str, **files: str) -> Path:
     place: Path = machine.sources / name
     place.mkdir()
     for file, text in files.items():
@@ -42,7 +41,7 @@ def _write(machine: Any, name: str, **files: str) -> Path:
 
 
 @pytest.mark.smoke
-def test_a_handler_in_javascript_serves_and_its_log_tells_its_call(with_node: Any) -> None:
+def test_a_handler_in_javascript_serves_and_its_log_tells_its_call(with_node) -> None:
     source = _write(
         with_node,
         "add",
@@ -76,7 +75,7 @@ export default function handle({price, count = 1}: Order): Money {
 """
 
 
-def test_typescript_runs_as_it_is(with_node: Any) -> None:
+def test_typescript_runs_as_it_is(with_node) -> None:
     money = (
         "export type Money = number\nexport const total = (a: Money, b: number): Money => a * b\n"
     )
@@ -86,7 +85,7 @@ def test_typescript_runs_as_it_is(with_node: Any) -> None:
 
 
 @pytest.mark.parametrize("name", ["./money", "@lib/money"])
-def test_an_import_that_only_a_compiler_understands_is_told(with_node: Any, name: str) -> None:
+def test_an_import_that_only_a_compiler_understands_is_told(with_node, name: str) -> None:
     source = _write(with_node, "total", handler_ts=TYPESCRIPT.replace("./money.ts", name))
     with pytest.raises(DeployFailed, match="names the whole file") as caught:
         with_node.deploy_source(source, "total")
@@ -94,13 +93,13 @@ def test_an_import_that_only_a_compiler_understands_is_told(with_node: Any, name
 
 
 @pytest.mark.parametrize("code", ["module.exports = () => 1", "exports.handle = () => 1"])
-def test_commonjs_exports_a_function_or_an_object(with_node: Any, code: str) -> None:
+def test_commonjs_exports_a_function_or_an_object(with_node, code: str) -> None:
     with_node.deploy_source(_write(with_node, "one", handler_cjs=code), "one")
     assert with_node.call("one") == 1
 
 
 @pytest.mark.release
-def test_without_node_on_path_the_one_of_images_is_installed(machine: Any) -> None:
+def test_without_node_on_path_the_one_of_images_is_installed(machine) -> None:
     programs = machine.sources / "programs"
     programs.mkdir()
     (programs / "sh").symlink_to("/bin/sh")

@@ -9,7 +9,6 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,7 +23,7 @@ CALL = "import funker, sys; print(funker.call(sys.argv[1], x=1, y=2))"
 
 
 @pytest.fixture
-def up(shared_up: Any) -> Any:
+def up(shared_up):
     """One controller for all of these tests."""
     return shared_up
 
@@ -50,7 +49,7 @@ class Owner:
 
 
 def test_a_key_works_at_once_for_what_it_may_and_no_more_when_it_is_removed(
-    up: Any, tmp_path: Path
+    up, tmp_path: Path
 ) -> None:
     up.deploy(ADD)
     up.deploy(ADD, "mail")
@@ -62,7 +61,7 @@ def test_a_key_works_at_once_for_what_it_may_and_no_more_when_it_is_removed(
     assert "Unauthorized" in shop.call("add")[1]
 
 
-def test_the_command_line_calls_with_the_key_that_it_is_given(up: Any, tmp_path: Path) -> None:
+def test_the_command_line_calls_with_the_key_that_it_is_given(up, tmp_path: Path) -> None:
     up.deploy(ADD)
     up.deploy(ADD, "mail")
     file = tmp_path / "shop.key"
@@ -75,7 +74,7 @@ def test_the_command_line_calls_with_the_key_that_it_is_given(up: Any, tmp_path:
     assert (missing.code, "is not a key file" in missing.stderr) == (4, True)
 
 
-def test_the_history_says_which_right_a_key_lacks(up: Any, tmp_path: Path) -> None:
+def test_the_history_says_which_right_a_key_lacks(up, tmp_path: Path) -> None:
     up.deploy(ADD)
     up.deploy(ADD, "mail")
     for name in ("add", "mail"):
@@ -91,7 +90,7 @@ def test_the_history_says_which_right_a_key_lacks(up: Any, tmp_path: Path) -> No
 
 
 @pytest.mark.release
-def test_keys_survive_the_controller(up: Any, tmp_path: Path) -> None:
+def test_keys_survive_the_controller(up, tmp_path: Path) -> None:
     up.deploy(ADD)
     shop = Owner(tmp_path, create_key(up.backend, "shop", call=["add"], serve=[]).file)
     up.down()
@@ -103,7 +102,7 @@ def test_keys_survive_the_controller(up: Any, tmp_path: Path) -> None:
         remove_key(up.backend, "shop")
 
 
-def test_a_key_that_has_expired_is_refused(up: Any, tmp_path: Path) -> None:
+def test_a_key_that_has_expired_is_refused(up, tmp_path: Path) -> None:
     up.deploy(ADD)
     made = create_key(up.backend, "shop", call=["add"], serve=[], ttl_s=2)
     with up.backend.controller() as controller:
@@ -112,7 +111,7 @@ def test_a_key_that_has_expired_is_refused(up: Any, tmp_path: Path) -> None:
     assert "Unauthorized" in Owner(tmp_path, made.file).call("add")[1]
 
 
-def test_taken_and_misspelled_names_are_errors(up: Any) -> None:
+def test_taken_and_misspelled_names_are_errors(up) -> None:
     create_key(up.backend, "shop", call=["add"], serve=[])
     with pytest.raises(NameTaken, match="a key shop already exists"):
         create_key(up.backend, "shop", call=["mail"], serve=[])
@@ -121,7 +120,7 @@ def test_taken_and_misspelled_names_are_errors(up: Any) -> None:
     assert caught.value.hint == "Did you mean shop?"
 
 
-def test_a_function_calls_what_its_deploy_says(up: Any) -> None:
+def test_a_function_calls_what_its_deploy_says(up) -> None:
     calls = "import funker\ndef handle(name): return funker.call(name, x=1, y=2)"
     up.deploy(ADD)
     up.deploy(ADD, "mail")
@@ -136,7 +135,7 @@ def test_a_function_calls_what_its_deploy_says(up: Any) -> None:
     assert not _answers(up, "add")
 
 
-def _answers(up: Any, name: str) -> bool:
+def _answers(up, name: str) -> bool:
     """Return whether the function `shop` may call `name`."""
     try:
         return bool(up.call("shop", name=name) == 3)
@@ -147,7 +146,7 @@ def _answers(up: Any, name: str) -> bool:
 @pytest.mark.parametrize(
     "isolation", ["container", pytest.param("process", marks=pytest.mark.release)]
 )
-def test_rotating_a_functions_key_loses_no_call(up: Any, isolation: str) -> None:
+def test_rotating_a_functions_key_loses_no_call(up, isolation: str) -> None:
     up.deploy(
         "import time\ndef handle(x, seconds=0): time.sleep(seconds); return x",
         replicas=2,
@@ -183,7 +182,7 @@ def test_rotating_a_functions_key_loses_no_call(up: Any, isolation: str) -> None
     assert before not in {replica["revision"] for replica in up.replicas()}
 
 
-def test_removing_a_function_removes_its_key(up: Any) -> None:
+def test_removing_a_function_removes_its_key(up) -> None:
     up.deploy(ADD)
     key = read(str(up.state.function_key("add")))
     with up.backend.controller() as controller:

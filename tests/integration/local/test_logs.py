@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 import time
-from typing import Any
 
 import pytest
 
@@ -21,11 +20,11 @@ def handle(text):
 """
 
 
-def _texts(machine: Any, **options: Any) -> list[str]:
+def _texts(machine, **options) -> list[str]:
     return [line.text for line in machine.backend.logs("add", **options)]
 
 
-def test_lines_have_their_stream_replica_and_time(up: Any) -> None:
+def test_lines_have_their_stream_replica_and_time(up) -> None:
     up.deploy(CHATTY)
     started = time.time()
     up.call(text="hello")
@@ -44,7 +43,7 @@ def test_lines_have_their_stream_replica_and_time(up: Any) -> None:
     assert _texts(up, tail=0) == []
 
 
-def test_following_shows_new_lines(up: Any) -> None:
+def test_following_shows_new_lines(up) -> None:
     up.deploy(CHATTY)
     up.call(text="before")
     seen: list[str] = []
@@ -65,7 +64,7 @@ def test_following_shows_new_lines(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_a_log_is_bounded(up: Any) -> None:
+def test_a_log_is_bounded(up) -> None:
     up.deploy("def handle(n): print(('x' * 1000 + chr(10)) * n)")
     for _ in range(10):
         up.call(n=1000)
@@ -75,7 +74,7 @@ def test_a_log_is_bounded(up: Any) -> None:
     assert _texts(up, tail=1) == ["x" * 1000] or _texts(up, tail=1) == [""]
 
 
-def test_the_controller_s_log_is_bounded(up: Any) -> None:
+def test_the_controller_s_log_is_bounded(up) -> None:
     log = up.state.agent_log
     with log.open("ab") as file:
         file.write(b"x" * controller_log.MAX_BYTES + b"\n")
@@ -86,13 +85,13 @@ def test_the_controller_s_log_is_bounded(up: Any) -> None:
     assert b"\0" not in log.read_bytes()
 
 
-def test_an_endless_line_is_split(up: Any) -> None:
+def test_an_endless_line_is_split(up) -> None:
     up.deploy("def handle(n): print('x' * n)")
     up.call(n=100_000)
     until(lambda: sum(map(len, _texts(up))) == 100_000, "all of it")
 
 
-def test_a_line_has_the_id_of_its_call(up: Any) -> None:
+def test_a_line_has_the_id_of_its_call(up) -> None:
     up.deploy(CHATTY)
     up.call(text="one")
     up.call(text="two")

@@ -50,7 +50,7 @@ def ask(shared: tuple[Machine, int, str]) -> Callable[..., Answer]:
     """Send a request with credentials for `funker.fleet`: ask("GET", "/system/info")."""
     _, port, password = shared
 
-    def ask(method: str, path: str, body: Any = None, **headers: str) -> Answer:
+    def ask(method: str, path: str, body=None, **headers: str) -> Answer:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
         sent = {"Authorization": f"Basic {password}", "User-Agent": "faas-cli/0.17.0", **headers}
         connection.request(method, path, None if body is None else json.dumps(body), sent)
@@ -124,7 +124,7 @@ def test_what_can_t_be_done_is_told_in_words(
     ask: Callable[..., Answer],
     method: str,
     path: str,
-    body: Any,
+    body,
     status: int,
     says: str,
 ) -> None:

@@ -31,7 +31,7 @@ NODE = Path(sys.executable).with_name("node")
 
 
 @pytest.fixture
-def up(shared_up: Any, tmp_path: Path) -> Any:
+def up(shared_up, tmp_path: Path):
     """One controller for all of these tests, with Node.js on the PATH, and a pinned uv.
 
     Funker chooses the versions of Poetry, Pipenv, pnpm and Yarn 2 or later. Their tests are marked
@@ -64,14 +64,14 @@ def write(place: Path, files: dict[str, Any]) -> None:
         pytest.param("pipenv", ["12,345", "4.9.0"], marks=pytest.mark.release),
     ],
 )
-def test_a_function_has_the_versions_of_its_lock_file(up: Any, tool: str, answer: Any) -> None:
+def test_a_function_has_the_versions_of_its_lock_file(up, tool: str, answer) -> None:
     source = up.sources / "locked"
     shutil.copytree(PACKAGES / tool, source)
     up.deploy_source(source, "locked")
     assert up.call("locked", n=12345) == answer
 
 
-def test_a_pyproject_without_a_lock_file_installs_what_it_names(up: Any) -> None:
+def test_a_pyproject_without_a_lock_file_installs_what_it_names(up) -> None:
     up.deploy_source(PACKAGES / "pyproject", "project")
     assert up.call("project", n=12345) == ["12,345", "4.16.0"]
 
@@ -179,7 +179,7 @@ acme-money = {version = "*", index = "acme"}
     ids=["uv", "poetry", "pipenv"],
 )
 def test_each_package_comes_from_the_index_that_the_lock_file_names(
-    up: Any, index: str, manifest: str, lock: str, credentials: str
+    up, index: str, manifest: str, lock: str, credentials: str
 ) -> None:
     name, _, text = manifest.partition("\n")
     handler = (
@@ -238,9 +238,7 @@ WORKSPACE = {
     ],
     ids=["npm", "yarn", "yarn-berry", "pnpm"],
 )
-def test_a_function_of_a_workspace_has_its_neighbours(
-    up: Any, manifest: Any, version: str, more: Any
-) -> None:
+def test_a_function_of_a_workspace_has_its_neighbours(up, manifest, version: str, more) -> None:
     root = up.sources / "acme"
     own = {"name": "@acme/api", "dependencies": {"@acme/money": version}}
     top = {"name": "acme", "private": True, "scripts": {"prepare": "husky"}, **manifest}
@@ -257,7 +255,7 @@ def test_a_function_of_a_workspace_has_its_neighbours(
     assert [up.call("api", price=price) for price in range(3)] == [0, 3, 6]
 
 
-def test_a_package_beside_the_function_s_directory_belongs_to_it(up: Any) -> None:
+def test_a_package_beside_the_function_s_directory_belongs_to_it(up) -> None:
     write(
         up.sources,
         {
@@ -288,7 +286,7 @@ name = "money"
     "how",
     ["requirements.txt", pytest.param("pyproject.toml", marks=pytest.mark.release), "workspace"],
 )
-def test_a_python_package_beside_the_function_s_directory_belongs_to_it(up: Any, how: str) -> None:
+def test_a_python_package_beside_the_function_s_directory_belongs_to_it(up, how: str) -> None:
     write(
         up.sources,
         {
@@ -311,7 +309,7 @@ def test_a_python_package_beside_the_function_s_directory_belongs_to_it(up: Any,
     assert up.call("shop", price=2) == 6
 
 
-def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(up: Any) -> None:
+def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(up) -> None:
     scripts = {"postinstall": "node setup.js", "prepare": "husky"}
     write(
         up.sources / "app",
@@ -325,7 +323,7 @@ def test_what_a_package_runs_when_it_is_installed_has_the_function_s_files(up: A
     assert up.call("app") == [1000, [1]]
 
 
-def test_a_failed_installation_or_build_is_an_error(up: Any) -> None:
+def test_a_failed_installation_or_build_is_an_error(up) -> None:
     write(up.sources / "app", {"package.json": {"dependencies": {"no": "file:./no.tgz"}}})
     write(up.sources / "app", {"handler.js": ""})
     with pytest.raises(RequirementsFailed, match=r"package\.json can't") as caught:
@@ -338,7 +336,7 @@ def test_a_failed_installation_or_build_is_an_error(up: Any) -> None:
     assert "apt install golang-go" in missing.value.hint
 
 
-def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(up: Any) -> None:
+def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(up) -> None:
     write(up.sources, {"one/handler.sh": "echo 1"})
     up.deploy_source(up.sources / "one", "one")
     write(up.sources, {"one/handler.sh": "if"})
@@ -347,7 +345,7 @@ def test_a_script_with_a_syntax_error_doesnt_replace_a_working_one(up: Any) -> N
     assert up.call("one") == 1
 
 
-def test_requirements_may_name_a_wheel_by_its_path(up: Any) -> None:
+def test_requirements_may_name_a_wheel_by_its_path(up) -> None:
     source, wheel = up.sources / "wheeled", "wheels/tax-1.0-py3-none-any.whl"
     handler = "from tax import RATE\ndef handle(): return RATE"
     write(source, {"handler.py": handler, "requirements.txt": f"./{wheel}\n", wheel: ""})

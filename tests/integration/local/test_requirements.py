@@ -6,7 +6,6 @@ import contextlib
 import shutil
 import threading
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -51,12 +50,12 @@ backend-path = ["."]
 
 
 @pytest.fixture
-def up(shared_up: Any) -> Any:
+def up(shared_up):
     """One controller for all of these tests."""
     return shared_up
 
 
-def _source(machine: Any, word: str = "Hello") -> Path:
+def _source(machine, word: str = "Hello") -> Path:
     place: Path = machine.write(HANDLER, requirements_txt="./greeting\n")
     package = place / "greeting"
     package.mkdir(exist_ok=True)
@@ -66,7 +65,7 @@ def _source(machine: Any, word: str = "Hello") -> Path:
     return place
 
 
-def test_requirements_are_installed_once_for_their_content(up: Any) -> None:
+def test_requirements_are_installed_once_for_their_content(up) -> None:
     place = _source(up)
     up.deploy_source(place)
     greeting, prefix = up.call(name="you")
@@ -76,7 +75,7 @@ def test_requirements_are_installed_once_for_their_content(up: Any) -> None:
     assert up.call("other", name="all") == ["Hello all", prefix]
 
 
-def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(up: Any) -> None:
+def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(up) -> None:
     place = _source(up)
     (place / "requirements.txt").write_bytes("-e greeting/\r\n".encode("utf-16"))
     up.deploy_source(place)
@@ -84,7 +83,7 @@ def test_a_package_beside_the_handler_may_be_editable_and_the_file_from_windows(
 
 
 @pytest.mark.release
-def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(up: Any) -> None:
+def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(up) -> None:
     place = _source(up)
     (place / "requirements.txt").write_text("-r lists/more.txt\n")
     (place / "lists").mkdir()
@@ -105,7 +104,7 @@ def test_only_lists_of_requirements_are_changed_not_a_packages_own_text(up: Any)
 
 
 @pytest.mark.release
-def test_missing_requirements_are_installed_again(up: Any) -> None:
+def test_missing_requirements_are_installed_again(up) -> None:
     up.deploy_source(_source(up))
     _, prefix = up.call(name="you")
     up.until_free()  # the next replica must not load the packages while they disappear
@@ -117,7 +116,7 @@ def test_missing_requirements_are_installed_again(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_a_changed_requirement_is_installed_again(up: Any) -> None:
+def test_a_changed_requirement_is_installed_again(up) -> None:
     up.deploy_source(_source(up))
     first = up.call(name="you")
     up.deploy_source(_source(up, "Goodbye"))
@@ -127,7 +126,7 @@ def test_a_changed_requirement_is_installed_again(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_two_deploys_at_once_install_once(up: Any) -> None:
+def test_two_deploys_at_once_install_once(up) -> None:
     place = _source(up, "Hello both")
     errors: list[BaseException] = []
 
@@ -146,7 +145,7 @@ def test_two_deploys_at_once_install_once(up: Any) -> None:
     assert up.call("one", name="a")[1] == up.call("two", name="a")[1]
 
 
-def test_the_error_of_a_failed_installation_has_pips_output(machine: Any) -> None:
+def test_the_error_of_a_failed_installation_has_pips_output(machine) -> None:
     place = machine.write(HANDLER, requirements_txt="./nowhere\n")
     with pytest.raises(RequirementsFailed, match="nowhere") as failed:
         machine.deploy_source(place)
@@ -155,7 +154,7 @@ def test_the_error_of_a_failed_installation_has_pips_output(machine: Any) -> Non
 
 
 @pytest.mark.release
-def test_an_incomplete_environment_is_created_again(up: Any) -> None:
+def test_an_incomplete_environment_is_created_again(up) -> None:
     place = _source(up)
     up.deploy_source(place)
     prefix = Path(up.call(name="you")[1])
@@ -165,7 +164,7 @@ def test_an_incomplete_environment_is_created_again(up: Any) -> None:
     assert up.call("other", name="all")[0] == "Hello all"
 
 
-def test_a_running_replica_is_replaced_when_its_packages_are_deleted(up: Any) -> None:
+def test_a_running_replica_is_replaced_when_its_packages_are_deleted(up) -> None:
     code = "import sys\ndef handle(late=False):\n"
     code += "    return __import__('greeting').of('you') if late else sys.prefix\n"
     place = _source(up, "Welcome")

@@ -41,7 +41,7 @@ def handle():
 class Callers:
     """Threads that call `add` again and again, until the block ends."""
 
-    def __init__(self, machine: Any, threads: int) -> None:
+    def __init__(self, machine, threads: int) -> None:
         self._machine = machine
         self._ended = threading.Event()
         #: A file for each thread, which grows by one byte with each answer.
@@ -75,7 +75,7 @@ class Callers:
     ],
 )
 def test_no_call_waits_for_a_new_version_to_load(
-    shared_up: Any, isolation: str, replicas: int, load_s: float
+    shared_up, isolation: str, replicas: int, load_s: float
 ) -> None:
     wanted = {"isolation": isolation, "replicas": replicas}
     shared_up.deploy(LOADS.format(seconds=0, version=1), **wanted)
@@ -87,7 +87,7 @@ def test_no_call_waits_for_a_new_version_to_load(
 
 
 @pytest.mark.parametrize("isolation", ["container", "process"])
-def test_after_a_deploy_no_call_reaches_the_old_version(shared_up: Any, isolation: str) -> None:
+def test_after_a_deploy_no_call_reaches_the_old_version(shared_up, isolation: str) -> None:
     """The old replica hears late that it shall stop."""
     shared_up.deploy(LOADS.format(seconds=0, version=1), isolation=isolation)
     (old,) = shared_up.replicas()
@@ -108,7 +108,7 @@ def test_after_a_deploy_no_call_reaches_the_old_version(shared_up: Any, isolatio
     assert shared_up.call() == 2
 
 
-def test_a_long_call_doesnt_hold_up_a_deploy(shared_up: Any) -> None:
+def test_a_long_call_doesnt_hold_up_a_deploy(shared_up) -> None:
     sleeps = "import time\ndef handle(seconds=0):\n    time.sleep(seconds)\n    return {}\n"
     shared_up.deploy(sleeps.format(1))
     (old,) = shared_up.replicas()
@@ -125,13 +125,13 @@ def test_a_long_call_doesnt_hold_up_a_deploy(shared_up: Any) -> None:
     assert answer() == 1
 
 
-def is_stopping(machine: Any, replica: Any) -> bool:
+def is_stopping(machine, replica) -> bool:
     return (replica["replica"], "stopping") in [
         (each["replica"], each["state"]) for each in machine.replicas()
     ]
 
 
-def test_replicas_that_load_slowly_delay_no_others(shared_up: Any) -> None:
+def test_replicas_that_load_slowly_delay_no_others(shared_up) -> None:
     shared_up.deploy("def handle():\n    return 1\n")
     many = STARTS_PER_CORE * (os.cpu_count() or 1)
     heavy = threading.Thread(
@@ -146,7 +146,7 @@ def test_replicas_that_load_slowly_delay_no_others(shared_up: Any) -> None:
     heavy.join()
 
 
-def loading(machine: Any) -> list[Any]:
+def loading(machine) -> list[Any]:
     functions = machine.status()["functions"]
     replicas = functions["heavy"]["replicas"] if "heavy" in functions else []
     return [replica for replica in replicas if replica["state"] == "starting"]

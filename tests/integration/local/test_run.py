@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -36,7 +35,7 @@ SLOW = """
 """
 
 
-def _begun(command: Any) -> tuple[subprocess.Popen[str], Path]:
+def _begun(command) -> tuple[subprocess.Popen[str], Path]:
     """Start `funker run` with a slow function. Also return the file that a call creates, and
     whose removal ends the call."""
     process = command.start("run", "-r", command.write(SLOW, "slow"))

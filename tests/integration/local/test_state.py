@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -21,7 +20,7 @@ from tests.waiting import result_of, until
 ADD = "def handle(x, y): return x + y"
 
 
-def _agent(machine: Any) -> subprocess.CompletedProcess[str]:
+def _agent(machine) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "funker.backends.local.agent"],
         env=machine.environ,
@@ -33,7 +32,7 @@ def _agent(machine: Any) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.release
-def test_a_second_agent_names_the_process_of_the_first(up: Any) -> None:
+def test_a_second_agent_names_the_process_of_the_first(up) -> None:
     second = _agent(up)
     assert second.returncode == 1
     assert f"process {up.status()['pid']} holds {up.root}/lock" in second.stderr
@@ -41,7 +40,7 @@ def test_a_second_agent_names_the_process_of_the_first(up: Any) -> None:
     assert up.up() == []
 
 
-def test_the_controllers_processes_have_names_and_none_of_the_agents_files(up: Any) -> None:
+def test_the_controllers_processes_have_names_and_none_of_the_agents_files(up) -> None:
     children = {name: pid for name, pid in up.status()["children"].items() if pid}
     assert children.keys() >= {"router", "reconciler", "jobs"}
     for name, pid in children.items():
@@ -56,7 +55,7 @@ def test_the_controllers_processes_have_names_and_none_of_the_agents_files(up: A
         assert locks == [up.root / "run" / f"{name}.lock"]
 
 
-def test_simultaneous_ups_start_one_controller(machine: Any) -> None:
+def test_simultaneous_ups_start_one_controller(machine) -> None:
     from concurrent.futures import ThreadPoolExecutor
 
     with ThreadPoolExecutor() as threads:
@@ -66,7 +65,7 @@ def test_simultaneous_ups_start_one_controller(machine: Any) -> None:
     assert machine.call(x=1, y=2) == 3
 
 
-def test_up_ignores_files_of_an_earlier_controller(machine: Any) -> None:
+def test_up_ignores_files_of_an_earlier_controller(machine) -> None:
     machine.state.create()
     machine.state.create_for_agent()
     machine.state.lock.write_text(f"process {os.getpid()}\n")
@@ -81,7 +80,7 @@ def test_up_ignores_files_of_an_earlier_controller(machine: Any) -> None:
     assert not list(machine.state.run.glob("add.1.000000000000*"))
 
 
-def test_running_needs_no_answer_from_the_agent(machine: Any) -> None:
+def test_running_needs_no_answer_from_the_agent(machine) -> None:
     assert not is_running(machine.environ)
     machine.up()
     os.kill(machine.status()["pid"], signal.SIGSTOP)
@@ -90,7 +89,7 @@ def test_running_needs_no_answer_from_the_agent(machine: Any) -> None:
     until(lambda: not is_running(machine.environ), "the end of its socket")
 
 
-def test_only_the_owner_can_enter_the_directory(up: Any) -> None:
+def test_only_the_owner_can_enter_the_directory(up) -> None:
     up.deploy(ADD)
     assert up.root.stat().st_mode & 0o777 == 0o700
     for file in (up.state.client_key, up.state.router_key, *up.state.functions.glob("*.json")):
@@ -98,7 +97,7 @@ def test_only_the_owner_can_enter_the_directory(up: Any) -> None:
 
 
 @pytest.mark.release
-def test_functions_work_in_a_path_that_is_too_long_for_sockets(machine: Any) -> None:
+def test_functions_work_in_a_path_that_is_too_long_for_sockets(machine) -> None:
     root = machine.sources / ("long" * 30) / "state"
     other = type(machine)(root, machine.sources)
     assert other.state.sockets.parent == Path("/tmp")
@@ -111,7 +110,7 @@ def test_functions_work_in_a_path_that_is_too_long_for_sockets(machine: Any) -> 
     assert other.is_clear()
 
 
-def test_a_directory_of_sockets_that_others_can_enter_is_an_error(machine: Any) -> None:
+def test_a_directory_of_sockets_that_others_can_enter_is_an_error(machine) -> None:
     state = StateDirectory(machine.sources / ("wide" * 30))
     state.sockets.mkdir(mode=0o755)
     try:
@@ -152,7 +151,7 @@ def test_the_directory_follows_the_xdg_specification(environ: dict[str, str], ro
         *(pytest.param(text, marks=pytest.mark.release) for text in ("", "[]", '{"python": 1}')),
     ],
 )
-def test_an_invalid_manifest_becomes_a_warning(machine: Any, text: str) -> None:
+def test_an_invalid_manifest_becomes_a_warning(machine, text: str) -> None:
     machine.up()
     machine.deploy(ADD)
     (manifest,) = machine.state.code.glob("*.json")

@@ -35,7 +35,7 @@ SPEC = {
 }
 
 
-def _store(machine: Any, name: str, file: str, code: str, **manifest: Any) -> None:
+def _store(machine, name: str, file: str, code: str, **manifest) -> None:
     """Store a function as that release did, with a missing interpreter."""
     digits = name.encode().hex().ljust(64, "0")
     place = machine.state.code / digits
@@ -50,7 +50,7 @@ def _store(machine: Any, name: str, file: str, code: str, **manifest: Any) -> No
     (machine.state.functions / f"{name}.json").write_text(json.dumps(fields))
 
 
-def test_functions_of_the_oldest_release_serve_without_their_old_interpreters(machine: Any) -> None:
+def test_functions_of_the_oldest_release_serve_without_their_old_interpreters(machine) -> None:
     machine.state.create()
     _store(machine, "add", "handler.py", ADD)
     _store(machine, "count", "handler", "#!/bin/sh\nwc -w\n", arguments=[*SERVE, "./handler"])
@@ -74,7 +74,7 @@ def test_functions_of_the_oldest_release_serve_without_their_old_interpreters(ma
 
 
 @pytest.mark.release
-def test_a_missing_environment_is_installed_again(up: Any, tmp_path: Path) -> None:
+def test_a_missing_environment_is_installed_again(up, tmp_path: Path) -> None:
     up.deploy(ADD)
     (manifest,) = up.state.code.glob("*.json")
     environment = Path(json.loads(manifest.read_text())["interpreter"]).parents[1]
@@ -83,7 +83,7 @@ def test_a_missing_environment_is_installed_again(up: Any, tmp_path: Path) -> No
 
 
 @pytest.mark.release
-def test_a_failed_reinstallation_is_reported(machine: Any) -> None:
+def test_a_failed_reinstallation_is_reported(machine) -> None:
     machine.state.create()
     _store(machine, "add", "handler.py", ADD)
     (place,) = (path for path in machine.state.code.iterdir() if path.is_dir())
@@ -94,7 +94,7 @@ def test_a_failed_reinstallation_is_reported(machine: Any) -> None:
     assert "requirements can't be installed" in machine.backend.find("add").problem
 
 
-def _change(machine: Any, **fields: Any) -> Path:
+def _change(machine, **fields) -> Path:
     """Change the file of the function `add` as a later release might."""
     file: Path = machine.state.functions / "add.json"
     stored = json.loads(file.read_text())
@@ -104,7 +104,7 @@ def _change(machine: Any, **fields: Any) -> Path:
     return other.replace(file)
 
 
-def test_unknown_fields_stay(up: Any) -> None:
+def test_unknown_fields_stay(up) -> None:
     up.deploy(ADD)
     file = _change(up, zone="north", spec={"colour": "blue"})
     up.backend.scale("add", 2)
@@ -123,7 +123,7 @@ def test_unknown_fields_stay(up: Any) -> None:
     ],
 )
 def test_a_function_of_a_later_release_stays_and_names_the_release(
-    up: Any, fields: dict[str, Any]
+    up, fields: dict[str, Any]
 ) -> None:
     up.deploy(ADD)
     up.deploy(ADD, "other")
@@ -150,7 +150,7 @@ def test_a_function_of_a_later_release_stays_and_names_the_release(
 
 
 @pytest.mark.release
-def test_a_snapshot_of_a_later_release_names_the_release(up: Any) -> None:
+def test_a_snapshot_of_a_later_release_names_the_release(up) -> None:
     up.deploy(ADD)
     (manifest,) = up.state.code.glob("*.json")
     manifest.chmod(0o600)

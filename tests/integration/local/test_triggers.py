@@ -39,7 +39,7 @@ SHOP = """
 """
 
 
-def ask(machine: Machine, do: str, **fields: Any) -> Any:
+def ask(machine: Machine, do: str, **fields):
     """Ask `funker.jobs`, and ask again if the jobs' process is killed meanwhile."""
     content_type, body = encode_value({"do": do, **fields})
     with machine.backend.transport() as transport:
@@ -81,7 +81,7 @@ def test_events_over_http_reach_whom_the_token_may_call(machine: Machine) -> Non
     for name in ("bill", "secret"):
         machine.deploy("def handle(x): return x", name, triggers=Triggers(subscribe="orders.*"))
 
-    def post(*options: str, token: str) -> Any:
+    def post(*options: str, token: str):
         url = f"http://127.0.0.1:{port}/events/orders.created"
         curl = ["curl", "-s", url, "-d", '{"x": 1}', "-H", f"Authorization: Bearer {token}"]
         return json.loads(subprocess.run([*curl, *options], capture_output=True, check=True).stdout)

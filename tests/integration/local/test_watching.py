@@ -6,7 +6,6 @@ import contextlib
 import os
 import signal
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
@@ -74,7 +73,7 @@ def test_that_no_router_answers_is_told(up: Machine, listed: Callable[[], dict[s
 
 @pytest.mark.release
 def test_the_router_knows_whether_there_is_a_gateway(machine: Machine) -> None:
-    def gateway_age_s() -> Any:
+    def gateway_age_s():
         with machine.backend.controller() as controller:
             return controller.query("status")["gateway_age_s"]
 

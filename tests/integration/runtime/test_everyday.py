@@ -29,7 +29,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def function(serve_all: Callable[..., Any], shared: Path) -> Any:
+def function(serve_all: Callable[..., Any], shared: Path):
     return serve_all(
         HANDLER.read_text(),
         name="everyday",
@@ -41,30 +41,30 @@ def function(serve_all: Callable[..., Any], shared: Path) -> Any:
 
 @pytest.mark.parametrize("start", ["fork", "spawn", "forkserver"])
 @pytest.mark.parametrize("act", ["pool", "executor", "queue"])
-def test_processes_share_work(function: Any, act: str, start: str) -> None:
+def test_processes_share_work(function, act: str, start: str) -> None:
     assert function(act=act, start=start) == SQUARES
 
 
-def test_processes_share_memory(function: Any) -> None:
+def test_processes_share_memory(function) -> None:
     assert function(act="manager") == {"a": 1}
     assert function(act="share", text="hello") == "hello"
 
 
 @pytest.mark.parametrize("backend", ["loky", "multiprocessing", "threading"])
-def test_joblib_runs_numpy_in_parallel(function: Any, backend: str) -> None:
+def test_joblib_runs_numpy_in_parallel(function, backend: str) -> None:
     assert function(act="parallel", backend=backend) == [0.0, 5e5, 1e6, 1.5e6]
 
 
-def test_numpy_calculates(function: Any) -> None:
+def test_numpy_calculates(function) -> None:
     assert function(act="algebra") is True
 
 
-def test_threads_and_children_are_set_up_as_the_call_likes(function: Any) -> None:
+def test_threads_and_children_are_set_up_as_the_call_likes(function) -> None:
     assert function(act="own_threads") == [[1, True], [1, 0]]
 
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])
-def test_calls_that_run_at_once_keep_one_ledger(function: Any, shared: Path, journal: str) -> None:
+def test_calls_that_run_at_once_keep_one_ledger(function, shared: Path, journal: str) -> None:
     path = str(shared / f"{journal}.sqlite")
 
     def book(_: int) -> int:

@@ -41,7 +41,7 @@ def descendants(pid: int) -> list[int]:
 class Function:
     """A replica that must survive, and have no more processes after a call than before."""
 
-    def __init__(self, served: Any) -> None:
+    def __init__(self, served) -> None:
         self.served = served
         self._front = served.front
         assert served() == []
@@ -53,7 +53,7 @@ class Function:
             assert time.monotonic() < give_up, f"{processes} processes"
             time.sleep(0.02)
 
-    def call(self, act: str, *, timeout: float | None = None, **values: Any) -> Any:
+    def call(self, act: str, *, timeout: float | None = None, **values):
         return self.served.function(timeout=timeout)(act=act, **values)
 
     def check(self) -> None:
@@ -87,7 +87,7 @@ def shared(serve_all: Callable[..., Any]) -> Function:
 
 
 @pytest.fixture
-def function(shared: Function) -> Any:
+def function(shared: Function):
     yield shared
     shared.check()
 

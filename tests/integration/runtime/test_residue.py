@@ -26,19 +26,19 @@ def documented() -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def function(serve_all: Callable[..., Any]) -> Any:
+def function(serve_all: Callable[..., Any]):
     code = HANDLER.read_text()
     served = serve_all(code, name="residue", FUNKER_ISOLATION="process", FUNKER_SLOTS="1")
     (served.directory / "owned").write_text("mine")
     return served
 
 
-def test_the_table_of_the_tests_is_the_functions(function: Any) -> None:
+def test_the_table_of_the_tests_is_the_functions(function) -> None:
     assert sorted(function(act="list")) == sorted(NAMES)
 
 
 @pytest.mark.parametrize("channel", NAMES)
-def test_the_next_call_finds_no_trace(function: Any, channel: str) -> None:
+def test_the_next_call_finds_no_trace(function, channel: str) -> None:
     try:
         left = function(channel=channel, act="leave")
     except funker.CallError as error:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tests.faults.ground import PROGRAM
 from tests.journeys import hosting
@@ -65,7 +65,7 @@ class User:
     def leave(self) -> None:
         """Check what only this user knows, after the last turn."""
 
-    def accept(self, key: str = "", runs: int | None = 1, **fields: Any) -> Promise:
+    def accept(self, key: str = "", runs: int | None = 1, **fields) -> Promise:
         """Note work that the product has accepted."""
         key = key or f"{self.name}-{next(_NUMBERS)}"
         promise = Promise(self.name, key, time.time(), runs, **fields)
@@ -73,7 +73,7 @@ class User:
         return promise
 
     @contextmanager
-    def promise(self, runs: int | None = 1, **fields: Any) -> Iterator[Promise]:
+    def promise(self, runs: int | None = 1, **fields) -> Iterator[Promise]:
         """Note a promise, and the error if the block raises one."""
         promise = self.accept("", runs, **fields)
         try:
@@ -124,7 +124,7 @@ class User:
     def deploy(self, name: str, code: str, *options: str) -> None:
         self.run("deploy", self.source(name, code), *self.day.place.noted, *options)
 
-    def run(self, *words: str | Path, exit_code: int = 0, **options: Any) -> str:
+    def run(self, *words: str | Path, exit_code: int = 0, **options) -> str:
         """Run a command, and return its output. Raises `Failure` for another exit code."""
         began = time.time()
         done = self.day.place.funker(*words, **options)
@@ -136,7 +136,7 @@ class User:
     def ask(
         self,
         path: str,
-        body: Any,
+        body,
         *,
         statuses: tuple[int, ...] = (200,),
         token: str = "",
@@ -154,7 +154,7 @@ class User:
             raise Failure(symptoms.of_response(status, text), f"{path}: {status}: {text}", began)
         return text
 
-    def call(self, function: str, **arguments: Any) -> str:
+    def call(self, function: str, **arguments) -> str:
         return self.ask(f"/function/{function}", arguments)
 
     def visit(

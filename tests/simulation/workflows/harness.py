@@ -71,7 +71,7 @@ class Interpreter:
             self._lines.put(line)
         self._lines.put("")
 
-    def send(self, **message: Any) -> None:
+    def send(self, **message) -> None:
         print(json.dumps(message), file=self._process.stdin, flush=True)
 
     def receive(self, timeout_s: float) -> Message | None:
@@ -189,7 +189,7 @@ class Execution:
             self._commit(self._observed)
         return {"value": value}
 
-    def _on_observed(self, name: str, outcome: Any) -> None:
+    def _on_observed(self, name: str, outcome) -> None:
         self.trace.append(f"  observed {name}: {outcome}")
         self._observed[name] = outcome
         if (earlier := self.decisions.get(name, outcome)) != outcome:

@@ -41,7 +41,7 @@ class Generator:
         # The sleep forces a last replay, in which losers of races may have finished.
         return self._node("sequence", self._caught(self._tree(0)), self._sleep(), self._step())
 
-    def _node(self, kind: str, *children: Node, **fields: Any) -> Node:
+    def _node(self, kind: str, *children: Node, **fields) -> Node:
         return {"kind": kind, "name": f"{kind}{next(self._numbers)}", "children": children} | fields
 
     def _tree(self, depth: int) -> Node:
@@ -173,7 +173,7 @@ class Reference:
             raise Undecided(name)
         return self._end_like(name, ends, first)
 
-    def _decision(self, name: str) -> Any:
+    def _decision(self, name: str):
         if name not in self._decisions:
             raise Undecided(name)
         return self._decisions[name]

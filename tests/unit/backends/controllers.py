@@ -205,7 +205,7 @@ class SwarmController(Controller):
         self.services = [*self._registry(), *({"ID": "", "Spec": spec} for spec in specs)]
         return []
 
-    def _add_registry(self, engine: Any, images: stack_images.ImageProvider) -> list[str]:
+    def _add_registry(self, engine, images: stack_images.ImageProvider) -> list[str]:
         stack_file = builtin_registry.desired_stack(engine, images)
         nothing = compose.ResourceIds(networks=defaultdict(str), secrets={})
         specs = compose.service_specs(stack_file, "funker", nothing)
@@ -338,11 +338,11 @@ def controller_of(backend: str) -> Iterator[Controller]:
 
 
 @functools.cache
-def _loaded(text: str) -> Any:
+def _loaded(text: str):
     return _yaml_load(YAML(typ="safe", pure=True), text)
 
 
-def _load(_: YAML, text: str) -> Any:
+def _load(_: YAML, text: str):
     """Parse each stack file only once, which takes most of the time."""
     return _loaded(text)
 

@@ -21,7 +21,7 @@ from funker.spec.canary import LABEL as CANARY_LABEL
 from tests.unit.cli.fake_backend import MemoryStore
 
 
-def spec(**fields: Any) -> FunctionSpec:
+def spec(**fields) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", "image": "sha256:1", "image_name": "add:1", **fields})
 
 
@@ -32,7 +32,7 @@ def store() -> VersionStore:
 class Rollout:
     """A rollout with a given result of `write` and, if given, an error of `wait`."""
 
-    def __init__(self, error: BackendError | None = None, *, is_ours: bool = True, **written: Any):
+    def __init__(self, error: BackendError | None = None, *, is_ours: bool = True, **written):
         self.written = WriteResult(
             **{"outcome": "updated", "replicas": 1, "restarted": True} | written
         )
@@ -87,7 +87,7 @@ def test_a_deploy_without_replicas_doesn_t_wait() -> None:
 
 
 @pytest.mark.parametrize(("scale", "told"), [(ScalePolicy(), True), (None, False)])
-def test_a_deploy_ends_the_pinning(scale: Any, told: bool) -> None:
+def test_a_deploy_ends_the_pinning(scale, told: bool) -> None:
     done = deploy(
         spec(scale=scale),
         Rollout(was_pinned=True),

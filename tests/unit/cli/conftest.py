@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
@@ -40,7 +39,7 @@ def memory(monkeypatch: pytest.MonkeyPatch) -> FakeBackend:
 def tell(memory, monkeypatch):
     """Sets what the controller reports about functions and calls."""
 
-    def tell(functions: Any = None, *, records: Any = (), **about: Any) -> None:
+    def tell(functions=None, *, records=(), **about) -> None:
         status = functions
         if not isinstance(functions, Exception):
             status = {"epoch": "e", "uptime_s": 99.0, "functions": functions or {}} | about

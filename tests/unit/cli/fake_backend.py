@@ -80,7 +80,7 @@ class FakeBackend(StoreBackend, RolloutStore):
         self._is_up = False
         self._started = time.time()
 
-    def call(self, name: str, /, **kwargs: Any) -> Any:
+    def call(self, name: str, /, **kwargs):
         """Like `funker.call`, through this backend."""
         content_type, body = encode_value(kwargs)
         result = invoke(self.router, name, body, content_type)
@@ -125,7 +125,7 @@ class FakeBackend(StoreBackend, RolloutStore):
         return self._deploy(spec, expected, about=about)
 
     def _deploy(
-        self, spec: FunctionSpec, seen: ExpectedState | None = None, **options: Any
+        self, spec: FunctionSpec, seen: ExpectedState | None = None, **options
     ) -> Deployment:
         spec = deployment.assign_version(spec, None, self._versions, **options)
         rollout = _Rollout(self, spec)
@@ -185,7 +185,7 @@ class FakeBackend(StoreBackend, RolloutStore):
             "advice": [],
         }
 
-    def logs(self, name: str, **_: Any) -> Iterator[LogLine]:
+    def logs(self, name: str, **_) -> Iterator[LogLine]:
         return iter(())
 
     def scale(self, name: str, replicas: int) -> None:
@@ -401,7 +401,7 @@ class FakeRouter(NothingStored):
         calls = self._calls.values()
         return [c["id"] for c in calls if (c["function"], c["outcome"]) == (function, "running")]
 
-    def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
+    def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0):
         match what:
             case "call":
                 return self._calls.get(id)
@@ -450,11 +450,11 @@ class FakeRouter(NothingStored):
 class ScriptedController(NothingStored):
     """A controller with given answers."""
 
-    def __init__(self, status: Any = None, records: Any = ()) -> None:
+    def __init__(self, status=None, records=()) -> None:
         self.answer = status
         self.records = list(records)
 
-    def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0) -> Any:
+    def query(self, what: str, *, function: str = "", id: str = "", limit: int = 0):
         if isinstance(self.answer, Exception):
             raise self.answer
         match what:
@@ -467,13 +467,13 @@ class ScriptedController(NothingStored):
                 return next((r for r in self.records if r["id"] == id), None)
 
 
-def record(**fields: Any) -> dict[str, Any]:
+def record(**fields) -> dict[str, Any]:
     """Return a router's record of a call."""
     about = {"id": ID, "function": "add", "outcome": "ok", "replica": "add.1.task", "at": 0.0}
     times = {"queue_ms": 0, "start_ms": 3, "run_ms": 1500, "attempt": 1}
     return {**about, **times, "message": "", "output": "", **fields}
 
 
-def printed(text: str, *, call: str = ID, stream: Any = "stdout") -> LogLine:
+def printed(text: str, *, call: str = ID, stream="stdout") -> LogLine:
     """Return a line of a log."""
     return LogLine(text=text, stream=stream, replica="add.1", node="n", time="T", call=call)

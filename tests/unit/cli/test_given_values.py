@@ -52,7 +52,7 @@ def parsed(monkeypatch: pytest.MonkeyPatch) -> dict[Any, dict[str, Any]]:
     """Parses commands without running them. Holds the last values of each command and group."""
     values: dict[Any, dict[str, Any]] = {}
 
-    def record(_: TyperCommand, context: Any) -> None:
+    def record(_: TyperCommand, context) -> None:
         while context:
             values[context.command_path.removeprefix("funker").strip()] = context.params
             context = context.parent
@@ -63,7 +63,7 @@ def parsed(monkeypatch: pytest.MonkeyPatch) -> dict[Any, dict[str, Any]]:
     return values
 
 
-def two_values(option: Any) -> tuple[str, str]:
+def two_values(option) -> tuple[str, str]:
     choices = option.type_descriptor.choices if option.type_descriptor.is_choice else ("1", "2")
     texts = [str(choice) for choice in choices]
     return texts[0], texts[-1]
@@ -80,7 +80,7 @@ def command_line(name: str, *options: str) -> list[str]:
     return [*name.split(), *arguments, *(f"{flag}=1" for flag in missing), *options]
 
 
-def repetitions(option: Any) -> Iterator[tuple[list[str], list[str]]]:
+def repetitions(option) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the words of a first and of a second occurrence, with each spelling of the flag."""
     flag = flag_of(option)
     for negation in option.secondary_opts:
@@ -96,7 +96,7 @@ def repetitions(option: Any) -> Iterator[tuple[list[str], list[str]]]:
 def test_a_repeated_option_accumulates_or_the_last_one_wins_with_a_warning(
     name: str, typed: Typed, parsed: dict[str, Any]
 ) -> None:
-    def run(option: Any, *words: str) -> tuple[Any, str]:
+    def run(option, *words: str) -> tuple[Any, str]:
         code, _, err = typed(*command_line(name, *words))
         assert code == 0, (words, err)
         return parsed[name][option.name], err

@@ -74,7 +74,7 @@ def shop(typed: Typed, memory: FakeBackend, write_function, monkeypatch, request
         function.origin = ["--image", "nginx"]
     prepare = memory.prepare
 
-    def record_build(source: Any, **options: Any) -> Any:
+    def record_build(source, **options):
         function.build = {"source": repr(source), **options}
         return prepare(source, **options)
 
@@ -157,7 +157,7 @@ def test_a_base_image_from_the_shell_s_variable_is_not_an_option_of_the_deploy(
 
 
 class UpdatableSwarm(PretendSwarm):
-    def answer(self, method: str, path: str, filters: Any, body: Any) -> Any:
+    def answer(self, method: str, path: str, filters, body):
         match method, path.strip("/").split("/"):
             case "GET", ["info"]:
                 swarm = {"LocalNodeState": "active", "ControlAvailable": True, "NodeID": "node-1"}

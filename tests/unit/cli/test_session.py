@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -73,7 +72,7 @@ def controller(chosen: Chosen) -> Iterator[None]:
     ],
 )
 def test_what_is_typed_counts_most_then_what_the_environment_says(
-    chosen: Chosen, monkeypatch: pytest.MonkeyPatch, words: str, variables: Any, expected: str
+    chosen: Chosen, monkeypatch: pytest.MonkeyPatch, words: str, variables, expected: str
 ) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
@@ -93,7 +92,7 @@ def test_what_is_typed_counts_most_then_what_the_environment_says(
     ],
 )
 def test_a_local_controller_that_runs_is_found_unless_another_backend_is_named(
-    chosen: Chosen, monkeypatch: pytest.MonkeyPatch, words: str, variables: Any, expected: str
+    chosen: Chosen, monkeypatch: pytest.MonkeyPatch, words: str, variables, expected: str
 ) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)

@@ -6,7 +6,6 @@ import io
 import json
 import sys
 from collections.abc import Mapping
-from typing import Any
 
 import pytest
 
@@ -22,7 +21,7 @@ def asked(memory: FakeBackend, monkeypatch: pytest.MonkeyPatch) -> list[Mapping[
     asked: list[Mapping[str, str]] = []
     up = memory.up
 
-    def note(given: Mapping[str, str], **rest: Any) -> list[str]:
+    def note(given: Mapping[str, str], **rest) -> list[str]:
         asked.append(given)
         return up(given, **rest)
 

@@ -22,7 +22,7 @@ from funker.protocol.messages import BYTES, JSON, TEXT, Call, Error, Result
 class Transport:
     """Records calls, and returns a given outcome."""
 
-    def __init__(self, **answer: Any) -> None:
+    def __init__(self, **answer) -> None:
         self.calls: list[Call] = []
         self.answer = answer
         self.cancel: threading.Event | None = None
@@ -34,7 +34,7 @@ class Transport:
             return Error(id=call.id, **self.answer)
         return Result(id=call.id, **self.answer)
 
-    def begin(self, call: Call, *, cancel: threading.Event | None = None, **_: object) -> Any:
+    def begin(self, call: Call, *, cancel: threading.Event | None = None, **_: object):
         return self.run(call, cancel=cancel)
 
 
@@ -95,7 +95,7 @@ def test_a_body_over_the_limit_is_refused_before_sending(monkeypatch: pytest.Mon
         (memoryview(b"x"), BYTES, b"x"),
     ],
 )
-def test_arguments_become_bytes(value: Any, content_type: str, body: bytes) -> None:
+def test_arguments_become_bytes(value, content_type: str, body: bytes) -> None:
     assert encode_value(value) == (content_type, body)
 
 
@@ -109,7 +109,7 @@ def nested(depth: int) -> list[Any]:
 @pytest.mark.parametrize(
     "value", [{1, 2}, object(), float("nan"), {"x": float("inf")}, {(1,): 2}, nested(100_000)]
 )
-def test_arguments_that_cant_be_sent_raise_a_type_error_with_advice(value: Any) -> None:
+def test_arguments_that_cant_be_sent_raise_a_type_error_with_advice(value) -> None:
     with pytest.raises(
         TypeError, match=r"^the arguments can't be sent .*: use JSON values or bytes, or one file: "
     ):
@@ -127,9 +127,7 @@ def test_arguments_that_cant_be_sent_raise_a_type_error_with_advice(value: Any) 
         ("image/png", b"\x89PNG", b"\x89PNG"),
     ],
 )
-def test_an_answers_bytes_become_the_handlers_value(
-    content_type: str, body: bytes, value: Any
-) -> None:
+def test_an_answers_bytes_become_the_handlers_value(content_type: str, body: bytes, value) -> None:
     assert decode_value(content_type, body) == value
 
 
@@ -144,7 +142,7 @@ def test_an_answer_that_contradicts_its_content_type_is_a_protocol_error(
 
 
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(), st.lists, max_leaves=5))
-def test_json_values_survive(value: Any) -> None:
+def test_json_values_survive(value) -> None:
     assert decode_value(*encode_value(value)) == value
 
 
@@ -183,7 +181,7 @@ class Account:
 @pytest.mark.parametrize(
     "wrap", [lambda login: login, lambda login: {"a": (login,)}, lambda login: Account([login])]
 )
-def test_a_secret_is_never_sent_as_asterisks(direct: Direct, wrap: Any) -> None:
+def test_a_secret_is_never_sent_as_asterisks(direct: Direct, wrap) -> None:
     with pytest.raises(TypeError, match="get_secret_value"):
         functions.call("add", value=wrap(Login(password="hunter2")))
     assert direct.calls == []

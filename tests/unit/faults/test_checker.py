@@ -19,7 +19,7 @@ class Written:
     def __init__(self) -> None:
         self.ledger = Ledger()
 
-    def made(self, key: str = "a", **more: Any) -> Written:
+    def made(self, key: str = "a", **more) -> Written:
         fields = {"function": "once", "idempotent": False, "text": "abc", "at": 1.0, **more}
         self.ledger.made.append(Made(key=key, **fields))
         return self
@@ -30,12 +30,12 @@ class Written:
             self.ledger.finished.append(Finished(key=key, run=run, at=end))
         return self
 
-    def answered(self, key: str = "a", **more: Any) -> Written:
+    def answered(self, key: str = "a", **more) -> Written:
         fields = {"code": "ok", "value": answer(key, "abc"), "at": 2.1, **more}
         self.ledger.ended.append(Ended(key=key, **fields))
         return self
 
-    def failed(self, code: str, key: str = "a", **more: Any) -> Written:
+    def failed(self, code: str, key: str = "a", **more) -> Written:
         return self.answered(key, code=code, value=None, **more)
 
     def right(self, count: int) -> Written:
@@ -205,7 +205,7 @@ def test_a_killed_replica_may_cost_the_outcomes_that_it_kept_for_callers_who_wer
 CUT = Injected(kind="partition", target="", node="node2", began=1.2, ended=14.0, calls=1)
 
 
-def cut_off(**more: Any) -> Written:
+def cut_off(**more) -> Written:
     """Return a ledger with a call that started on node 2 and was given up."""
     written = Written().right(200).made()
     written.ledger.started.append(Started(key="a", run="r1", at=1.1, node="node2"))

@@ -17,7 +17,7 @@ EARLIER = [*TINI, "python3", "-m", "funker_runtime"]
 OWN = [*TINI, "python3", "app.py"]
 
 
-def _image(entrypoint: list[str], **config: Any) -> dict[str, Any]:
+def _image(entrypoint: list[str], **config) -> dict[str, Any]:
     labels = {"funker.runtime": "0123"}
     return {
         "Id": "sha256:ab",

@@ -63,7 +63,7 @@ def test_the_image_tells_which_options_may_be_missing(
     assert [*startup_options(config, port)] == expected
 
 
-def planned(script: str = "", image: str = "sha256:1", **config: Any) -> Any:
+def planned(script: str = "", image: str = "sha256:1", **config):
     runtime = plan_runtime(base_id="sha256:aa", platform="linux/amd64", runtime={"a.py": b""})
     directory = plan_directory(runtime, {"a.py": script.encode()})
     theirs = {"Id": image, "Config": {**CONFIG, **config}}

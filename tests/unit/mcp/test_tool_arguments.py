@@ -1,6 +1,6 @@
 """A tool call is held to the names in the tool's schema."""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import jsonschema_rs
 import pytest
@@ -44,7 +44,7 @@ def nested(
     pets: list[Cat] | list[Dog] | None = None,
     open: Open | None = None,
     either: Filter | dict[str, int] | None = None,
-    anything: Any = None,
+    anything=None,
 ): ...
 
 

@@ -49,7 +49,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Pr
         (tmp_path / "functions" / name).mkdir(parents=True)
         (tmp_path / "functions" / name / "handler.py").write_text("def handle(): ...\n")
 
-    def read(text: str, *, encoding: str = "utf-8", **options: Any) -> Project:
+    def read(text: str, *, encoding: str = "utf-8", **options) -> Project:
         Path("funker.yaml").write_text(textwrap.dedent(text), encoding)
         file = find(Path())
         assert file is not None

@@ -40,7 +40,7 @@ INVALID = [vector for vector in VECTORS if "error" in vector]
 ID = "0123456789abcdef0123456789abcdef"
 
 
-def named(vectors: list[dict[str, Any]]) -> Any:
+def named(vectors: list[dict[str, Any]]):
     return pytest.mark.parametrize("vector", vectors, ids=[vector["name"] for vector in vectors])
 
 
@@ -188,7 +188,7 @@ def decoded_or_refused(frames: list[bytes]) -> None:
 
 
 @given(MESSAGES, st.data())
-def test_truncated_frames_are_refused_or_still_a_message(message: Message, data: Any) -> None:
+def test_truncated_frames_are_refused_or_still_a_message(message: Message, data) -> None:
     frames = encode(message)
     at = data.draw(st.integers(0, len(frames) - 1))
     end = data.draw(st.integers(0, len(frames[at])))
@@ -206,7 +206,7 @@ def test_a_header_cut_short_anywhere_is_refused(message: Message) -> None:
 
 
 @given(MESSAGES, st.data())
-def test_flipped_bits_are_refused_or_still_a_message(message: Message, data: Any) -> None:
+def test_flipped_bits_are_refused_or_still_a_message(message: Message, data) -> None:
     frames = [bytearray(frame) for frame in encode(message)]
     for _ in range(data.draw(st.integers(1, 4))):
         target = data.draw(st.sampled_from([frame for frame in frames if frame]))
@@ -217,7 +217,7 @@ def test_flipped_bits_are_refused_or_still_a_message(message: Message, data: Any
 
 @given(MESSAGES, MESSAGES, st.randoms(use_true_random=False))
 def test_dropped_doubled_and_mixed_up_frames_are_refused_or_still_a_message(
-    one: Message, other: Message, random: Any
+    one: Message, other: Message, random
 ) -> None:
     frames = encode(one) + encode(other)
     random.shuffle(frames)
@@ -237,9 +237,7 @@ JSON_VALUES = st.recursive(
 
 
 @given(st.sampled_from([kind for kind in KINDS.values() if kind._validators]), st.data())
-def test_headers_with_values_of_any_sort_are_refused_or_a_message(
-    cls: type[Message], data: Any
-) -> None:
+def test_headers_with_values_of_any_sort_are_refused_or_a_message(cls: type[Message], data) -> None:
     names = data.draw(st.lists(st.sampled_from(list(cls._validators)), unique=True))
     header = {name: data.draw(JSON_VALUES) for name in names}
     decoded_or_refused([cls.kind.encode(), json.dumps(header).encode()])

@@ -25,7 +25,7 @@ from tests.deployed import deployed
 STEP = 0.5
 
 
-def add(running: int = 3, wanted: int = 3, **fields: Any) -> DeployedFunction:
+def add(running: int = 3, wanted: int = 3, **fields) -> DeployedFunction:
     return deployed(wanted=wanted, running=running, **fields)
 
 

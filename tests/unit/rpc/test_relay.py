@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -37,7 +35,7 @@ def test_messages_survive_byte_by_byte(messages: list[list[bytes]]) -> None:
 
 
 @given(MESSAGES, st.data())
-def test_messages_survive_in_any_portions(messages: list[list[bytes]], data: Any) -> None:
+def test_messages_survive_in_any_portions(messages: list[list[bytes]], data) -> None:
     stream = b"".join(map(pack, messages))
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=20)))
     unpacker = Unpacker()
@@ -49,7 +47,7 @@ def test_messages_survive_in_any_portions(messages: list[list[bytes]], data: Any
 
 
 @given(MESSAGES.filter(bool), st.data())
-def test_an_incomplete_message_waits_for_the_rest(messages: list[list[bytes]], data: Any) -> None:
+def test_an_incomplete_message_waits_for_the_rest(messages: list[list[bytes]], data) -> None:
     stream = b"".join(map(pack, messages))
     end = data.draw(st.integers(0, len(stream) - 1))
     unpacker = Unpacker()

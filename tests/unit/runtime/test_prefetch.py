@@ -69,7 +69,7 @@ def finish(life: Life) -> list[Action]:
         ({"isolation": "container", "slots": 1}, 0),
     ],
 )
-def test_only_a_shared_process_with_one_slot_prefetches(settings: Any, prefetch: int) -> None:
+def test_only_a_shared_process_with_one_slot_prefetches(settings, prefetch: int) -> None:
     assert connected(**settings)[1].prefetch == prefetch
 
 

@@ -173,7 +173,7 @@ def test_no_environment_gives_anything_but_settings_or_a_setting_error(
 # Identity
 
 
-def test_the_environment_names_the_replica_before_the_dns(dns_knows: Any) -> None:
+def test_the_environment_names_the_replica_before_the_dns(dns_knows) -> None:
     dns_knows("other.1.xyz.net")
     me = identity({"FUNKER_FUNCTION": "add", "FUNKER_REPLICA": "add.1"}, "default")
     assert (me.function, me.names, me.replica) == ("add", ("add",), "add.1")
@@ -190,7 +190,7 @@ def test_the_environment_names_the_replica_before_the_dns(dns_knows: Any) -> Non
     ],
 )
 def test_without_a_configured_name_the_dns_names_the_replica(
-    known: str, function: str, replica: str | None, dns_knows: Any
+    known: str, function: str, replica: str | None, dns_knows
 ) -> None:
     dns_knows(known)
     me = identity({}, "default")
@@ -211,13 +211,13 @@ def test_without_a_configured_name_the_dns_names_the_replica(
     ],
 )
 def test_callers_may_use_its_name_its_short_names_and_its_aliases(
-    function: str, aliases: str, names: tuple[str, ...], dns_knows: Any
+    function: str, aliases: str, names: tuple[str, ...], dns_knows
 ) -> None:
     me = identity({"FUNKER_FUNCTION": function, "FUNKER_ALIASES": aliases}, "default")
     assert me.names == names
 
 
-def test_every_life_has_a_session_of_its_own(dns_knows: Any) -> None:
+def test_every_life_has_a_session_of_its_own(dns_knows) -> None:
     sessions = {identity({"FUNKER_FUNCTION": "add"}, "").session for _ in range(100)}
     assert len(sessions) == 100
     assert all(len(session) == 32 and int(session, 16) >= 0 for session in sessions)

@@ -72,7 +72,7 @@ class Life:
         return [action for action in actions if not isinstance(action, Ping)]
 
 
-def a_call(id: str = ID, **fields: Any) -> Call:
+def a_call(id: str = ID, **fields) -> Call:
     return Call(**{"id": id, "function": "funker.test", "session": SESSION, "body": b"{}"} | fields)
 
 

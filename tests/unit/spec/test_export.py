@@ -10,7 +10,7 @@ from funker.spec import FunctionConfig, ScalePolicy
 from funker.spec.export import Difference, differences, export_settings, with_implied_defaults
 
 
-def config(**fields: Any) -> FunctionConfig:
+def config(**fields) -> FunctionConfig:
     return FunctionConfig(**with_implied_defaults({"source": "./add", **fields}))
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,7 +13,7 @@ ID = "sha256:" + "a" * 64
 CORE = 1_000_000_000
 
 
-def spec(**fields: Any) -> FunctionSpec:
+def spec(**fields) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", "image": ID, **fields})
 
 

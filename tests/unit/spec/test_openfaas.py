@@ -16,7 +16,7 @@ FILES = {
 }
 
 
-def read(**fields: Any) -> Any:
+def read(**fields):
     """Return the function of a stack file with these fields, and the fields that are left out."""
     stack = read_stack({"functions": {"greet": {"image": "me/greet", **fields}}}, FILES.__getitem__)
     (function,) = stack.functions

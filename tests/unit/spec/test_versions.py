@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 import pytest
 
@@ -23,7 +22,7 @@ from funker.spec.versions import (
 )
 
 
-def spec(number: int, **fields: Any) -> FunctionSpec:
+def spec(number: int, **fields) -> FunctionSpec:
     image = {"image": f"sha256:{number}", "image_name": f"funker/add:{number:012x}"}
     return FunctionSpec(**{"name": "add", **image, **fields})
 
@@ -51,7 +50,7 @@ def history(*steps: int | str) -> list[Version]:
         ((1, 2, 2), 1),
     ],
 )
-def test_the_default_is_the_last_good_version(steps: Any, then: int) -> None:
+def test_the_default_is_the_last_good_version(steps, then: int) -> None:
     assert rollback_target("add", history(*steps)).number == then
 
 
@@ -66,7 +65,7 @@ def test_any_number_of_bad_releases_can_be_taken_back() -> None:
 
 
 @pytest.mark.parametrize("steps", [(), (1,), (1, 1), (1, 2, "back")])
-def test_without_a_good_version_there_is_an_error(steps: Any) -> None:
+def test_without_a_good_version_there_is_an_error(steps) -> None:
     with pytest.raises(NoVersion, match="no version to roll back to"):
         rollback_target("add", history(*steps))
 

@@ -13,7 +13,7 @@ from funker.telemetry.latency_regression import CallTotals, Latency, compare_lat
 ERROR = "ConnectionError: warehouse 'berlin' is closed"
 
 
-def state(**fields: Any) -> FunctionStatus:
+def state(**fields) -> FunctionStatus:
     return FunctionStatus.from_json({"wanted": 1, "running": 1, "replicas": [], **fields})
 
 
@@ -21,7 +21,7 @@ def recent(errors: int, calls: int, error: str = "KeyError: 'x'", good: int = 0)
     return {"recent": {"errors": errors, "calls": calls, "error": error, "good": good}}
 
 
-def said(status: FunctionStatus, **about: Any) -> tuple[str, str]:
+def said(status: FunctionStatus, **about) -> tuple[str, str]:
     found = diagnose_functions({"shop": status}, **about)["shop"]
     return ("; ".join(each.says for each in found), found[0].level if found else "")
 

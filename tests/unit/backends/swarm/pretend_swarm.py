@@ -75,7 +75,7 @@ class PretendSwarm:
             "Spec": dict(spec),
         }
 
-    def answer(self, method: str, path: str, filters: Mapping[str, Any], body: Any) -> Any:
+    def answer(self, method: str, path: str, filters: Mapping[str, Any], body):
         """Return JSON, bytes, or the status of an error. None: there is no such thing."""
         match method, path.strip("/").split("/"):
             case "GET", ["version"]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-from typing import Any
 
 import pytest
 
@@ -52,7 +51,7 @@ class Calling:
     passes.
     """
 
-    def __init__(self, name: str = "add", *, fixed: bool = False, **fields: Any) -> None:
+    def __init__(self, name: str = "add", *, fixed: bool = False, **fields) -> None:
         self.now = 1000.0
         self.call = Call(
             **{"id": ID, "function": name, "deadline_ms": 120_000, "body": b"{}"} | fields
@@ -67,7 +66,7 @@ class Calling:
     def sees(self, event: Event) -> list[Action]:
         return self.machine.on(event, self.now)
 
-    def hears(self, message: Any, *, at: str = A) -> list[Action]:
+    def hears(self, message, *, at: str = A) -> list[Action]:
         return self.sees(ReceivedFrom(at, message))
 
     def resolves(self, *addresses: str) -> list[Action]:
@@ -105,9 +104,7 @@ class Calling:
         )
 
 
-def a_pong(
-    state: str = "idle", *, at: str = A, function: str = "add", names: Any = ("add",)
-) -> Pong:
+def a_pong(state: str = "idle", *, at: str = A, function: str = "add", names=("add",)) -> Pong:
     reason = {"message": "ImportError: no", "traceback": "Traceback"} if state == "failed" else {}
     return Pong(
         number=1,
@@ -120,7 +117,7 @@ def a_pong(
     )
 
 
-def seeking(*states: str, **fields: Any) -> Calling:
+def seeking(*states: str, **fields) -> Calling:
     """Return a call with connections to A, B, …, which answered with these states."""
     calling = Calling(**fields)
     addresses = list(SESSIONS)[: len(states)]
@@ -133,21 +130,21 @@ def seeking(*states: str, **fields: Any) -> Calling:
     return calling
 
 
-def sent(*others: str, **fields: Any) -> Calling:
+def sent(*others: str, **fields) -> Calling:
     """Return a call that A has, while other replicas answered with these states."""
     calling = seeking("idle", *others, **fields)
     assert calling.state is DirectCallState.SENT
     return calling
 
 
-def running(*others: str, **fields: Any) -> Calling:
+def running(*others: str, **fields) -> Calling:
     calling = sent(*others, **fields)
     calling.hears(Accept(id=ID))
     assert calling.state is DirectCallState.RUNNING
     return calling
 
 
-def asking(*, accepted: bool, **fields: Any) -> Calling:
+def asking(*, accepted: bool, **fields) -> Calling:
     """A's connection breaks, and another one opens."""
     calling = running(**fields) if accepted else sent(**fields)
     assert calling.sees(DisconnectedFrom(A)) == [DisconnectFrom(A), ConnectTo(A)]
@@ -610,7 +607,7 @@ def test_a_replica_that_no_longer_serves_the_name_is_skipped() -> None:
         Error(id=ID, code="init_failed", message="said by a handler's own call"),
     ],
 )
-def test_the_outcome_is_acknowledged_and_ends_the_call(message: Any) -> None:
+def test_the_outcome_is_acknowledged_and_ends_the_call(message) -> None:
     calling = running()
     assert calling.hears(message) == [SendTo(A, Ack(id=ID)), EndWith(message)]
     assert calling.state is DirectCallState.DONE

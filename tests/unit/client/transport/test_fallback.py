@@ -24,11 +24,11 @@ class Way:
         self.outcome = outcome
         self.calls: list[tuple[Call, threading.Event | None]] = []
 
-    def run(self, call: Call, *, cancel: threading.Event | None = None) -> Any:
+    def run(self, call: Call, *, cancel: threading.Event | None = None):
         self.calls.append((call, cancel))
         return self.outcome
 
-    def begin(self, call: Call, *, cancel: threading.Event | None = None, **_: object) -> Any:
+    def begin(self, call: Call, *, cancel: threading.Event | None = None, **_: object):
         return self.run(call, cancel=cancel)
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from funker.client.transport.router_session import (
@@ -88,7 +86,7 @@ class Caller:
     def connects(self) -> list[Action]:
         return self.sees(Connected())
 
-    def submits(self, id: str = ID, **fields: Any) -> list[Action]:
+    def submits(self, id: str = ID, **fields) -> list[Action]:
         return self.sees(Submitted(a_call(id, **fields)))
 
     def pong(self, epoch: str = "one", *, known: bool = True, number: int = 0) -> list[Action]:
@@ -121,7 +119,7 @@ class Caller:
         return actions
 
 
-def a_call(id: str = ID, **fields: Any) -> Call:
+def a_call(id: str = ID, **fields) -> Call:
     patience = round(DEADLINE_S_ * 1000)
     return Call(**{"id": id, "function": "add", "deadline_ms": patience, "body": b"{}"} | fields)
 
@@ -150,7 +148,7 @@ def failure(actions: list[Action], id: str = ID) -> tuple[str, bool]:
     return finish.outcome.code, finish.outcome.retry_safe
 
 
-def running(**fields: Any) -> Caller:
+def running(**fields) -> Caller:
     caller = Caller()
     caller.submits(**fields)
     caller.hears(Accept(id=ID, replica="add.1"))
@@ -245,7 +243,7 @@ def test_a_repeated_outcome_is_acknowledged_again() -> None:
     assert caller.hears(Result(id=ID)) == [SendToRouter(Ack(id=ID))]
 
 
-def with_three_calls(**pong: Any) -> Caller:
+def with_three_calls(**pong) -> Caller:
     """Return a caller whose first call has just ended."""
     caller = Caller(attached=False)
     caller.connects()

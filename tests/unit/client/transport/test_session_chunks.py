@@ -40,7 +40,7 @@ class Reader(Caller):
         return self.hears(pong)
 
 
-def begun(**fields: Any) -> Reader:
+def begun(**fields) -> Reader:
     """Return a caller with five bytes of an answer."""
     caller = Reader()
     caller.submits(stream=100, **fields)
@@ -48,7 +48,7 @@ def begun(**fields: Any) -> Reader:
     return caller
 
 
-def part(at: int, body: bytes, **fields: Any) -> Part:
+def part(at: int, body: bytes, **fields) -> Part:
     return Part(id=ID, at=at, body=body, **fields)
 
 
@@ -175,7 +175,7 @@ def test_a_large_body_needs_a_router_with_streams() -> None:
 
 
 @pytest.mark.parametrize("message", [part(0, b"x"), More(id=ID, room=9)])
-def test_parts_of_an_ended_call_are_answered_with_cancel(message: Any) -> None:
+def test_parts_of_an_ended_call_are_answered_with_cancel(message) -> None:
     """Their sender has missed the first CANCEL."""
     assert Reader().sees(MessageReceived(message)) == [SendToRouter(Cancel(id=ID))]
     caller = Reader()

@@ -45,7 +45,7 @@ def made(kind: type[StreamReader]) -> tuple[StreamReader, list[int | None]]:
 
 
 @BOTH
-def test_parts_arrive_in_order_before_the_result(kind: Any, read: Any) -> None:
+def test_parts_arrive_in_order_before_the_result(kind, read) -> None:
     reader, told = made(kind)
     result = Result(id=ID, end=6)
     for came in (FIRST, Part(id=ID, at=3, body=b"two"), result):
@@ -56,7 +56,7 @@ def test_parts_arrive_in_order_before_the_result(kind: Any, read: Any) -> None:
 
 
 @BOTH
-def test_an_error_follows_the_parts_before_it(kind: Any, read: Any) -> None:
+def test_an_error_follows_the_parts_before_it(kind, read) -> None:
     reader, told = made(kind)
     reader.put(FIRST)
     reader.put(FAILED)

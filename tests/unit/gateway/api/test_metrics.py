@@ -46,7 +46,7 @@ JOBS: Any = {
 
 
 def samples(
-    *, status: RouterStatus = STATUS, jobs: Any = JOBS, openfaas: bool = False
+    *, status: RouterStatus = STATUS, jobs=JOBS, openfaas: bool = False
 ) -> dict[tuple[str, ...], float]:
     """The value of each sample by name and sorted labels."""
     registry = CollectorRegistry()

@@ -51,11 +51,11 @@ def test_head_has_the_content_length_of_get(
     assert dict(response.headers).get(b"content-length") == length
 
 
-def failed(code: str, **fields: Any) -> Error:
+def failed(code: str, **fields) -> Error:
     return Error(id=ID, code=code, message="no", **fields)
 
 
-def a_result(body: bytes = b"3", **fields: Any) -> Result:
+def a_result(body: bytes = b"3", **fields) -> Result:
     return Result(id=ID, body=body, **fields)
 
 

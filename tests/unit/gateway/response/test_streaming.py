@@ -21,10 +21,10 @@ FIRST = Part(id="1d" * 16, content_type=TEXT, body=framed(b"one"))
 def test_a_gateway_that_shuts_down_reports_an_error() -> None:
     sent: list[bytes] = []
 
-    async def send(*data: Any) -> None:
+    async def send(*data) -> None:
         sent.extend(data)
 
-    async def ended() -> Any:
+    async def ended():
         conversation: Any = SimpleNamespace(begin=send, write=send, end=send, is_finished=False)
         head = Head("GET", headers=[(b"accept", b"text/event-stream")])
         reader = AsyncStreamReader(FIRST, lambda _: None)

@@ -66,7 +66,7 @@ def source_of(files: list[SourceFile]) -> Source:
 
 
 @given(entry_lists, st.randoms())
-def test_the_order_in_which_files_are_found_does_not_matter(files: Any, random: Any) -> None:
+def test_the_order_in_which_files_are_found_does_not_matter(files, random) -> None:
     shuffled = random.sample(files, len(files))
 
     assert plan_function(source_of(files), runtime()) == plan_function(
@@ -75,7 +75,7 @@ def test_the_order_in_which_files_are_found_does_not_matter(files: Any, random: 
 
 
 @given(entry_lists, entry_lists)
-def test_different_files_are_different_images(one: Any, other: Any) -> None:
+def test_different_files_are_different_images(one, other) -> None:
     same = {file.path: file for file in one} == {file.path: file for file in other}
 
     tags = [plan_function(source_of(files), runtime()).tag for files in (one, other)]

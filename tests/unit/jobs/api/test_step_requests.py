@@ -7,7 +7,6 @@ import json
 import time
 from collections.abc import Iterator
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -52,10 +51,10 @@ class Order:
     def job(self) -> Job:
         return self.store.get(self.id)
 
-    def end_call(self, state: State, **fields: Any) -> None:
+    def end_call(self, state: State, **fields) -> None:
         assert self.store.end(self.job, Transition(state, **fields), time.time())
 
-    async def ask(self, request: type, caller: str = "order", **fields: Any) -> Any:
+    async def ask(self, request: type, caller: str = "order", **fields):
         """Send a request as a replica that runs the first call does."""
         call = Call(id="1d" * 16, function=JOBS, caller=caller, parent=self.first_call)
         return await request(**{"id": self.id} | fields).handle(self._jobs, call)

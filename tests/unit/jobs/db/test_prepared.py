@@ -48,12 +48,12 @@ _c = samples.c
 Execute = Callable[[sa.Connection, Any, Any], list[Any]]
 
 
-def ordinary(connection: sa.Connection, statement: Any, values: Any) -> list[Any]:
+def ordinary(connection: sa.Connection, statement, values) -> list[Any]:
     result = connection.execute(statement, values)
     return [*result] if result.returns_rows else []
 
 
-def prepared(connection: sa.Connection, statement: Any, values: Any) -> list[Any]:
+def prepared(connection: sa.Connection, statement, values) -> list[Any]:
     if isinstance(values, list):
         Prepared(statement).execute_many(connection, values)
         return []

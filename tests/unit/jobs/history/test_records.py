@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Any
 
 import pytest
 import sqlalchemy as sa
@@ -22,11 +21,11 @@ def history(store: Store) -> CallHistoryStore:
     return CallHistoryStore(store)
 
 
-def a_record(id: str, at: float = NOW, **fields: Any) -> CallRecord:
+def a_record(id: str, at: float = NOW, **fields) -> CallRecord:
     return CallRecord(**{"id": id * 16, "function": "add", "outcome": "ok", "at": at, **fields})
 
 
-def found(history: CallHistoryStore, **wanted: Any) -> list[str]:
+def found(history: CallHistoryStore, **wanted) -> list[str]:
     return [record.id[:2] for record in history.find(HistoryQuery(**wanted))]
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -203,7 +202,7 @@ def test_sqlite_uses_the_right_index_for_each_query(
     store, plans = Store(str(tmp_path / "jobs.db")), list[str]()
 
     # Prepared and ordinary statements both reach the driver through this method.
-    def explain_and_execute(cursor: Any, statement: str, values: Any, *_: Any) -> None:
+    def explain_and_execute(cursor, statement: str, values, *_) -> None:
         if not statement.startswith("BEGIN"):
             plan = cursor.connection.execute(f"EXPLAIN QUERY PLAN {statement}", values)
             plans.extend(row[3] for row in plan)

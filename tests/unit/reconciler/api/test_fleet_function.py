@@ -137,18 +137,18 @@ class Backend:
 class Fleet:
     """The service with this backend. `ask` makes a call."""
 
-    def __init__(self, **options: Any) -> None:
+    def __init__(self, **options) -> None:
         self.backend = Backend()
         self.service = FleetFunction(
             FleetContext(self.backend, **{"remote_deploy": True, **options})
         )
 
-    def ask(self, do: str, function: str = fleet_function.FLEET, **fields: Any) -> Any:
+    def ask(self, do: str, function: str = fleet_function.FLEET, **fields):
         body = json.dumps({"do": do, **fields}).encode()
         call = Call(id="1d" * 16, function=function, body=body, caller="ci")
         return asyncio.run(self.service(call))  # type: ignore[arg-type]
 
-    def deploy(self, **config: Any) -> Any:
+    def deploy(self, **config):
         return self.ask("deploy", config={"name": "sub", "image": "sub:1", **config})
 
     def until_deployed(self) -> None:

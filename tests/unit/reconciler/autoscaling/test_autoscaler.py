@@ -35,7 +35,7 @@ STEP = 0.5
 POLICY = ScalePolicy(min=2, max=30)
 
 
-def add(wanted: int = 2, **fields: Any) -> DeployedFunction:
+def add(wanted: int = 2, **fields) -> DeployedFunction:
     return deployed(**{"wanted": wanted, "running": wanted, "scale": POLICY, "cores": 2, **fields})
 
 
@@ -51,7 +51,7 @@ class Swarm:
         self.tried: list[float] = []
         self.scaled: list[tuple[str, int]] = []
 
-    def put(self, name: str = "add", **changed: Any) -> None:
+    def put(self, name: str = "add", **changed) -> None:
         self.functions[name] = deployed(self.functions[name], **changed)
 
     def passes(self, seconds: float = STEP, *, blind: bool = False, epoch: str = "1") -> list[str]:
@@ -67,16 +67,16 @@ class Swarm:
             said += self._obey(self.plan.on_status(status, self.now))
         return said
 
-    def demands(self, name: str = "add", **figures: Any) -> list[str]:
+    def demands(self, name: str = "add", **figures) -> list[str]:
         return self._obey(self.plan.on_demand({name: figures}, self.now))
 
     def wanted(self, name: str = "add") -> int:
         return self.functions[name].wanted
 
-    def told(self, name: str = "add") -> Any:
+    def told(self, name: str = "add"):
         return self.snapshot(name)["scaling"]
 
-    def snapshot(self, name: str = "add") -> Any:
+    def snapshot(self, name: str = "add"):
         told = json.loads(self.plan.snapshot(self.now, 1700000000.0))["functions"][name]
         assert told["wanted"] == self.wanted(name)
         return told

@@ -37,7 +37,7 @@ class Watched:
         self.history = ScaleHistory(since=self.now)
         self.wanted = wanted
 
-    def sees(self, seconds: float = 0.5, **figures: Any) -> ScaleDecision:
+    def sees(self, seconds: float = 0.5, **figures) -> ScaleDecision:
         for _ in range(round(seconds / 0.5)):
             self.now += 0.5
             ready = figures.get("ready", self.wanted)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from funker.protocol.call_record import CallRecord
 from funker.protocol.messages import (
@@ -104,10 +103,10 @@ class Desk:
         said = self.hears(caller, Ping(number=2, echo=pong.stamp))
         return [(peer, message) for peer, message in said if not isinstance(message, Pong)]
 
-    def joins(self, replica: bytes = ONE, **fields: Any) -> list[tuple[bytes, Message]]:
+    def joins(self, replica: bytes = ONE, **fields) -> list[tuple[bytes, Message]]:
         return self.hears(replica, a_ready(replica, **fields))
 
-    def called(self, caller: bytes = ANN, id: str = ID, **fields: Any) -> Any:
+    def called(self, caller: bytes = ANN, id: str = ID, **fields):
         return self.hears(caller, a_call(id, **fields))
 
     def state(self, function: str = "add") -> FunctionStatus:
@@ -139,12 +138,12 @@ class Desk:
         return said
 
 
-def a_call(id: str = ID, **fields: Any) -> Call:
+def a_call(id: str = ID, **fields) -> Call:
     patience = round(DEADLINE_S * 1000)
     return Call(**{"id": id, "function": "add", "deadline_ms": patience, "body": b"{}"} | fields)
 
 
-def a_ready(replica: bytes = ONE, **fields: Any) -> Ready:
+def a_ready(replica: bytes = ONE, **fields) -> Ready:
     name = f"add.{replica.decode()}"
     return Ready(**{"function": "add", "replica": name, "session": SESSIONS[replica]} | fields)
 
@@ -188,7 +187,7 @@ def error(said: list[tuple[bytes, Message]]) -> Error:
 # States to start from
 
 
-def queued(**fields: Any) -> Desk:
+def queued(**fields) -> Desk:
     desk = Desk()
     desk.attach()
     assert desk.called(**fields) == []
@@ -196,7 +195,7 @@ def queued(**fields: Any) -> Desk:
     return desk
 
 
-def sent(*others: bytes, **fields: Any) -> Desk:
+def sent(*others: bytes, **fields) -> Desk:
     desk = queued(**fields)
     assert handed(desk.joins()) == [(ONE, ID)]
     assert desk.phase() == "sent"
@@ -205,7 +204,7 @@ def sent(*others: bytes, **fields: Any) -> Desk:
     return desk
 
 
-def running(*others: bytes, **fields: Any) -> Desk:
+def running(*others: bytes, **fields) -> Desk:
     desk = sent(*others, **fields)
     accept = Accept(id=ID, replica="add.one")
     assert desk.hears(ONE, accept) == [(ANN, accept)]
@@ -214,7 +213,7 @@ def running(*others: bytes, **fields: Any) -> Desk:
     return desk
 
 
-def answered(outcome: Result | Error | None = None, **fields: Any) -> Desk:
+def answered(outcome: Result | Error | None = None, **fields) -> Desk:
     desk = running(**fields)
     outcome = outcome or Result(id=ID, replica="add.one", body=b"3")
     assert desk.hears(ONE, outcome) == [(ANN, outcome)]
@@ -229,7 +228,7 @@ def done() -> Desk:
     return desk
 
 
-def recovering(**fields: Any) -> Desk:
+def recovering(**fields) -> Desk:
     """A new router with a resent call from an earlier router without notes."""
     desk = Desk(old=False)
     desk.given[ID] = None

@@ -64,7 +64,7 @@ Sent = list[tuple[bytes, Message]]
 class LeasingDesk(Desk):
     """A router with keys, and a replica whose calls have taken `service_s` seconds."""
 
-    def __init__(self, service_s: float | None = 0.001, **ready: Any) -> None:
+    def __init__(self, service_s: float | None = 0.001, **ready) -> None:
         super().__init__(limits=Limits(body=MAX_BODY))
         self.dispatch.access.is_open = False
         self.sees(CATALOGUE)
@@ -73,7 +73,7 @@ class LeasingDesk(Desk):
         if service_s is not None:
             self.dispatch._replicas.pool("add").demand.served(service_s, {}, self.now)
 
-    def request(self, peer: bytes = GATEWAY, **fields: Any) -> Sent:
+    def request(self, peer: bytes = GATEWAY, **fields) -> Sent:
         query = Query(number=7, what=LEASE_QUERY, id=LEASE_ID, function="add", endpoint="there")
         query = query.replace(credential=CLIENT_KEY.token, access_tag="tag")
         return self.hears(peer, query.replace(**fields))

@@ -52,13 +52,13 @@ CRASHED = Error(id=ID, code="function_crashed", message="exit status 3", replica
 UNLOADED = Error(id=ID, code="init_failed", message="ImportError: no", retry_safe=True)
 
 
-def policy(**rules: Any) -> Catalogue:
+def policy(**rules) -> Catalogue:
     return Catalogue(
         {"add": ()}, desired_replicas={"add": 3}, policies={"add": CallPolicy(**rules)}
     )
 
 
-def sent(*others: bytes, call: dict[str, Any] | None = None, **rules: Any) -> Desk:
+def sent(*others: bytes, call: dict[str, Any] | None = None, **rules) -> Desk:
     """A call of a function with these rules is in the first replica; the others are free."""
     desk = Desk()
     desk.sees(policy(**rules))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -49,7 +47,7 @@ def test_the_fast_codec_reads_the_same_id_as_the_codec(message: Accept | Result 
 
 
 @given(ACCEPTS | RESULTS | ACKS, st.data())
-def test_the_fast_codec_accepts_only_valid_messages(message: Message, data: Any) -> None:
+def test_the_fast_codec_accepts_only_valid_messages(message: Message, data) -> None:
     frames = [bytearray(frame) for frame in encode(message)]
     for _ in range(data.draw(st.integers(1, 3))):
         at = data.draw(st.integers(0, len(frames[1]) - 1))

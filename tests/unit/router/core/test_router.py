@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import pytest
 
@@ -390,7 +389,7 @@ def test_the_log_has_an_outcome_with_its_times() -> None:
 
 
 @pytest.mark.parametrize("start", [sent, running])
-def test_the_log_has_the_run_time_of_a_call_with_a_lost_replica(start: Any) -> None:
+def test_the_log_has_the_run_time_of_a_call_with_a_lost_replica(start) -> None:
     desk = start(TWO)
     assert errors(desk.lives(LOST_AFTER_S + 2 * SWEEP_INTERVAL_S, ANN, pings=[TWO])) != []
     assert (desk.record.outcome, desk.record.queue_ms) == ("replica_lost", 0)
@@ -1014,7 +1013,7 @@ def test_a_resent_call_that_waits_keeps_waiting_in_its_place() -> None:
 
 
 @pytest.mark.parametrize("start", [sent, running])
-def test_a_resent_call_that_is_with_a_replica_is_asked_for(start: Any) -> None:
+def test_a_resent_call_that_is_with_a_replica_is_asked_for(start) -> None:
     assert asked(start().called(resend=True)) == [(ONE, ID)]
 
 

@@ -135,7 +135,7 @@ def answer(function: Callable[..., Any], method: str, kind: str | None, body: by
     ],
 )
 def test_a_handler_gets_only_the_arguments_of_a_request_with_a_parameter(
-    method: str, kind: str | None, body: bytes, function: Callable[..., Any], given: Any
+    method: str, kind: str | None, body: bytes, function: Callable[..., Any], given
 ) -> None:
     assert answer(function, method, kind, body) == given
 

@@ -66,7 +66,7 @@ def two(x: Any, y: Any) -> Any:
     ],
 )
 def test_a_form_is_names_and_values_in_utf_8_and_any_other_text_is_one_argument(
-    body: bytes, arguments: Any
+    body: bytes, arguments
 ) -> None:
     assert given(anything, body) == arguments
 

@@ -90,7 +90,7 @@ def test_parts_are_all_of_one_kind() -> None:
 
 
 @pytest.mark.parametrize("part", ["x" * 100, b"x" * 100, "x" * 96 + "\n", ["x" * 95], 1])
-def test_an_endless_answer_stops_above_the_limit(part: Any) -> None:
+def test_an_endless_answer_stops_above_the_limit(part) -> None:
     """With exactly the allowed size, the caller would take the beginning for the whole answer."""
     made = []
 

@@ -285,7 +285,7 @@ JSON_VALUES = st.recursive(
 
 
 @given(JSON_VALUES)
-def test_any_json_value_goes_in_and_comes_out_the_same(value: Any) -> None:
+def test_any_json_value_goes_in_and_comes_out_the_same(value) -> None:
     def echo(*args: Any, **kwargs: Any) -> Any:
         return [args[0] if args else kwargs]
 

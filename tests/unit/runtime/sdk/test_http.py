@@ -120,7 +120,7 @@ def wrapped(*args: Any, **kwargs: Any) -> Any:
     ],
 )
 def test_besides_the_request_a_handler_gets_the_arguments_with_a_parameter(
-    function: Callable[..., Any], of_names: Any, of_a_value: Any
+    function: Callable[..., Any], of_names, of_a_value
 ) -> None:
     assert answer(function, PLAIN, b'{"x":1,"y":2}') == of_names
     assert answer(function, PLAIN, b"3") == of_a_value
@@ -238,7 +238,7 @@ def test_a_response_refuses_values_that_http_can_t_send(options: dict[str, Any],
         (None, "status must be a number"),
     ],
 )
-def test_an_invalid_status_or_header_is_an_error(head: Any, why: str) -> None:
+def test_an_invalid_status_or_header_is_an_error(head, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         check({"content_type": JSON, "http": head})
 

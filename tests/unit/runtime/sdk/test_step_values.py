@@ -160,7 +160,7 @@ def stored(kind: str, name: str, **parts: Any) -> bytes:
 @pytest.mark.parametrize(
     "value", [None, {"$type": "date"}, (1, 2.5), {1: "a"}, b"\xff", bytearray(b"a"), Size.SMALL]
 )
-def test_json_values_and_bytes_keep_their_released_encoding(value: Any) -> None:
+def test_json_values_and_bytes_keep_their_released_encoding(value) -> None:
     assert encode(value) == encode_value(value)
     assert decode(*encode(value)) == decode_value(*encode_value(value))
 
@@ -198,7 +198,7 @@ TYPED_VALUES = [
 
 
 @pytest.mark.parametrize("value", TYPED_VALUES, ids=lambda value: type(value).__name__)
-def test_a_typed_value_is_restored_exactly(value: Any) -> None:
+def test_a_typed_value_is_restored_exactly(value) -> None:
     content_type, body = encode(value)
     restored = decode(content_type, body)
     assert content_type == STEP_VALUE
@@ -244,7 +244,7 @@ def test_the_format_is_stable() -> None:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_a_refusal_names_the_part_at_fault(value: Any, message: str) -> None:
+def test_a_refusal_names_the_part_at_fault(value, message: str) -> None:
     with pytest.raises(ValueCodecError) as raised:
         encode(value)
     assert message in raised.value.message
@@ -263,7 +263,7 @@ def test_a_refusal_names_the_part_at_fault(value: Any, message: str) -> None:
         (stored("model", "Days", fields={"root": []}, fields_set=["root"]), Days([])),
     ],
 )
-def test_new_fields_get_defaults_and_removed_ones_are_dropped(body: bytes, expected: Any) -> None:
+def test_new_fields_get_defaults_and_removed_ones_are_dropped(body: bytes, expected) -> None:
     assert decode(STEP_VALUE, body) == expected
 
 

@@ -19,7 +19,7 @@ ANYWHERE = "node.platform.os==linux"
 
 
 def a_part(
-    name: str, port: int = 0, image: str = "reg/funker@sha256:1", at: Any = (ANYWHERE,), **env: str
+    name: str, port: int = 0, image: str = "reg/funker@sha256:1", at=(ANYWHERE,), **env: str
 ) -> dict[str, Any]:
     container = {
         "Image": image,

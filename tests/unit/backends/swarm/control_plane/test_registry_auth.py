@@ -7,7 +7,6 @@ import json
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import docker.auth
 import docker.errors
@@ -30,7 +29,7 @@ class EngineWithRegistry(Engine):
 
 
 @pytest.fixture
-def engine() -> Any:
+def engine():
     return EngineWithRegistry()
 
 
@@ -51,7 +50,7 @@ def login(password: str) -> dict[str, str]:
 
 
 @pytest.mark.usefixtures("configure")
-def test_only_the_named_login_is_read(engine: Any) -> None:
+def test_only_the_named_login_is_read(engine) -> None:
     secret = read_logins(engine, "ghcr.io/me")
     assert json.loads(secret.content) == {"auths": {"ghcr.io": login("first")}}
     assert secret.detail == "ghcr.io"
@@ -69,7 +68,7 @@ def test_only_the_named_login_is_read(engine: Any) -> None:
 )
 @pytest.mark.filterwarnings("ignore:docker-credential-not-installed")
 def test_an_unusable_login_is_refused(
-    engine: Any, configure: Configure, config: dict[str, object], hosts: str, problem: str
+    engine, configure: Configure, config: dict[str, object], hosts: str, problem: str
 ) -> None:
     configure(**config)
     with pytest.raises((SpecError, BackendError), match=problem) as refused:
@@ -79,7 +78,7 @@ def test_an_unusable_login_is_refused(
 
 @pytest.mark.parametrize(("username", "field"), [("ann", "password"), ("<token>", "IdentityToken")])
 def test_a_credential_helper_runs_on_the_operator_s_machine(
-    engine: Any,
+    engine,
     configure: Configure,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

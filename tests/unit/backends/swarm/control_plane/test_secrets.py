@@ -87,11 +87,11 @@ class Conflict:
 
 
 @pytest.fixture
-def engine() -> Any:
+def engine():
     return Engine()
 
 
-def test_another_database_than_the_stored_one_is_an_error(engine: Any) -> None:
+def test_another_database_than_the_stored_one_is_an_error(engine) -> None:
     first = "postgresql://funker:one@db/jobs"
     ensure_store_secret(engine, first)
     ensure_store_secret(engine, first)
@@ -102,7 +102,7 @@ def test_another_database_than_the_stored_one_is_an_error(engine: Any) -> None:
         ensure_store_secret(engine, "sqlite:///jobs.db")
 
 
-def test_the_controllers_keys_are_created_once(engine: Any) -> None:
+def test_the_controllers_keys_are_created_once(engine) -> None:
     created = secrets.ensure(engine)
     assert len(created) == 4
     assert engine.names() == {
@@ -115,14 +115,14 @@ def test_the_controllers_keys_are_created_once(engine: Any) -> None:
     assert engine.names() == set()
 
 
-def test_keys_that_dont_belong_together_are_an_error(engine: Any) -> None:
+def test_keys_that_dont_belong_together_are_an_error(engine) -> None:
     engine.create_secret("funker-router-key", b"", {ROUTER_LABEL: "one"})
     engine.create_secret("funker-client-key", b"", {ROUTER_LABEL: "two"})
     with pytest.raises(MissingResource, match="don't belong together"):
         secrets.ensure(engine)
 
 
-def test_a_function_has_two_keys_only_during_a_rotation(engine: Any) -> None:
+def test_a_function_has_two_keys_only_during_a_rotation(engine) -> None:
     (first,) = function_keys.ensure(engine, "add", "router")
     assert function_keys.ensure(engine, "add", "router") == [first]
     newest, other = function_keys.ensure(engine, "add", "router", add_second=True)
@@ -135,7 +135,7 @@ def test_a_function_has_two_keys_only_during_a_rotation(engine: Any) -> None:
     assert engine.names() == set()
 
 
-def test_a_secret_is_replaced_under_the_same_name(engine: Any) -> None:
+def test_a_secret_is_replaced_under_the_same_name(engine) -> None:
     function_secrets.put(engine, "token", b"one", replace=False)
     with pytest.raises(NameTaken):
         function_secrets.put(engine, "token", b"two", replace=False)
@@ -150,7 +150,7 @@ def test_a_secret_is_replaced_under_the_same_name(engine: Any) -> None:
 
 @pytest.mark.parametrize("name", ["token", "true"])
 def test_the_next_replacement_completes_one_that_was_killed(
-    engine: Any, name: str, monkeypatch: pytest.MonkeyPatch
+    engine, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     function_secrets.put(engine, name, b"one", replace=False)
     with monkeypatch.context() as killed:
@@ -163,7 +163,7 @@ def test_the_next_replacement_completes_one_that_was_killed(
     assert engine.names() == {name}
 
 
-def test_deployers_have_only_secrets_with_their_own_value(engine: Any) -> None:
+def test_deployers_have_only_secrets_with_their_own_value(engine) -> None:
     engine.create_secret("old", b"one", {"funker.secret": "true"})  # by an earlier release
     function_secrets.put(engine, "token", b"one", replace=False)
     for of_deployers in (True, False, True):

@@ -24,7 +24,7 @@ from funker.spec.parse.values import MAX_NAME_CHARS
 ID = "sha256:" + "a" * 64
 
 
-def made(name: str = "add", **fields: Any) -> dict[str, Any]:
+def made(name: str = "add", **fields) -> dict[str, Any]:
     spec = FunctionSpec(name=name, image=ID, replicas=5, **fields)
     return service_spec(spec, SwarmContext(networks={"funker": "n0", "shop": "n1"}))
 
@@ -67,7 +67,7 @@ def verified(
 ) -> ServiceChange:
     """Return an update of a service after its trial. If `full`, no node has room for a trial."""
 
-    def trial(*_: Any, **__: Any) -> Pong:
+    def trial(*_, **__) -> Pong:
         if full:
             raise NoNodeFits("no suitable node (insufficient resources on 1 node)")
         return Pong(number=1, state="idle", health_check=recommends)
@@ -125,7 +125,7 @@ def test_an_interrupted_deploy_without_a_trial_restores_the_old_version(
     written: list[dict[str, Any]] = []
     monkeypatch.setattr(deploy._services, "update", lambda _, spec, **__: written.append(spec))
 
-    def interrupted(*_: Any, **__: Any) -> None:
+    def interrupted(*_, **__) -> None:
         raise KeyboardInterrupt
 
     monkeypatch.setattr(service_change, "wait_for_update", interrupted)

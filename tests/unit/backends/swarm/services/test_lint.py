@@ -128,7 +128,7 @@ def test_a_deployed_function_gets_the_swarm_s_key(
     assert with_key(spec, there) == spec
 
 
-def made(**fields: Any) -> dict[str, Any]:
+def made(**fields) -> dict[str, Any]:
     """Return the service of a function with these settings."""
     spec = FunctionSpec(name="add", image="sha256:" + "a" * 64, **fields)
     return service_spec(spec, SwarmContext(networks={"funker": "n0"}))

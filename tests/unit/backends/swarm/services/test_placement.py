@@ -20,7 +20,7 @@ DIGEST = "registry.example/add@sha256:" + "b" * 64
 CORE = 1_000_000_000
 
 
-def spec(**fields: Any) -> FunctionSpec:
+def spec(**fields) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", "image": ID, **fields})
 
 
@@ -95,7 +95,7 @@ LEDGER = {"source": "ledger", "target": "/ledger"}
         ({"type": "bind", "source": "/srv", "target": "/srv"}, []),
     ],
 )
-def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: Any) -> None:
+def test_each_node_has_the_data_of_a_local_volume_for_itself(mount, names) -> None:
     assert node_local_volumes([Mount(**mount)]) == names
 
 
@@ -111,15 +111,13 @@ def test_each_node_has_the_data_of_a_local_volume_for_itself(mount: Any, names: 
         ((2,), {"previous_node": "node2"}, None),
     ],
 )
-def test_a_function_that_can_leave_its_volume_gets_a_warning(
-    able: Any, where: Any, home: str | None
-) -> None:
+def test_a_function_that_can_leave_its_volume_gets_a_warning(able, where, home: str | None) -> None:
     warning = volume_warning("add", ["ledger"], [node(number) for number in able], **where)
     assert warning == "" if home is None else f"--constraint node.hostname=={home}`" in warning
     assert volume_warning("add", [], [node(1), node(2)], **where) == ""
 
 
-def sized(identity: str, cores: float, **fields: Any) -> dict[str, Any]:
+def sized(identity: str, cores: float, **fields) -> dict[str, Any]:
     return {
         "ID": identity,
         "Spec": {"Availability": "active", "Labels": {"disk": "ssd"}, **fields},

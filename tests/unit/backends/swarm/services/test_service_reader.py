@@ -23,7 +23,7 @@ SWARM = SwarmContext(
 )
 
 
-def read(**fields: Any) -> tuple[FunctionSpec, FunctionSpec]:
+def read(**fields) -> tuple[FunctionSpec, FunctionSpec]:
     """Return a spec, and the spec read back from its service."""
     spec = FunctionSpec(**{"name": "add", "image": ID, "image_name": "add:1", **fields})
     key = Secret(source="key", target="funker-client-key")

@@ -17,11 +17,11 @@ ID = "sha256:" + "a" * 64
 DIGEST = "registry.example/add@sha256:" + "b" * 64
 
 
-def spec(**fields: Any) -> FunctionSpec:
+def spec(**fields) -> FunctionSpec:
     return FunctionSpec(**{"name": "add", "image": ID, **fields})
 
 
-def made(swarm: SwarmContext | None = None, **fields: Any) -> dict[str, Any]:
+def made(swarm: SwarmContext | None = None, **fields) -> dict[str, Any]:
     return service_spec(spec(**fields), swarm or SwarmContext(networks={"funker": "n0"}))
 
 
@@ -169,7 +169,7 @@ def test_attachments_and_limits_arrive_as_the_api_spells_them() -> None:
 def test_a_function_has_no_privileges_that_its_spec_doesnt_name() -> None:
     privileges = ("User", "CapabilityAdd", "CapabilityDrop", "Privileges", "ReadOnly", "Mounts")
 
-    def given(swarm: SwarmContext | None = None, **fields: Any) -> dict[str, Any]:
+    def given(swarm: SwarmContext | None = None, **fields) -> dict[str, Any]:
         made_of = container(made(swarm, **fields))
         return {key: made_of[key] for key in privileges if key in made_of}
 
@@ -208,7 +208,7 @@ def test_values_that_the_engine_adds_make_no_difference() -> None:
 
 
 def test_policies_change_no_task_and_isolation_does() -> None:
-    def template(**fields: Any) -> Any:
+    def template(**fields):
         return service_spec(spec(**fields), SwarmContext(networks={"funker": "n0"}))["TaskTemplate"]
 
     assert template() == template(scale=ScalePolicy(), calls=CallPolicy(retries=3))

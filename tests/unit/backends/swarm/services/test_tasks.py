@@ -188,7 +188,7 @@ def test_replicas_end_again_and_again_if_one_fails_right_after_the_other(
 TEMPLATE = {"ContainerSpec": {"Image": "sha256:1"}, "RestartPolicy": {"Condition": "any"}}
 
 
-def new(identity: str, state: str, *, slot: int = 1, error: str = "", old: bool = False) -> Any:
+def new(identity: str, state: str, *, slot: int = 1, error: str = "", old: bool = False):
     template = {**TEMPLATE, "RestartPolicy": {}} if old else TEMPLATE
     status = {"State": state, "Err": error}
     return {"ID": identity, "Slot": slot, "Spec": template, "Status": status}

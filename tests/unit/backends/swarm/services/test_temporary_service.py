@@ -45,7 +45,7 @@ def function() -> dict[str, Any]:
     return service_spec(spec, SwarmContext(networks={"funker": "n0"}))
 
 
-def part(name: str, **more: Any) -> dict[str, Any]:
+def part(name: str, **more) -> dict[str, Any]:
     """Return a service of the controller."""
     socket = "/var/run/docker.sock"
     return {

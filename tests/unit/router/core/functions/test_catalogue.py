@@ -34,7 +34,7 @@ ADD: dict[str, Any] = {
 }
 
 
-def a_body(**functions: Any) -> bytes:
+def a_body(**functions) -> bytes:
     return json.dumps({"functions": functions}).encode()
 
 
@@ -81,7 +81,7 @@ def test_a_snapshot_has_names_and_reports() -> None:
 def test_a_new_report_counts_as_a_change_apart_from_its_scaling() -> None:
     reports = ReconcilerReports()
 
-    def changed(**functions: Any) -> list[str]:
+    def changed(**functions) -> list[str]:
         return sorted(reports.update(a_body(**functions), 1.0).changed)
 
     assert changed() == [""]

@@ -21,7 +21,7 @@ IDS = [f"{n:032x}" for n in range(40)]
 QUICK_S = 0.0005
 
 
-def busy_desk(*, calls: int = 20, prefetch: int = 4, **policy: Any) -> Desk:
+def busy_desk(*, calls: int = 20, prefetch: int = 4, **policy) -> Desk:
     """A replica that runs the first call, and the other calls in the queue."""
     desk = Desk()
     desk.sees(Catalogue({"add": ()}, policies={"add": CallPolicy(**policy)}))
@@ -68,7 +68,7 @@ def test_slower_functions_prefetch_fewer_calls(share_of_window: float, prefetche
 
 
 @pytest.mark.parametrize("settings", [{"prefetch": 0}, {"max_inflight": 10}])
-def test_older_replicas_and_functions_with_a_concurrency_limit_get_one_call(settings: Any) -> None:
+def test_older_replicas_and_functions_with_a_concurrency_limit_get_one_call(settings) -> None:
     assert finish(busy_desk(**settings), 0) == [IDS[1]]
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
-from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -35,7 +34,7 @@ from tests.unit.router.core.desk import (
 IDS = [f"{n:032x}" for n in range(40)]
 
 
-def desk_with(*replicas: bytes, slots: int = 2, calls: int = 0, **rules: Any) -> Desk:
+def desk_with(*replicas: bytes, slots: int = 2, calls: int = 0, **rules) -> Desk:
     """A function with these rules, its replicas, and its calls."""
     desk = Desk()
     catalogue = Catalogue(
@@ -286,7 +285,7 @@ def _acknowledged(desk: Desk) -> list[tuple[bytes, Message]]:
         ),
     ],
 )
-def test_however_a_call_ends_the_next_may_run(end: Any) -> None:
+def test_however_a_call_ends_the_next_may_run(end) -> None:
     desk = desk_with(ONE, TWO, slots=1, calls=2, max_inflight=1)
     assert in_hand(desk) == [IDS[0]]
     assert handed(end(desk))[:1] in ([(TWO, IDS[1])], [(TWO, IDS[0])])

@@ -13,7 +13,7 @@ from funker.router.core.stats.call_log import CallLog, outcome_of_status
 from funker.router.core.stats.records import MAX_OUTPUT_CHARS
 
 
-def a_record(id: str, function: str = "add", outcome: str = "ok", **fields: Any) -> CallRecord:
+def a_record(id: str, function: str = "add", outcome: str = "ok", **fields) -> CallRecord:
     values: dict[str, Any] = {
         "id": id,
         "function": function,
